@@ -1,12 +1,12 @@
 //! The configuration of the static manager.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Channels, PluggableConfig, duration_text, positive, within};
+use crate::types::ordered::OrderedSet;
 use crate::types::{Address, ConfigError, NodeName, NodeSpec};
 
 /// The static manager (`partisan_static_peer_service_manager`). It has a list of peers that only
@@ -65,7 +65,7 @@ impl StaticConfig {
         within("manager.static.max_joins", self.max_joins as u64, 1, 1 << 16)?;
         let most = self.max_peers as u64;
         within("the number of manager.static.peers", self.peers.len() as u64, 0, most)?;
-        let mut names = BTreeSet::new();
+        let mut names = OrderedSet::new();
         for peer in &self.peers {
             if !names.insert(&peer.name) {
                 return Err(ConfigError::PeerTwice { name: peer.name.clone() });

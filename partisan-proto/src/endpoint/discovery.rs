@@ -1,6 +1,5 @@
 //! Runs the [`Discovery`] of each provider: its joins go to the node, its lookups to the application.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -9,14 +8,15 @@ use crate::interface::{Answer, Contact, Event, Notification};
 use crate::membership::discovery::{Discovery, JoinId, NodeState, Step};
 use crate::node::Node;
 use crate::node::readiness::DiscoveryId;
+use crate::types::ordered::OrderedMap;
 use crate::types::{CommandError, Duration, Instant, Ticket};
 
 /// The discoveries of an endpoint.
 #[derive(Debug, Default)]
 pub(super) struct Discoveries {
-    running: BTreeMap<DiscoveryId, Discovery>,
+    running: OrderedMap<DiscoveryId, Discovery>,
     /// The joins that the node has not answered.
-    joins: BTreeMap<Ticket, (DiscoveryId, JoinId)>,
+    joins: OrderedMap<Ticket, (DiscoveryId, JoinId)>,
 }
 
 impl Discoveries {

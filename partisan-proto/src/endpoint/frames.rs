@@ -1,6 +1,5 @@
 //! The way of a frame between the node and a connection: interposers, admission and congestion.
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -8,6 +7,7 @@ use super::Endpoint;
 use crate::interface::{Event, Share};
 use crate::messaging::interposition::{Fate, Interposers, Kind, Passage, Passing, Side};
 use crate::processes::mailbox::{Arrival, Sender};
+use crate::types::ordered::OrderedMap;
 use crate::types::{ChannelId, ConnectionId, Instant, NodeId};
 use crate::wire::{AppHeader, BroadcastMessage, Frame, Frames};
 
@@ -16,7 +16,7 @@ use crate::wire::{AppHeader, BroadcastMessage, Frame, Frames};
 pub(super) struct Interposition {
     interposers: Interposers,
     /// By the end of the delay, and then in the order in which the frames came.
-    delayed: BTreeMap<(Instant, u64), (ConnectionId, Side, Passage)>,
+    delayed: OrderedMap<(Instant, u64), (ConnectionId, Side, Passage)>,
     delays: u64,
     refused: u64,
 }
@@ -162,10 +162,9 @@ impl Endpoint {
 
     /// Lets the frames go on whose delay is over.
     pub(super) fn end_delays(&mut self) {
-        while let Some(first) = self.interposition.delayed.first_entry()
-            && first.key().0 <= self.now
+        while let Some((_, (id, side, passage))) =
+            self.interposition.delayed.pop_first_if(|(due, _)| *due <= self.now)
         {
-            let (id, side, passage) = first.remove();
             passage.into_frames().for_each(|frame| self.pass(id, side, frame));
             if side == Side::Receiving {
                 self.take_frames(id);

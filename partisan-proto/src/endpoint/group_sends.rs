@@ -1,7 +1,7 @@
 //! Carries the messages of the application for all members of a group. A [`Fanout`] has their rules.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use crate::services::client::{Group, Request, ServiceError, check_fan_out};
 use crate::services::groups::{
     Fanout, MemberReply, OFFER_PATIENCE, RECHECK, Recipient, SendOutcome,
 };
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     CallError, CommandError, ExitReason, Failure, Instant, ProcessId, Serial, Ticket, write_whole,
 };
@@ -28,17 +29,17 @@ const MAX_SEND_BYTES: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub(super) struct GroupSends {
     /// By ticket, and so by deadline.
-    all: BTreeMap<Ticket, GroupSend>,
+    all: OrderedMap<Ticket, GroupSend>,
     /// The number and the bytes of the messages for each group.
-    loads: BTreeMap<Group, (usize, usize)>,
+    loads: OrderedMap<Group, (usize, usize)>,
     /// The copies that wait for room at each process, in their order.
-    waiting: BTreeMap<ProcessId, VecDeque<(Ticket, Recipient)>>,
+    waiting: OrderedMap<ProcessId, VecDeque<(Ticket, Recipient)>>,
     /// When the groups are next asked whether the processes for which copies wait are still members.
     recheck_at: Option<Instant>,
     /// Those questions.
-    rechecks: BTreeMap<Ticket, (Group, ProcessId)>,
+    rechecks: OrderedMap<Ticket, (Group, ProcessId)>,
     /// The offers, by the process that gets their receipts.
-    offers: BTreeMap<Serial, Ticket>,
+    offers: OrderedMap<Serial, Ticket>,
     /// The offers that may have new receipts.
     readable: Vec<Ticket>,
 }

@@ -4,7 +4,6 @@
 //! flag that the handle was dropped.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::any::Any;
@@ -16,6 +15,7 @@ use core::sync::atomic::{AtomicBool, AtomicU8};
 use bytes::Bytes;
 
 use crate::services::client::{ServiceError, Source};
+use crate::types::ordered::OrderedMap;
 use crate::types::{ProcessId, Target, Ticket};
 
 /// The states of a handle. The drop of a watched one needs work of the endpoint.
@@ -55,7 +55,7 @@ pub(super) struct Owner {
 /// What an endpoint keeps for all handles. Their number bounds it, and so do the limits of calls.
 #[derive(Debug, Default)]
 pub(super) struct Handles {
-    entries: BTreeMap<Ticket, Entry>,
+    entries: OrderedMap<Ticket, Entry>,
     has_drops: Arc<AtomicBool>,
 }
 

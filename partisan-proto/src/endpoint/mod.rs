@@ -79,7 +79,7 @@ pub use options::{EncryptionMode, EndpointOptions, Limits, StartError};
 pub use output::{EndpointEvent, Io};
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -107,6 +107,7 @@ use crate::processes::host::{Catch, NameRefused};
 use crate::processes::mailbox::Subscription;
 use crate::services::client::Downs;
 use crate::services::leases::{Clocks, LeaseOptions};
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     CommandError, ConfigError, ConnectionId, HandlerId, Incarnation, Instant, NodeId, NodeSpec,
     Serial, Ticket,
@@ -140,14 +141,14 @@ pub struct Endpoint {
     /// The application has made room at a receiver since the last turn.
     has_made_room: bool,
 
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: OrderedMap<ConnectionId, Connection>,
     accepted: u64,
     /// The deadlines of the connections that are dialed or closed.
-    deadlines: BTreeSet<(Instant, ConnectionId)>,
+    deadlines: OrderedSet<(Instant, ConnectionId)>,
     /// The connections whose next frame waits for room at its receiver.
-    blocked: BTreeSet<ConnectionId>,
+    blocked: OrderedSet<ConnectionId>,
     /// The connections that are read again in the next turn.
-    next_reads: BTreeSet<ConnectionId>,
+    next_reads: OrderedSet<ConnectionId>,
     read_buffer: Vec<u8>,
     encryptor: Option<Encryptor>,
     requires_encryption: bool,
@@ -161,7 +162,7 @@ pub struct Endpoint {
     /// Why the node refused the process that the application is spawning.
     not_spawned: Option<CommandError>,
     catch: Catch,
-    subscriptions: BTreeMap<HandlerId, Subscription>,
+    subscriptions: OrderedMap<HandlerId, Subscription>,
     senders: Senders,
 }
 
@@ -233,11 +234,11 @@ impl Endpoint {
             store,
             turns: Turns::new(options.waker),
             has_made_room: false,
-            connections: BTreeMap::new(),
+            connections: OrderedMap::new(),
             accepted: 0,
-            deadlines: BTreeSet::new(),
-            blocked: BTreeSet::new(),
-            next_reads: BTreeSet::new(),
+            deadlines: OrderedSet::new(),
+            blocked: OrderedSet::new(),
+            next_reads: OrderedSet::new(),
             read_buffer: vec![0; limits.read_chunk],
             encryptor,
             requires_encryption: encryption == EncryptionMode::Required,
@@ -246,7 +247,7 @@ impl Endpoint {
             requests: Requests::default(),
             group_sends: GroupSends::default(),
             not_spawned: None,
-            subscriptions: BTreeMap::new(),
+            subscriptions: OrderedMap::new(),
             senders: Senders::default(),
         };
         endpoint.use_secrets();

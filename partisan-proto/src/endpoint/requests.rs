@@ -3,7 +3,6 @@
 //! One attached process makes all calls, so they reach each server in their order.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use core::{fmt, mem};
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use crate::interface::{Server, Signal, SpawnOptions};
 use crate::node::built_in;
 use crate::processes::{ActorContext, Input};
 use crate::services::client::{Downs, Request, ServiceError, Source, check_fan_out};
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target,
     Ticket, TraceParent,
@@ -27,7 +27,7 @@ pub(super) struct Requests {
     /// Whether that process has inputs, or has ended.
     pub(super) has_news: bool,
     /// The requests that wait for an answer, by the number of their call.
-    open: BTreeMap<u64, (Ticket, Box<dyn AnyRequest>)>,
+    open: OrderedMap<u64, (Ticket, Box<dyn AnyRequest>)>,
     pub(super) handles: Handles,
     pub(super) downs: Downs,
 }

@@ -1,11 +1,11 @@
 //! The receivers on peers that asked their senders to wait.
 
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::Routes;
 use crate::types::NodeId;
+use crate::types::ordered::OrderedMap;
 use crate::wire::{Destination, ReceiverId};
 
 /// The greatest number of remembered receivers per peer. The node ignores further requests to wait.
@@ -90,14 +90,14 @@ impl HeldReceivers {
 #[derive(Debug)]
 pub struct HeldSenders<W> {
     known: HeldReceivers,
-    waiting: BTreeMap<(NodeId, ReceiverId), W>,
+    waiting: OrderedMap<(NodeId, ReceiverId), W>,
     /// Entries whose receivers have resumed, until the driver takes them.
     resumed: Vec<W>,
 }
 
 impl<W> Default for HeldSenders<W> {
     fn default() -> Self {
-        Self { known: HeldReceivers::new(), waiting: BTreeMap::new(), resumed: Vec::new() }
+        Self { known: HeldReceivers::new(), waiting: OrderedMap::new(), resumed: Vec::new() }
     }
 }
 

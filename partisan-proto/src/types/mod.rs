@@ -10,7 +10,8 @@ mod exit_reason;
 mod id;
 pub(crate) mod limited;
 pub(crate) mod mutex;
-pub(crate) mod ordered;
+#[doc(hidden)]
+pub mod ordered;
 #[doc(hidden)]
 pub mod planted;
 mod process;

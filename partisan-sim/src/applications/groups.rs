@@ -3,7 +3,6 @@
 //! promises.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use partisan_proto::processes::behaviour::{
@@ -14,6 +13,7 @@ use partisan_proto::processes::groups::{
 };
 use partisan_proto::processes::host::Service;
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::types::read_whole;
 use partisan_proto::{Duration, ExitReason, ProcessId, ProcessName, Signal};
 
@@ -37,9 +37,9 @@ pub struct Trial(RefCell<Ledger>);
 #[derive(Debug, Default)]
 struct Ledger {
     /// The processes that joined, by group.
-    joined: BTreeSet<(ProcessName, ProcessId)>,
+    joined: OrderedSet<(ProcessName, ProcessId)>,
     /// Those whose last request was not answered.
-    unsure: BTreeSet<(ProcessName, ProcessId)>,
+    unsure: OrderedSet<(ProcessName, ProcessId)>,
 }
 
 /// The name of the group server on each node.
@@ -173,7 +173,12 @@ impl Trial {
     }
 
     /// The live processes of these nodes that joined a group.
-    fn expected(&self, world: &World, nodes: &[usize], group: &ProcessName) -> BTreeSet<ProcessId> {
+    fn expected(
+        &self,
+        world: &World,
+        nodes: &[usize],
+        group: &ProcessName,
+    ) -> OrderedSet<ProcessId> {
         let alive = nodes.iter().flat_map(|node| world.processes(*node));
         let ledger = self.0.borrow();
         alive.filter(|process| ledger.joined.contains(&(group.clone(), *process))).collect()
@@ -191,10 +196,10 @@ impl Trial {
                 let unsure = |process: &ProcessId| {
                     self.0.borrow().unsure.contains(&(group.clone(), *process))
                 };
-                let sure = |found: &[ProcessId]| -> BTreeSet<ProcessId> {
+                let sure = |found: &[ProcessId]| -> OrderedSet<ProcessId> {
                     found.iter().copied().filter(|process| !unsure(process)).collect()
                 };
-                let expected: BTreeSet<_> =
+                let expected: OrderedSet<_> =
                     expected.into_iter().filter(|process| !unsure(process)).collect();
                 for node in part {
                     let found = match known.get(&node) {
@@ -224,7 +229,7 @@ fn disagreement(world: &mut World) -> Option<(usize, String)> {
         let known = ask_all::<GroupServer>(world, &server_name(), &call, PATIENCE);
         for part in broadcast::components(world) {
             let alive = part.iter().flat_map(|node| world.processes(*node));
-            let alive: BTreeSet<ProcessId> = alive.collect();
+            let alive: OrderedSet<ProcessId> = alive.collect();
             let first = part.first().and_then(|first| known.get(first));
             for node in &part {
                 let wrong = match known.get(node) {
@@ -266,7 +271,7 @@ const WATCHER: &str = "watcher";
 #[derive(Debug, Default)]
 struct Watcher {
     asked: Vec<(ProcessName, Pending<GroupReply>)>,
-    joined: BTreeSet<(ProcessName, ProcessId)>,
+    joined: OrderedSet<(ProcessName, ProcessId)>,
 }
 
 impl Protocol for Watcher {

@@ -2,7 +2,6 @@
 //! ([`leases`](partisan_proto::processes::leases)); here are processes that compete for them, and the
 //! checker of what is promised.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,6 +10,7 @@ use partisan_proto::processes::behaviour::Pending;
 use partisan_proto::processes::host::Service;
 use partisan_proto::processes::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, ExitReason, Instant, NodeName, ProcessId, ProcessName, Signal};
 
 use super::{Application, broken, process_name};
@@ -37,9 +37,9 @@ struct Ledger(Arc<Mutex<Steps>>);
 #[derive(Debug, Default)]
 struct Steps {
     /// The process that worked last under each lease.
-    last: BTreeMap<ProcessName, ProcessId>,
+    last: OrderedMap<ProcessName, ProcessId>,
     /// Processes that others have followed.
-    past: BTreeSet<(ProcessName, ProcessId)>,
+    past: OrderedSet<(ProcessName, ProcessId)>,
     /// Describes two processes that worked at the same time.
     wrong: Option<String>,
 }

@@ -2,7 +2,7 @@
 //! ([`streams`](partisan_proto::processes::streams)); here are processes that send data to depots on
 //! all nodes, and the checker of what streams promise.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,6 +13,7 @@ use partisan_proto::processes::streams::{
     WINDOW, opening_header,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{Failure, ReplyTo, Target, read_whole, write_whole};
 use partisan_proto::{Duration, ExitReason, NodeId, ProcessId, ProcessName, Signal};
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,7 @@ pub struct Trial(Ledger);
 
 /// What became of all streams. The processes of all nodes write it.
 #[derive(Clone, Debug, Default)]
-struct Ledger(Arc<Mutex<BTreeMap<u64, Record>>>);
+struct Ledger(Arc<Mutex<OrderedMap<u64, Record>>>);
 
 /// What became of one stream.
 #[derive(Debug, Default)]

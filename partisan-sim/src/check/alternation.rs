@@ -1,8 +1,7 @@
 //! Notifications of up and down strictly alternate, for each node and each of its channels.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::types::MAX_CHANNELS;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, ChannelId, Epoch, Incarnation, NodeId, Notification};
 
 use super::{Checker, Violation, ViolationKind};
@@ -13,7 +12,7 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub struct Alternation {
     /// For each observer and peer, if the peer or one of its channels is up.
-    up: BTreeMap<(usize, NodeId), Up>,
+    up: OrderedMap<(usize, NodeId), Up>,
 }
 
 /// The parts of a peer that are up.

@@ -1,7 +1,6 @@
 //! Every message that was sent on a connection arrives, unless the connection ends.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, Command, ConnectionId, Event, Instant};
 
@@ -16,7 +15,7 @@ use crate::world::{Happened, Step, World};
 #[derive(Debug, Default)]
 pub struct Arrivals {
     /// The messages in flight, by number.
-    sent: BTreeMap<u64, Sent>,
+    sent: OrderedMap<u64, Sent>,
     parted: bool,
 }
 

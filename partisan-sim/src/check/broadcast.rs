@@ -5,10 +5,10 @@
 //! those of the applications' [stores](crate::world::store).
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use partisan_proto::config::{BroadcastConfig, ManagerConfig, StoreConfig};
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{
     Action, BroadcastTimer, Duration, HandlerId, HandlerName, Instance, Instant, MessageId, Node,
@@ -41,12 +41,12 @@ pub struct Ledger(Rc<RefCell<Known>>);
 #[derive(Debug, Default)]
 struct Known {
     /// The newest delivery for each message and node.
-    held: BTreeMap<MessageId, BTreeMap<usize, Held>>,
+    held: OrderedMap<MessageId, OrderedMap<usize, Held>>,
     /// The same for messages that stores were asked to merge.
-    merged: BTreeMap<MessageId, BTreeMap<usize, Held>>,
-    handlers: BTreeMap<MessageId, HandlerId>,
+    merged: OrderedMap<MessageId, OrderedMap<usize, Held>>,
+    handlers: OrderedMap<MessageId, HandlerId>,
     /// The message identifier of each numbered notice or entry.
-    ids: BTreeMap<u64, MessageId>,
+    ids: OrderedMap<u64, MessageId>,
 }
 
 /// Every message is delivered at most once during each run of a node, unchanged and to the right
@@ -160,11 +160,11 @@ fn unsound_links(node: &Node) -> Option<String> {
     let all = || tree.eager.iter().chain(&tree.lazy);
     // A node without broadcasts has no trees.
     all().next()?;
-    let distinct: BTreeSet<&NodeId> = all().collect();
+    let distinct: OrderedSet<&NodeId> = all().collect();
     if distinct.len() < all().count() {
         return Some(format!("is eager and lazy to the same neighbor: {tree:?}"));
     }
-    let neighbors: BTreeSet<NodeId> = node.neighbors().iter().map(|other| other.node).collect();
+    let neighbors: OrderedSet<NodeId> = node.neighbors().iter().map(|other| other.node).collect();
     if let Some(stranger) = all().find(|link| !neighbors.contains(link)) {
         return Some(format!("has a link to {stranger}, which is not a neighbor"));
     }
@@ -318,7 +318,7 @@ pub fn crooked(world: &World, root: usize) -> Option<Violation> {
     let part = components(world).into_iter().find(|part| part.contains(&root))?;
     let id = world.hosts()[root].name().id();
     world.hosts()[root].node()?.broadcast_tree(id).root?;
-    let mut links = BTreeSet::new();
+    let mut links = OrderedSet::new();
     for number in &part {
         let node = world.hosts()[*number].node()?;
         for eager in node.broadcast_tree(id).eager {
@@ -334,7 +334,8 @@ pub fn crooked(world: &World, root: usize) -> Option<Violation> {
         let text = format!("{} nodes have {} eager links: {links:?}", part.len(), links.len() / 2);
         return violation(root, text);
     }
-    let (mut reached, mut border) = (BTreeSet::from([root]), vec![root]);
+    let mut reached = OrderedSet::from_iter([root]);
+    let mut border = vec![root];
     while let Some(node) = border.pop() {
         let next = links.range((node, 0)..=(node, usize::MAX)).map(|(_, next)| *next);
         border.extend(next.filter(|next| reached.insert(*next)));

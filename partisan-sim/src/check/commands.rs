@@ -1,7 +1,6 @@
 //! Every command gets exactly one reply.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Instant, Ticket};
 
 use super::{Checker, Violation, ViolationKind};
@@ -10,7 +9,7 @@ use crate::world::{Happened, Step, World};
 /// Every command gets exactly one reply, unless the node dies.
 #[derive(Debug, Default)]
 pub struct Commands {
-    open: BTreeMap<(usize, Ticket), Instant>,
+    open: OrderedMap<(usize, Ticket), Instant>,
 }
 
 impl Checker for Commands {

@@ -1,7 +1,8 @@
 //! Nodes wait longer and longer between the dials of a peer that they cannot reach.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Duration, Instant};
 
 use super::{Checker, Violation, ViolationKind};
@@ -19,7 +20,7 @@ const LARGE: usize = 32;
 #[derive(Debug, Default)]
 pub struct Dialing {
     /// The times of the latest dials, by node and peer.
-    dials: BTreeMap<(usize, usize), VecDeque<Instant>>,
+    dials: OrderedMap<(usize, usize), VecDeque<Instant>>,
 }
 
 impl Checker for Dialing {

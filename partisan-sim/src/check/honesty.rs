@@ -1,7 +1,6 @@
 //! Honest nodes do not accuse each other.
 
-use std::collections::BTreeSet;
-
+use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::{Action, Notification};
 
 use super::{Checker, Violation, ViolationKind};
@@ -12,7 +11,7 @@ use crate::world::{Happened, Step, World};
 #[derive(Debug, Default)]
 pub struct Honesty {
     /// The nodes whose count of forged broadcasts was reported.
-    reported: BTreeSet<usize>,
+    reported: OrderedSet<usize>,
 }
 
 impl Checker for Honesty {

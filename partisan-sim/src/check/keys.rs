@@ -1,7 +1,6 @@
 //! A key belongs to one lane (invariant 10).
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, ChannelId, ConnectionId};
 
@@ -16,7 +15,7 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub struct Keys {
     /// The connection of the last message, by sender, receiver, channel and key.
-    last: BTreeMap<(usize, u32, ChannelId, u64), ConnectionId>,
+    last: OrderedMap<(usize, u32, ChannelId, u64), ConnectionId>,
 }
 
 impl Checker for Keys {

@@ -1,8 +1,7 @@
 //! Messages with the same key arrive in the order in which they were sent, none arrives twice, and
 //! none changes its channel.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Action, ChannelId};
 
 use super::payloads::Stamp;
@@ -15,9 +14,9 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub struct Order {
     /// The greatest number that arrived in each ordered stream.
-    last: BTreeMap<(Stream, usize), u64>,
+    last: OrderedMap<(Stream, usize), u64>,
     /// The numbers of all messages that arrived.
-    seen: BTreeSet<u64>,
+    seen: OrderedSet<u64>,
 }
 
 type Stream = (u32, u32, ChannelId, Option<u64>);

@@ -1,7 +1,6 @@
 //! Properties of injected partitions: see [`partisan_proto::messaging::partitions`].
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Frame, PartitionId};
 use partisan_proto::{Action, Incarnation, Node, NodeId, Notification};
 
@@ -14,15 +13,15 @@ use crate::world::{Step, World};
 /// there. The node's list of partitions matches its notifications.
 #[derive(Debug, Default)]
 pub struct Partitions {
-    nodes: BTreeMap<usize, Told>,
+    nodes: OrderedMap<usize, Told>,
 }
 
 /// The partitions that a node reported in its current incarnation.
 #[derive(Debug, Default)]
 struct Told {
     incarnation: Incarnation,
-    active: BTreeMap<PartitionId, BTreeSet<NodeId>>,
-    over: BTreeSet<PartitionId>,
+    active: OrderedMap<PartitionId, OrderedSet<NodeId>>,
+    over: OrderedSet<PartitionId>,
 }
 
 impl Checker for Partitions {
@@ -102,7 +101,7 @@ impl Told {
 
     fn lists(&self, node: &Node) -> Option<String> {
         let told = self.active.iter().flat_map(|(id, nodes)| nodes.iter().map(|node| (*id, *node)));
-        let (told, listed): (BTreeSet<_>, BTreeSet<_>) =
+        let (told, listed): (OrderedSet<_>, OrderedSet<_>) =
             (told.collect(), node.partitions().into_iter().collect());
         (told != listed).then(|| format!("lists {listed:?} but reported {told:?}"))
     }

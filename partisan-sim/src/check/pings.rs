@@ -1,7 +1,6 @@
 //! Nodes give up connections to silent peers.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Action, ConnectionId, Instant};
 
@@ -19,7 +18,7 @@ const SPARE_PINGS: usize = 5;
 #[derive(Debug, Default)]
 pub struct Pings {
     /// By node and peer, the pings that count since the node last heard the peer.
-    unanswered: BTreeMap<(usize, usize), Vec<(ConnectionId, Instant)>>,
+    unanswered: OrderedMap<(usize, usize), Vec<(ConnectionId, Instant)>>,
 }
 
 impl Checker for Pings {

@@ -1,8 +1,7 @@
 //! Properties of relayed messages and of every other message of the workload: see
 //! [`partisan_proto::messaging::relay`].
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame, RelayHeader, RelayId, RelayedFrame};
 use partisan_proto::{
     Action, Answer, Command, ConnectionId, Delivery, Event, NodeId, Notification,
@@ -20,17 +19,17 @@ use crate::world::{Happened, Step, World};
 #[derive(Debug, Default)]
 pub struct Relays {
     /// The relayed messages that arrived, by receiver and its start.
-    delivered: BTreeSet<(usize, u32, u64)>,
+    delivered: OrderedSet<(usize, u32, u64)>,
     /// The numbers of the relayed messages that arrived anywhere.
-    arrived: BTreeSet<u64>,
+    arrived: OrderedSet<u64>,
     /// The number of each message that a node began to relay.
-    numbers: BTreeMap<RelayId, u64>,
+    numbers: OrderedMap<RelayId, u64>,
     /// The messages that a node passed on, by node and its start, and the peers that got them.
-    passed: BTreeMap<(usize, u32, RelayId), BTreeSet<usize>>,
+    passed: OrderedMap<(usize, u32, RelayId), OrderedSet<usize>>,
     /// The nodes that passed a message on to a node.
-    sources: BTreeMap<(usize, RelayId), BTreeSet<usize>>,
+    sources: OrderedMap<(usize, RelayId), OrderedSet<usize>>,
     /// The messages whose sender was told about a failure.
-    failed: BTreeSet<u64>,
+    failed: OrderedSet<u64>,
 }
 
 impl Checker for Relays {
@@ -110,7 +109,7 @@ impl Relays {
             self.sources.entry((peer, header.id)).or_default().insert(node);
         }
         let sources = self.sources.get(&(node, header.id));
-        let only = sources.filter(|sources| sources.len() == 1).and_then(BTreeSet::first);
+        let only = sources.filter(|sources| sources.len() == 1).and_then(OrderedSet::first);
         let origin = world.number(header.id.origin);
         if only.is_some() && only == peer.as_ref() || header.flooded && peer == origin {
             let text = format!("sends {:?} back to {peer:?}", header.id);
@@ -177,14 +176,14 @@ fn wrong_answer(step: &Step<'_>, world: &World) -> Option<String> {
         }
         _ => None,
     });
-    let sent: BTreeSet<u64> = numbers.collect();
+    let sent: OrderedSet<u64> = numbers.collect();
     let said = step.actions.iter().find_map(|action| match action {
         Action::Reply { ticket, result } if *ticket == asked => Some(result),
         _ => None,
     });
     let expected = match said? {
-        Ok(Answer::Relayed(number)) => BTreeSet::from([*number]),
-        _ => BTreeSet::new(),
+        Ok(Answer::Relayed(number)) => OrderedSet::from_iter([*number]),
+        _ => OrderedSet::new(),
     };
     (sent != expected).then(|| format!("replies {said:?} but has relayed {sent:?}"))
 }

@@ -1,8 +1,7 @@
 //! A removed node stays removed.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Duration, Incarnation, Instant, Node, NodeId, Notification};
 
 use super::{Checker, Violation, ViolationKind};
@@ -15,10 +14,10 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub struct NoResurrection {
     /// For each observer and member: the newest incarnation that was a member.
-    known: BTreeMap<(usize, NodeId), Incarnation>,
-    gone: BTreeMap<(usize, NodeId), Gone>,
+    known: OrderedMap<(usize, NodeId), Incarnation>,
+    gone: OrderedMap<(usize, NodeId), Gone>,
     /// For each observer: its own incarnation.
-    observers: BTreeMap<usize, Incarnation>,
+    observers: OrderedMap<usize, Incarnation>,
 }
 
 /// What an observer knows of a former member.

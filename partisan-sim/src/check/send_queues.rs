@@ -1,7 +1,6 @@
 //! Nodes respect the send queues of their connections.
 
-use std::collections::BTreeSet;
-
+use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Action, ConnectionId};
 
@@ -12,7 +11,7 @@ use crate::world::{Happened, Step, World};
 #[derive(Debug, Default)]
 pub struct SendQueues {
     /// The connections with a full send queue, by node.
-    full: BTreeSet<(usize, ConnectionId)>,
+    full: OrderedSet<(usize, ConnectionId)>,
 }
 
 impl SendQueues {
@@ -32,7 +31,7 @@ impl SendQueues {
         step.actions.iter().find_map(|action| match action {
             Action::Send { frame: Frame::Signal(_), .. } => None,
             Action::Send { connection, frame } if frame.has_payload() => {
-                self.full.get(&(step.node, *connection)).map(|(_, connection)| *connection)
+                self.full.contains(&(step.node, *connection)).then_some(*connection)
             }
             _ => None,
         })

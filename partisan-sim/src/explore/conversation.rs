@@ -1,9 +1,10 @@
 //! A single run as text: each step of a node, with the messages that it gets and sends.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 
 use partisan_proto::Instant;
+use partisan_proto::types::ordered::OrderedMap;
 
 use super::choices::{Choice, perform};
 use super::machine::Machine;
@@ -132,7 +133,7 @@ struct Writer {
     moments: Vec<Moment>,
     seen: Seen,
     /// The messages on their way, with their places in the record.
-    under_way: BTreeMap<(Lane, u32), VecDeque<usize>>,
+    under_way: OrderedMap<(Lane, u32), VecDeque<usize>>,
 }
 
 impl Writer {

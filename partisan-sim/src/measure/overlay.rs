@@ -1,6 +1,6 @@
 //! The graph of the neighbors of all nodes, as a plain adjacency structure.
 
-use std::collections::BTreeSet;
+use partisan_proto::types::ordered::OrderedSet;
 
 use crate::draw::{Label, Stream};
 use crate::world::World;
@@ -59,7 +59,7 @@ impl Overlay {
     /// If a link has an end outside the graph.
     #[must_use]
     pub fn from_links(nodes: usize, links: impl IntoIterator<Item = (u32, u32)>) -> Self {
-        let mut lists = vec![BTreeSet::new(); nodes];
+        let mut lists = vec![OrderedSet::new(); nodes];
         for (from, to) in links {
             assert!((to as usize) < nodes, "a link to place {to} of {nodes}");
             if from != to {

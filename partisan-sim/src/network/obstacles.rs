@@ -1,7 +1,6 @@
 //! Network faults between nodes: partitions, stalled and slow links, addresses that do not answer.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, Instant};
 
 use super::places::Bandwidth;
@@ -11,22 +10,22 @@ use super::places::Bandwidth;
 pub(super) struct Obstacles {
     any: bool,
     /// Ordered pairs of nodes from the first to the second of which nothing passes.
-    blocked: BTreeSet<(u32, u32)>,
+    blocked: OrderedSet<(u32, u32)>,
     /// A partition: the group of each node (`u8::MAX` for a node in no group), and whether it is
     /// symmetric. Otherwise only packets from group 0 to the others are lost.
     groups: Option<(Vec<u8>, bool)>,
     /// Ordered pairs of nodes whose open connections stall in this direction.
-    clogged: BTreeSet<(u32, u32)>,
+    clogged: OrderedSet<(u32, u32)>,
     /// Ordered pairs of nodes with a limit in bytes per second.
-    slow: BTreeMap<(u32, u32), u64>,
+    slow: OrderedMap<(u32, u32), u64>,
     /// Ordered pairs of nodes with a limited bandwidth that applies to long frames too. For each
     /// pair: the connections that are sending, by place in the table, and until when each does.
-    narrow: BTreeMap<(u32, u32), (Bandwidth, BTreeMap<u32, Instant>)>,
+    narrow: OrderedMap<(u32, u32), (Bandwidth, OrderedMap<u32, Instant>)>,
     /// Nodes that do not answer dials.
-    black_holes: BTreeSet<u32>,
+    black_holes: OrderedSet<u32>,
     /// Nodes that refuse every dial.
-    refusing: BTreeSet<u32>,
-    paused: BTreeSet<u32>,
+    refusing: OrderedSet<u32>,
+    paused: OrderedSet<u32>,
 }
 
 impl Obstacles {
@@ -135,7 +134,7 @@ impl Obstacles {
 
     pub(super) fn narrow(&mut self, from: u32, to: u32, bandwidth: Option<Bandwidth>) {
         match bandwidth {
-            Some(bandwidth) => _ = self.narrow.insert((from, to), (bandwidth, BTreeMap::new())),
+            Some(bandwidth) => _ = self.narrow.insert((from, to), (bandwidth, OrderedMap::new())),
             None => _ = self.narrow.remove(&(from, to)),
         }
         self.changed();
@@ -171,7 +170,7 @@ impl Obstacles {
     }
 }
 
-fn toggle(set: &mut BTreeSet<u32>, node: u32, on: bool) {
+fn toggle(set: &mut OrderedSet<u32>, node: u32, on: bool) {
     if on {
         set.insert(node);
     } else {

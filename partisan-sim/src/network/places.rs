@@ -1,7 +1,6 @@
 //! Addresses of nodes: hosts that nodes exchanged, and a name that resolves to any live node.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Address, Duration, Host};
 
 use super::{FIRST_PORT, Network, address};
@@ -20,12 +19,12 @@ pub fn cluster_address() -> Address {
 /// The exchanged hosts. Node `n` has host `n` unless these maps say otherwise.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    host_of: BTreeMap<u32, u32>,
-    node_at: BTreeMap<u32, u32>,
+    host_of: OrderedMap<u32, u32>,
+    node_at: OrderedMap<u32, u32>,
     /// Pairs of a node and a host that it had before.
-    former: BTreeSet<(u32, u32)>,
+    former: OrderedSet<(u32, u32)>,
     /// The nodes that [`CLUSTER_NAME`] does not resolve to.
-    unlisted: BTreeSet<u32>,
+    unlisted: OrderedSet<u32>,
 }
 
 impl Places {

@@ -1,9 +1,10 @@
 //! A space-time diagram: a horizontal line for each node and an arrow for each message.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Action, ConnectionId, Instant};
 use svg::node::element::{Circle, Group, Polygon};
@@ -50,7 +51,7 @@ pub struct SpaceTime {
     most: usize,
     seen: Rc<RefCell<Seen>>,
     /// The messages in flight, by sender and connection.
-    under_way: BTreeMap<(usize, ConnectionId), VecDeque<usize>>,
+    under_way: OrderedMap<(usize, ConnectionId), VecDeque<usize>>,
     now: Instant,
 }
 
@@ -60,7 +61,7 @@ impl SpaceTime {
     #[must_use]
     pub fn new(most: usize) -> (Self, Rc<RefCell<Seen>>) {
         let seen = Rc::new(RefCell::new(Seen::default()));
-        let (under_way, now) = (BTreeMap::new(), Instant::ZERO);
+        let (under_way, now) = (OrderedMap::new(), Instant::ZERO);
         (Self { most, seen: seen.clone(), under_way, now }, seen)
     }
 }

@@ -1,6 +1,6 @@
 //! Shrinks failing runs: leaves out faults and work as long as the run still fails in the same way.
 
-use std::collections::BTreeSet;
+use partisan_proto::types::ordered::OrderedSet;
 
 use crate::check::ViolationKind;
 use crate::run::Scenario;
@@ -36,7 +36,7 @@ pub fn shrink(scenario: &Scenario, mut tried: impl FnMut()) -> Option<(Scenario,
 }
 
 fn complement(count: usize, of: &[usize]) -> Vec<usize> {
-    let of: BTreeSet<_> = of.iter().collect();
+    let of: OrderedSet<_> = of.iter().collect();
     (0..count).filter(|number| !of.contains(number)).collect()
 }
 

@@ -1,16 +1,16 @@
 //! Counts the frames that the nodes of a run send.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_tokio::{NetworkEvent, SimulatedNetwork};
 
 /// Counts the frames of this network from its beginning.
 pub(super) fn count_frames(network: &SimulatedNetwork) -> Arc<AtomicU64> {
     let frames = Arc::<AtomicU64>::default();
     // Only the directions whose last write has ended within a frame.
-    let (counted, mut unfinished) = (frames.clone(), BTreeMap::<u64, Place>::new());
+    let (counted, mut unfinished) = (frames.clone(), OrderedMap::<u64, Place>::new());
     network.observe(move |_, event| {
         if let NetworkEvent::Sent { direction, data, .. } = event {
             let mut place = unfinished.remove(&direction).unwrap_or_default();

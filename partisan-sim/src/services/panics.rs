@@ -1,9 +1,10 @@
 //! The texts of panics in simulated runs. They are reported with the run and not printed.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::panic;
 use std::sync::{Mutex, Once, PoisonError};
+
+use partisan_proto::types::ordered::OrderedMap;
 
 thread_local! {
     /// The listener of this thread, while it runs a simulation.
@@ -17,7 +18,7 @@ struct Listener {
 
 /// The panics in the runs of a sweep that have passed: by seed, their number and the first text.
 #[derive(Default)]
-pub(super) struct Survived(Mutex<BTreeMap<u64, (usize, String)>>);
+pub(super) struct Survived(Mutex<OrderedMap<u64, (usize, String)>>);
 
 impl Survived {
     pub(super) fn add(&self, seed: u64, panics: &[String]) {

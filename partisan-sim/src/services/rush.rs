@@ -1,11 +1,11 @@
 //! A rush: for a while, callers ask a service for several times what it can do.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use partisan_proto::types::ordered::OrderedMap;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -199,10 +199,10 @@ impl fmt::Display for RushReport {
 
 /// The requests of which the fault makes a rush, by their names.
 #[derive(Debug, Default)]
-pub(super) struct Rushes(Mutex<BTreeMap<Arc<str>, Rush>>);
+pub(super) struct Rushes(Mutex<OrderedMap<Arc<str>, Rush>>);
 
 impl Rushes {
-    pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Rush>> {
+    pub(super) fn all(&self) -> MutexGuard<'_, OrderedMap<Arc<str>, Rush>> {
         self.0.lock().unwrap_or_else(|lock| lock.into_inner())
     }
 }

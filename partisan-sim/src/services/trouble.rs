@@ -1,10 +1,10 @@
 //! Faults that are drawn from the seed, strike for a while and are healed.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_proto::Instant as SimulatedInstant;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_tokio::{NodeId, NodeName};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -58,7 +58,7 @@ impl Faults {
         nodes: usize,
         span: Duration,
         (classes, more): (&[FaultClass], &[ServiceFault]),
-    ) -> BTreeMap<(Duration, usize), Step> {
+    ) -> OrderedMap<(Duration, usize), Step> {
         let known = |class: &FaultClass| Simulation::FAULTS.contains(class);
         let classes: Vec<_> = classes.iter().copied().filter(known).collect();
         let mut record = self.record();

@@ -1,8 +1,7 @@
 //! What goes wrong between a node and its driver: nodes that die in the middle of a step, and
 //! errors of drivers, which tests plant.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Destination;
 use partisan_proto::{Action, Duration, Instant, Outbox, Timer};
 
@@ -28,10 +27,10 @@ pub enum DriverError {
 pub(super) struct Mishaps {
     error: Option<DriverError>,
     /// The messages that [`DriverError::LateInbox`] holds back, by node.
-    late: BTreeMap<usize, Vec<Action>>,
+    late: OrderedMap<usize, Vec<Action>>,
     /// The nodes that die in their next step with several actions. The numbers select the last
     /// action, and say how long the node is away.
-    dying: BTreeMap<usize, (usize, Duration)>,
+    dying: OrderedMap<usize, (usize, Duration)>,
 }
 
 impl World {

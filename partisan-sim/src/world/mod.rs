@@ -34,7 +34,7 @@ pub use script::Restart;
 pub use step::{Happened, Step};
 pub use trial::Application;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -45,6 +45,7 @@ use hashbrown::HashMap;
 use partisan_proto::process_host::Spawnable;
 use partisan_proto::processes::mailbox::Load;
 use partisan_proto::types::CallError;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{
     Address, Config, ConfigError, Event, HandlerId, Instant, Manager, NodeId, NodeName,
     NodeOptions, Outbox, ProcessId, ProcessName, Serial, Tag, Ticket,
@@ -173,29 +174,29 @@ pub struct World {
     /// Returns the processes that a node starts with.
     program: Option<Program>,
     mailbox: Load,
-    functions: BTreeMap<ProcessName, Function>,
-    spawnables: BTreeMap<ProcessName, Spawnable>,
+    functions: OrderedMap<ProcessName, Function>,
+    spawnables: OrderedMap<ProcessName, Spawnable>,
     /// The servers that store the messages of broadcast handlers.
-    keepers: BTreeMap<HandlerId, asking::Keeper>,
+    keepers: OrderedMap<HandlerId, asking::Keeper>,
     /// The application that runs on the nodes, if there is one.
     application: Option<Rc<dyn Application>>,
     /// Answers to requests of the nodes themselves, which still have to be handled.
     answers: VecDeque<(Then, Result<Bytes, CallError>)>,
     /// Processes that the workload knows, by node.
-    pub(crate) met: BTreeMap<usize, VecDeque<ProcessId>>,
+    pub(crate) met: OrderedMap<usize, VecDeque<ProcessId>>,
     /// Messages that interposers delayed, by number.
-    delayed: BTreeMap<u64, Delayed>,
+    delayed: OrderedMap<u64, Delayed>,
     /// Whether any node ever had an interposer. If not, no message is checked for interposers.
     interposing: bool,
     /// The sends that wait for a receiver, by node.
-    waiting_sends: BTreeMap<usize, WaitingSends>,
+    waiting_sends: OrderedMap<usize, WaitingSends>,
     /// How far the wall clock of a node is ahead, in milliseconds. Only changed clocks are listed.
-    clocks: BTreeMap<usize, i64>,
+    clocks: OrderedMap<usize, i64>,
     /// Addresses that a node advertises besides its own; `None` if it advertises no address. Nodes
     /// that advertise just their own address are not listed.
-    told: BTreeMap<usize, Option<Vec<Address>>>,
+    told: OrderedMap<usize, Option<Vec<Address>>>,
     /// Nodes that were restarted without their stored state.
-    restarted_without_state: BTreeSet<usize>,
+    restarted_without_state: OrderedSet<usize>,
     /// What goes wrong between nodes and their drivers, if anything does.
     mishaps: Option<Box<Mishaps>>,
     /// Whether applications always answer without delay or failure.
@@ -232,18 +233,18 @@ impl World {
             messages: 0,
             program: None,
             mailbox: Load::MAILBOX,
-            functions: BTreeMap::new(),
-            spawnables: BTreeMap::new(),
-            keepers: BTreeMap::new(),
+            functions: OrderedMap::new(),
+            spawnables: OrderedMap::new(),
+            keepers: OrderedMap::new(),
             application: None,
             answers: VecDeque::new(),
-            met: BTreeMap::new(),
-            delayed: BTreeMap::new(),
+            met: OrderedMap::new(),
+            delayed: OrderedMap::new(),
             interposing: false,
-            waiting_sends: BTreeMap::new(),
-            clocks: BTreeMap::new(),
-            told: BTreeMap::new(),
-            restarted_without_state: BTreeSet::new(),
+            waiting_sends: OrderedMap::new(),
+            clocks: OrderedMap::new(),
+            told: OrderedMap::new(),
+            restarted_without_state: OrderedSet::new(),
             mishaps: None,
             calm: false,
             has_hasty_processes: false,

@@ -1,12 +1,11 @@
 //! Replaces the identifiers of nodes in a text by the names that a report uses.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::NodeId;
+use partisan_proto::types::ordered::OrderedMap;
 
 /// The names of nodes, by the `Display` and `Debug` forms of their identifiers.
 #[derive(Debug)]
-pub(crate) struct NodeNames(BTreeMap<String, String>);
+pub(crate) struct NodeNames(OrderedMap<String, String>);
 
 impl NodeNames {
     pub(crate) fn new(nodes: impl Iterator<Item = (NodeId, String)>) -> Self {

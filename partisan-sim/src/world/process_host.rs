@@ -4,7 +4,6 @@
 //! process takes its next step: after a delay that is drawn from the seed, so that an input in the
 //! mailbox can still be revoked. A node without processes allocates none of this.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use partisan_proto::process_host::{HostCounters, HostOptions, ProcessHost};
 use partisan_proto::processes::Actor;
 use partisan_proto::processes::mailbox::Load;
 use partisan_proto::types::Failure;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, Instant, Node, Serial};
 
 use crate::world::Then;
@@ -65,10 +65,10 @@ pub(crate) struct Processes {
     /// How many steps were planned. It is part of the hash that draws delays.
     pub(crate) turns: u64,
     /// The processes that take no steps, and those whose step was due while they or their node paused.
-    pub(crate) paused: BTreeSet<Serial>,
+    pub(crate) paused: OrderedSet<Serial>,
     pub(crate) overdue: Vec<Serial>,
     /// The requests of the node itself, by number, and the last number.
-    expected: BTreeMap<u64, Then>,
+    expected: OrderedMap<u64, Then>,
     asked: u64,
 }
 
@@ -81,9 +81,9 @@ impl Processes {
             is_polled: false,
             wake: Instant::FAR_FUTURE,
             turns: 0,
-            paused: BTreeSet::new(),
+            paused: OrderedSet::new(),
             overdue: Vec::new(),
-            expected: BTreeMap::new(),
+            expected: OrderedMap::new(),
             asked: 0,
         }
     }

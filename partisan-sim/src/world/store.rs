@@ -4,10 +4,9 @@
 //! The store maps a few keys to the newest entry written to each. Anti-entropy exchanges make two
 //! stores equal: each side tells the other the versions that it has ([`StoreMessage`]).
 
-use std::collections::BTreeMap;
-
 use bytes::{Buf, BufMut, Bytes};
 use partisan_proto::config::{HandlerOptions, StoreConfig};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ExchangeId, Fetched, HandlerId, HandlerName, Merged};
 
 /// The name of the handler whose messages the simulated applications store.
@@ -80,7 +79,7 @@ impl Entry {
 
 /// The store of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Store(BTreeMap<u8, u64>);
+pub struct Store(OrderedMap<u8, u64>);
 
 impl Store {
     /// The entries of the store, by key.

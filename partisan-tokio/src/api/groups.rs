@@ -2,7 +2,6 @@
 
 mod sending;
 
-use std::collections::BTreeMap;
 use std::iter;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use partisan_proto::processes::groups::{
     GroupChange, GroupCounts, GroupServer, MAX_JOINED, MAX_VALUE_BYTES, MAX_WAITING, MemberChange,
     NAME_PATIENCE, ValueError,
 };
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, NameError, read_whole};
 use partisan_proto::{ProcessId, ProcessName, Target};
 use serde::Serialize;
@@ -433,7 +433,7 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
         let Some(input) = input else { return };
         let inputs = iter::once(input).chain(iter::from_fn(|| process.try_receive()));
         let changes = inputs.filter_map(|input| read_whole::<GroupChange>(input.payload()?).ok());
-        let mut last = BTreeMap::new();
+        let mut last = OrderedMap::new();
         last.extend(changes.map(|change| (change.process, change.joined)));
         if !last.is_empty() {
             sender.send_modify(|present| {

@@ -1,6 +1,5 @@
 //! The topics and groups of a node as one handle, which a unit test can fake.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,6 +9,7 @@ use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::client::{Request, ServiceError, check_fan_out};
 use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::topics::{TopicCall, TopicName};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, read_whole, write_whole};
 use partisan_proto::{ChannelId, CommandError, NodeId, ProcessName};
 use serde::Serialize;
@@ -45,8 +45,8 @@ pub(super) struct Fake {
     node: NodeId,
     /// Calls the real server, so that a fake has the rules and limits of a node.
     groups: Mutex<CallServer>,
-    published: Mutex<BTreeMap<String, Vec<Bytes>>>,
-    sent: Mutex<BTreeMap<ProcessName, Vec<Bytes>>>,
+    published: Mutex<OrderedMap<String, Vec<Bytes>>>,
+    sent: Mutex<OrderedMap<ProcessName, Vec<Bytes>>>,
 }
 
 /// Hides the type of the server, whose destructor every program with a topic would otherwise compile.

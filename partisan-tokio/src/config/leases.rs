@@ -1,11 +1,11 @@
 //! The table `[leases]`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use partisan_proto::NodeName;
 use partisan_proto::config::duration_text;
 use partisan_proto::processes::leases::LeaseOptions;
+use partisan_proto::types::ordered::OrderedSet;
 use serde::{Deserialize, Deserializer};
 
 use crate::config::file::mistake;
@@ -58,7 +58,7 @@ impl LeaseKeys {
 
     fn check(&self) -> Result<(), &'static str> {
         let has_twins = |names: &Vec<NodeName>| {
-            names.iter().map(NodeName::id).collect::<BTreeSet<_>>().len() < names.len()
+            names.iter().map(NodeName::id).collect::<OrderedSet<_>>().len() < names.len()
         };
         let mut lengths = self.length.iter().chain(&self.previous_length);
         if self.single_node && (self.is_changing() || !self.voters.is_empty()) {

@@ -4,7 +4,6 @@
 //! its hosts file, search list and other sources. The price is a second query, for the lifetime of the
 //! records.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use hickory_resolver::config::{
 use hickory_resolver::net::{NetError, runtime::TokioRuntimeProvider};
 use hickory_resolver::proto::rr::{Name, RData, Record};
 use hickory_resolver::system_conf::read_system_conf;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Address, Contact, Host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -126,7 +126,7 @@ impl Dns {
     async fn ask_system(&self, name: &str, port: u16) -> Result<Answer, String> {
         let address = Address { host: Host::Name(name.into()), port };
         let found = resolve(address).await.map_err(|error| error.to_string())?;
-        let found: BTreeSet<SocketAddr> = found.into_iter().collect();
+        let found: OrderedSet<SocketAddr> = found.into_iter().collect();
         let lifetime = match timeout(LIFETIME_PATIENCE, self.ask_resolvers()).await {
             Ok(Ok((recorded, lifetime))) if recorded == found => lifetime,
             _ => self.every,
@@ -155,7 +155,7 @@ impl Discover for Dns {
     }
 }
 
-type Answer = (BTreeSet<SocketAddr>, Duration);
+type Answer = (OrderedSet<SocketAddr>, Duration);
 
 async fn addresses(resolver: &TokioResolver, name: &str, port: u16) -> Result<Answer, NetError> {
     let found = resolver.lookup_ip(Name::from_str_relaxed(name)?).await?;
@@ -172,16 +172,16 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
         }
         _ => None,
     };
-    let targets: BTreeSet<(Name, u16)> =
+    let targets: OrderedSet<(Name, u16)> =
         found.answers().iter().filter_map(target).take(MAX_FOUND).collect();
     // Most servers send the addresses of the targets along.
-    let mut known: BTreeMap<&Name, Vec<IpAddr>> = BTreeMap::new();
+    let mut known: OrderedMap<&Name, Vec<IpAddr>> = OrderedMap::new();
     for record in found.additionals() {
         if let Some(ip) = record.data.ip_addr() {
             known.entry(&record.name).or_default().push(ip);
         }
     }
-    let mut addresses = BTreeSet::new();
+    let mut addresses = OrderedSet::new();
     let mut lifetime = lifetime(found.answers());
     let mut lookups = JoinSet::new();
     let mut last_error = None;

@@ -1,7 +1,7 @@
 //! The event loop of a node. It owns the protocol core, passes events to it and performs its
 //! actions.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use partisan_proto::interface::TlsBinding;
 use partisan_proto::messaging::broadcast::{Burst, Pace};
 use partisan_proto::processes::mailbox::INBOX_GRACE;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{BroadcastMessage, BroadcastRun, Frame, ReliableRun};
 use partisan_proto::{
     Action, Answer, Broadcast, BroadcastTree, CloseReason, Command, CommandError, ConfigError,
@@ -141,9 +142,9 @@ pub(crate) struct EventLoop {
     /// noticeable part of its time.
     pub(crate) now: Instant,
     pub(crate) driver: Arc<Driver>,
-    pub(crate) connections: BTreeMap<ConnectionId, Arc<Connection>>,
+    pub(crate) connections: OrderedMap<ConnectionId, Arc<Connection>>,
     /// Connections that the core has not established yet.
-    pub(crate) handshaking: BTreeSet<ConnectionId>,
+    pub(crate) handshaking: OrderedSet<ConnectionId>,
     pub(crate) dials: HashMap<ConnectionId, AbortHandle>,
     pub(crate) accepted: u64,
     /// The open commands that send a message. They do not change the members.
@@ -194,8 +195,8 @@ impl EventLoop {
             out,
             flow,
             driver,
-            connections: BTreeMap::new(),
-            handshaking: BTreeSet::new(),
+            connections: OrderedMap::new(),
+            handshaking: OrderedSet::new(),
             dials: HashMap::new(),
             accepted: 0,
             message_tickets: MessageTickets::new(),

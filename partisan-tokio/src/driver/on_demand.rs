@@ -1,10 +1,10 @@
 //! The driver's part in sessions on demand: its senders wait for them, and the core learns of their use.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use partisan_proto::interface::Receivers;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::{Destination, Frame};
 use partisan_proto::{ConnectionId, Event, NodeId};
 
@@ -17,7 +17,7 @@ use crate::types::sync::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
     /// Each node, and whether its session is required or only preferred.
-    nodes: Mutex<BTreeSet<(NodeId, bool)>>,
+    nodes: Mutex<OrderedSet<(NodeId, bool)>>,
     has_nodes: AtomicBool,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct Wanted {
 #[derive(Debug)]
 pub(super) struct Observed<'a> {
     pub(super) driver: &'a Driver,
-    pub(super) connections: &'a BTreeMap<ConnectionId, Arc<Connection>>,
+    pub(super) connections: &'a OrderedMap<ConnectionId, Arc<Connection>>,
 }
 
 impl Receivers for Observed<'_> {

@@ -5,7 +5,6 @@
 //! serves all readers for a while: many readers cost no more than one.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -16,6 +15,7 @@ use partisan_proto::driver::services::DirectDelivery;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::overview::{Mailboxes, Overview, Receiver};
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ExitReason, Instant, ProcessId, Serial};
 
 use crate::driver::Driver;
@@ -28,7 +28,7 @@ const CHUNK: usize = 1_024;
 const LIFETIME: Duration = Duration::from_millis(2);
 
 type Server = Mutex<Box<dyn Actor>>;
-type Servers = Mutex<BTreeMap<Serial, Weak<Server>>>;
+type Servers = Mutex<OrderedMap<Serial, Weak<Server>>>;
 
 /// What a node keeps for its overviews.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub(crate) struct Overviews {
     /// The servers of the library that have started.
     servers: Arc<Servers>,
     /// The statistics of each kind of keyed servers that the application has started.
-    keyed: Mutex<BTreeMap<String, Arc<KeyedStats>>>,
+    keyed: Mutex<OrderedMap<String, Arc<KeyedStats>>>,
     /// Why the secret does not protect the node.
     pub(crate) secret_error: Mutex<Option<String>>,
     /// The last overview, and the end of its lifetime. It is locked while the next one is taken.

@@ -4,7 +4,6 @@
 //! inputs, so a read of a group and a publication pass no mailbox. The price: they wait while the
 //! server handles a long input, such as the loss of a node with many members.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock, Weak};
@@ -18,6 +17,7 @@ use partisan_proto::processes::groups::GroupServer;
 use partisan_proto::processes::overview::Overview;
 use partisan_proto::processes::topics::{Draft, TopicName, TopicServer};
 use partisan_proto::types::ReplyTo;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Command, ExitReason, Instant};
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,7 +25,7 @@ use super::event_loop::LoopRequest;
 use crate::io::priority::PriorityTasks;
 use crate::types::sync::{Mutex, RwLock};
 
-type Turns = Mutex<BTreeMap<TopicName, Weak<Turn>>>;
+type Turns = Mutex<OrderedMap<TopicName, Weak<Turn>>>;
 
 /// The servers of one node.
 #[derive(Debug, Default)]

@@ -1,16 +1,15 @@
 //! What the event loop reports for metrics and health checks.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::interface::LeaseStatus;
 use partisan_proto::readiness::{NotReady, Readiness};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Instant, NodeId, PeerInfo};
 
 /// What only the core knows.
 #[derive(Debug)]
 pub(crate) struct Status {
     /// The peers that were asked for, if anything is known of them.
-    pub(crate) peers: BTreeMap<NodeId, PeerInfo>,
+    pub(crate) peers: OrderedMap<NodeId, PeerInfo>,
     /// Joins under way.
     pub(crate) joins: usize,
     /// Calls of this node that wait for an answer, and requests that it has to answer.

@@ -1,9 +1,10 @@
 //! Bytes and frames in and out, by channel.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, ConnectionId, NodeId};
 
 use crate::driver::connections::Connection;
@@ -62,7 +63,7 @@ pub(crate) struct Traffic(Mutex<State>);
 struct State {
     open: HashMap<ConnectionId, Arc<Connection>, BuildIdHasher>,
     /// What ended connections have carried.
-    ended: BTreeMap<ChannelId, ChannelTraffic>,
+    ended: OrderedMap<ChannelId, ChannelTraffic>,
 }
 
 impl Traffic {
@@ -73,9 +74,11 @@ impl Traffic {
     }
 
     /// The traffic of each channel, and the bytes that wait for each peer.
-    pub(crate) fn read(&self) -> (BTreeMap<ChannelId, ChannelTraffic>, BTreeMap<NodeId, usize>) {
+    pub(crate) fn read(
+        &self,
+    ) -> (OrderedMap<ChannelId, ChannelTraffic>, OrderedMap<NodeId, usize>) {
         let state = self.0.lock();
-        let (mut channels, mut queued) = (state.ended.clone(), BTreeMap::new());
+        let (mut channels, mut queued) = (state.ended.clone(), OrderedMap::new());
         for connection in state.open.values() {
             let Some(lane) = connection.lane() else { continue };
             let (channel, waiting) =

@@ -1,6 +1,5 @@
 //! The task that owns the protocol. It never waits for a peer.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use partisan_proto::erlang::{
     Action, Answer, Command, CommandError, Delivery, Event, Message, MonitorId, Node, Notification,
     Outbox,
 };
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CloseReason, ConnectionId, Instant, OpenError, Ticket};
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
@@ -121,11 +121,11 @@ pub(super) struct EventLoop {
 /// What the event loop keeps for the node.
 #[derive(Default)]
 pub(super) struct State {
-    links: BTreeMap<ConnectionId, Link>,
-    dialing: BTreeMap<ConnectionId, AbortHandle>,
-    mailboxes: BTreeMap<String, mpsc::Sender<Received>>,
-    replies: BTreeMap<Ticket, oneshot::Sender<Done>>,
-    monitors: BTreeMap<MonitorId, oneshot::Sender<Term>>,
+    links: OrderedMap<ConnectionId, Link>,
+    dialing: OrderedMap<ConnectionId, AbortHandle>,
+    mailboxes: OrderedMap<String, mpsc::Sender<Received>>,
+    replies: OrderedMap<Ticket, oneshot::Sender<Done>>,
+    monitors: OrderedMap<MonitorId, oneshot::Sender<Term>>,
     /// The messages that the present event brought.
     deliveries: Deliveries,
     closing: JoinSet<()>,

@@ -1,10 +1,10 @@
 //! The state of a node at one moment.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::processes::overview::{Mailboxes, Total};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, ChannelName, Config, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -131,9 +131,9 @@ fn peers(
     view: &View,
     others: Vec<NodeId>,
     status: Option<&Status>,
-    queued: &BTreeMap<NodeId, usize>,
+    queued: &OrderedMap<NodeId, usize>,
 ) -> Vec<Peer> {
-    let specs: BTreeMap<_, _> =
+    let specs: OrderedMap<_, _> =
         view.members.iter().map(|member| (member.spec.id(), &member.spec)).collect();
     let peer = |id: NodeId| {
         let info = status.and_then(|status| status.peers.get(&id));

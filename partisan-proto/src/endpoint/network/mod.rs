@@ -4,7 +4,7 @@
 mod faults;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::rc::Rc;
 use alloc::vec;
@@ -19,6 +19,7 @@ use super::{Endpoint, EndpointEvent, EndpointOptions, Io, StartError};
 use crate::interface::Snapshot;
 use crate::membership::Manager;
 use crate::node::NodeOptions;
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     Address, ConfigError, ConnectionId, Duration, Instant, NodeName, OpenError, Seed,
 };
@@ -34,7 +35,7 @@ const SOCKET_BYTES: usize = 64 << 10;
 pub struct Network {
     now: Instant,
     machines: Vec<Machine>,
-    sockets: BTreeMap<SocketId, Socket>,
+    sockets: OrderedMap<SocketId, Socket>,
     /// How many bytes all endpoints have written.
     pub(crate) written: u64,
     pub(super) manager: Option<MakeManager>,

@@ -1,10 +1,10 @@
 //! The contacts that a provider has named: which of them to join next, and when.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::{Finding, MAX_FOUND, NodeState};
 use crate::interface::Contact;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Address, Duration, Instant, NodeId, NodeName, NodeSpec};
 
 /// The time between two joins while the node is alone.
@@ -77,8 +77,8 @@ impl Contacts {
     /// Notes which contacts are this node or one of its members.
     pub(super) fn compare(&mut self, now: Instant, node: &NodeState<'_>) {
         let specs = node.members.iter().map(|member| &member.spec);
-        let members: BTreeSet<NodeId> = specs.clone().map(|spec| spec.id()).collect();
-        let addresses: BTreeMap<&Address, NodeId> =
+        let members: OrderedSet<NodeId> = specs.clone().map(|spec| spec.id()).collect();
+        let addresses: OrderedMap<&Address, NodeId> =
             specs.flat_map(|spec| spec.addresses().iter().map(|at| (at, spec.id()))).collect();
         for (contact, state) in &mut self.all {
             let by_name = contact.name.as_ref().map(NodeName::id).filter(|id| members.contains(id));

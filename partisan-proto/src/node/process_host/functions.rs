@@ -1,7 +1,6 @@
 //! What a host offers to callers: its processes, functions by name, and programs to spawn.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::fmt;
 
@@ -16,6 +15,7 @@ use crate::node::built_in::{self, RemoteSpawn, Served, SpawnRequest, Tags};
 use crate::processes::call::{Take, Turn};
 use crate::processes::host::{NameRefused, catch_as_failure};
 use crate::processes::{Actor, Input};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Failure, ProcessName, ReplyTo, Serial};
 
 /// A function that nodes may call by name. It runs in the driver's thread, so it must be short. Slow
@@ -27,8 +27,8 @@ pub type Function = Box<dyn FnMut(Bytes) -> Result<Bytes, Failure> + Send>;
 pub type Spawnable = Arc<dyn Fn(&[u8]) -> Result<Box<dyn Actor>, Failure> + Send + Sync>;
 
 pub(super) struct Functions {
-    functions: BTreeMap<ProcessName, Function>,
-    spawnables: BTreeMap<ProcessName, Spawnable>,
+    functions: OrderedMap<ProcessName, Function>,
+    spawnables: OrderedMap<ProcessName, Spawnable>,
     tags: Tags,
 }
 
@@ -189,7 +189,7 @@ impl ProcessHost {
 impl Functions {
     pub(super) fn new(node: &Node) -> Self {
         let tags = Bounded::from_first(node.spec().tags().iter().cloned());
-        Self { functions: BTreeMap::new(), spawnables: BTreeMap::new(), tags }
+        Self { functions: OrderedMap::new(), spawnables: OrderedMap::new(), tags }
     }
 }
 
@@ -200,7 +200,7 @@ impl fmt::Debug for Functions {
 }
 
 fn offer<T>(
-    offers: &mut BTreeMap<ProcessName, T>,
+    offers: &mut OrderedMap<ProcessName, T>,
     name: ProcessName,
     offer: T,
 ) -> Result<(), NameRefused> {

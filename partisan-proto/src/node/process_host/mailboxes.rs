@@ -1,7 +1,7 @@
 //! The mailboxes of a host: of its processes, and of the application. [`Admission`] decides what each
 //! accepts.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::{Head, HostEvent, HostOptions, ProcessHost};
@@ -10,13 +10,14 @@ use crate::node::Node;
 use crate::processes::host::{Directory, NameRefused, Queued};
 use crate::processes::mailbox::{Admission, Arrival, FlowControl, INBOX_GRACE, Load, Sender};
 use crate::processes::{Input, Offer};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Instant, ProcessId, ProcessName, Serial};
 use crate::wire::Destination;
 
 #[derive(Debug)]
 pub(super) struct Mailboxes {
     pub(super) directory: Directory<Key>,
-    pub(super) all: BTreeMap<Key, Mailbox>,
+    pub(super) all: OrderedMap<Key, Mailbox>,
     last_named: u64,
     pub(super) flow: FlowControl,
     /// The effects that may find room now.

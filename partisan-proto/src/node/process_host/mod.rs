@@ -46,7 +46,7 @@ pub use functions::{Function, Spawnable};
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::task::{Context, Waker};
 
@@ -60,6 +60,7 @@ use crate::processes::behaviour::{Report, TimeOfDay};
 use crate::processes::host::{Catch, Intake, Place, ReportLimit, Runner, Step, Stop, catch_panic};
 use crate::processes::mailbox::{Load, OVERFLOW_BYTES};
 use crate::processes::{Actor, ActorContext, Effect, Input};
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::rtt::RttEstimator;
 use crate::types::{
     CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Ticket,
@@ -81,7 +82,7 @@ pub struct ProcessHost {
     time_of_day: TimeOfDay,
     rtt: RttEstimator,
     last_serial: u64,
-    processes: BTreeMap<Serial, Process>,
+    processes: OrderedMap<Serial, Process>,
     mailboxes: Mailboxes,
     functions: Functions,
     counters: HostCounters,
@@ -96,7 +97,7 @@ pub struct ProcessHost {
     /// The processes for which [`HostEvent::Ready`] is due.
     ready: VecDeque<Serial>,
     /// The actors that [wait](Actor::is_waiting) for something outside their context.
-    resumable: BTreeSet<Serial>,
+    resumable: OrderedSet<Serial>,
     /// One entry for each effect to try again. Processes take turns, and each tries its oldest.
     turns: VecDeque<Serial>,
     /// The effects that wait for a peer, the longest first, and when they are tried again at the latest.
@@ -107,9 +108,9 @@ pub struct ProcessHost {
     /// The forwarder that the server of topics has last sent a publication to.
     forwarder: Option<(NodeId, Destination)>,
     routes_version: u64,
-    without_signal_room: BTreeSet<NodeId>,
+    without_signal_room: OrderedSet<NodeId>,
     /// When the output of each process must be polled.
-    deadlines: BTreeSet<(Instant, Serial)>,
+    deadlines: OrderedSet<(Instant, Serial)>,
     /// The grace of the stop that begins after the hand-over.
     handing_over: Option<Duration>,
     is_stopping: bool,
@@ -241,7 +242,7 @@ impl ProcessHost {
             time_of_day: TimeOfDay::default(),
             rtt: node.rtt_estimator(),
             last_serial: Serial::NODE.0,
-            processes: BTreeMap::new(),
+            processes: OrderedMap::new(),
             mailboxes: Mailboxes::new(now, me, &options),
             functions: Functions::new(node),
             counters: HostCounters::default(),
@@ -251,15 +252,15 @@ impl ProcessHost {
             spare: Vec::new(),
             awaited: VecDeque::new(),
             ready: VecDeque::new(),
-            resumable: BTreeSet::new(),
+            resumable: OrderedSet::new(),
             turns: VecDeque::new(),
             blocked: Vec::new(),
             retry_at: None,
             held: HeldSenders::default(),
             forwarder: None,
             routes_version: node.routes().version(),
-            without_signal_room: BTreeSet::new(),
-            deadlines: BTreeSet::new(),
+            without_signal_room: OrderedSet::new(),
+            deadlines: OrderedSet::new(),
             handing_over: None,
             is_stopping: false,
             is_retiring: false,

@@ -8,13 +8,13 @@
 //! to nodes that know nothing of aliases.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
 use super::is_service;
 use super::stop::Role;
 use crate::interface::{Alias, Command, Event, Signal};
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{CommandError, Incarnation, ProcessName, Serial};
 use crate::wire::{Destination, ProcessAt};
 
@@ -28,10 +28,10 @@ use crate::wire::{Destination, ProcessAt};
 #[derive(Debug)]
 pub struct Directory<M> {
     birth: Incarnation,
-    processes: BTreeMap<Serial, Listed<M>>,
+    processes: OrderedMap<Serial, Listed<M>>,
     /// Each name with its process, or with `None` for a mailbox of the application.
-    names: BTreeMap<Box<str>, (Option<Serial>, M)>,
-    names_by_process: BTreeSet<(Serial, Box<str>)>,
+    names: OrderedMap<Box<str>, (Option<Serial>, M)>,
+    names_by_process: OrderedSet<(Serial, Box<str>)>,
 }
 
 #[derive(Debug)]
@@ -73,9 +73,9 @@ impl<M: Clone> Directory<M> {
     pub const fn new(birth: Incarnation) -> Self {
         Self {
             birth,
-            processes: BTreeMap::new(),
-            names: BTreeMap::new(),
-            names_by_process: BTreeSet::new(),
+            processes: OrderedMap::new(),
+            names: OrderedMap::new(),
+            names_by_process: OrderedSet::new(),
         }
     }
 
@@ -225,7 +225,7 @@ impl<M: Clone> Directory<M> {
     /// The names that sort after this one, for a pass in several parts. Each has its mailbox if that is
     /// one of the application.
     pub fn names_after(&self, last: &str) -> impl Iterator<Item = (&str, Option<&M>)> {
-        let later = self.names.range::<str, _>((Bound::Excluded(last), Bound::Unbounded));
+        let later = self.names.range::<str>((Bound::Excluded(last), Bound::Unbounded));
         later.map(|(name, (process, mailbox))| (&**name, process.is_none().then_some(mailbox)))
     }
 

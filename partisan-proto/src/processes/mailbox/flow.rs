@@ -1,12 +1,13 @@
 //! What the mailboxes of a node share: the budget for overflow, and the way to the node.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 
 use super::Sender;
 use crate::interface::Event;
 use crate::types::NodeId;
+use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
 use crate::wire::ReceiverId;
 
@@ -25,7 +26,7 @@ pub struct FlowControl {
     overflow: usize,
     /// How many mailboxes hold each peer. The subscriptions to one handler are one receiver for the
     /// peer, so it goes on only when all of them have room.
-    holders: BTreeMap<(NodeId, ReceiverId), usize>,
+    holders: OrderedMap<(NodeId, ReceiverId), usize>,
     requests: VecDeque<FlowRequest>,
 }
 
@@ -44,7 +45,7 @@ impl FlowControl {
         Self {
             overflow_max: overflow_bytes,
             overflow: 0,
-            holders: BTreeMap::new(),
+            holders: OrderedMap::new(),
             requests: VecDeque::new(),
         }
     }

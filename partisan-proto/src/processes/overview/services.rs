@@ -1,6 +1,5 @@
 //! What the servers of the library tell about themselves.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::counts::{GroupCounts, TopicCounts};
 use super::{KeyedCalls, KeyedDetails, rank};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, NodeId};
 
 /// The most topics whose losses a server remembers. The one with the oldest loss gives way.
@@ -88,7 +88,7 @@ pub(crate) struct Losses {
     missed: u64,
     gaps: u64,
     /// For each topic: the time of its last loss, its missed publications and its gaps.
-    by_topic: BTreeMap<String, (Instant, u64, u64)>,
+    by_topic: OrderedMap<String, (Instant, u64, u64)>,
 }
 
 /// The leases of one node.

@@ -1,8 +1,9 @@
 //! Remembers the remote processes that a local monitor has reported as down.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 
 use crate::interface::{Action, Notification, Signal};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, ExitReason, Instant, NodeId, ProcessId, Serial, Target};
 
 /// The maximum number of processes that a node remembers. One more replaces the oldest.
@@ -21,7 +22,7 @@ const DISCONNECTED_TIME: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Downs {
     /// Each process with the time until which it counts as down, or `None` if it has ended.
-    until: BTreeMap<ProcessId, Option<Instant>>,
+    until: OrderedMap<ProcessId, Option<Instant>>,
     /// The keys of `until`, oldest first, for eviction.
     order: VecDeque<ProcessId>,
 }

@@ -4,13 +4,12 @@
 //! have changed. So a follower that stops reading costs at most two entries per member, blocks no
 //! other process, and gets the current state when it resumes.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-
 use super::records::Records;
 use super::values::{Member, Values};
 use super::{MemberChange, Place};
 use crate::processes::retry::Retry;
 use crate::processes::{ActorContext, Offer};
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ChannelId, ProcessId, ProcessName, Serial};
 
 /// A process of this node, and the group that it follows.
@@ -18,16 +17,16 @@ pub(super) type Follower = (ProcessName, Serial);
 
 /// The processes with an undelivered update, each with whether the follower believes it to be a
 /// member.
-type Updates = BTreeMap<ProcessId, bool>;
+type Updates = OrderedMap<ProcessId, bool>;
 
 /// The followers of all groups.
 #[derive(Debug, Default)]
 pub(super) struct Followers {
-    updates: BTreeMap<Follower, Updates>,
+    updates: OrderedMap<Follower, Updates>,
     /// The followers with updates since the last [`Followers::flush`].
-    due: BTreeSet<Follower>,
+    due: OrderedSet<Follower>,
     /// The followers whose mailboxes were full.
-    blocked: BTreeSet<Follower>,
+    blocked: OrderedSet<Follower>,
     retry: Retry,
 }
 
@@ -107,9 +106,7 @@ fn flush_one(
     (group, to): &Follower,
     updates: &mut Updates,
 ) {
-    while let Some(mut entry) = updates.first_entry() {
-        let process = *entry.key();
-        let was_member = *entry.get();
+    while let Some((&process, &was_member)) = updates.first_key_value() {
         let is_member = records.joined_at(Place::Group(group.clone()), process).is_some();
         let change = match (was_member, values.get(&(group.clone(), process)).cloned()) {
             (false, value) => MemberChange::Joined(process, value),
@@ -125,9 +122,9 @@ fn flush_one(
         // The member left and rejoined without a value. Report both steps, so that the follower
         // drops the old value.
         if is_member && matches!(change, MemberChange::Left(_)) {
-            entry.insert(false);
+            updates.insert(process, false);
         } else {
-            entry.remove();
+            updates.pop_first();
         }
     }
 }

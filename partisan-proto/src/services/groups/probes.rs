@@ -4,13 +4,13 @@
 //! with each message for an unreachable node. So the first sender makes the server probe the node.
 //! Senders wait briefly for the answer, and skip the node for as long as there is none.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::exchange::Task;
 use super::{GroupServer, MAX_WAITING, MemberReply, MemberRequest, RecordState};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Caller;
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, NodeId, ProcessName};
 
 /// How long senders wait for the answer.
@@ -20,7 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 #[derive(Debug, Default)]
 pub(super) struct Probes {
     /// Each node with the state of its record at the end of the session.
-    suspected: BTreeMap<NodeId, (RecordState, Probe)>,
+    suspected: OrderedMap<NodeId, (RecordState, Probe)>,
     waiting: Vec<(MemberRequest, Caller<MemberReply>)>,
     /// Whether a request that waits may have an answer now.
     has_changed: bool,

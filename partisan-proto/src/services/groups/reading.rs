@@ -4,7 +4,6 @@
 //! behind a lock can answer them on the caller's thread. Each takes time linear in the size of its
 //! answer and logarithmic in the number of members.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::messages::{GroupDigest, offers_name};
@@ -14,16 +13,17 @@ use super::{
     GROUP_NAMES, GroupCounts, GroupServer, MemberReply, MemberRequest, Place, Recipient,
     TOPIC_GROUP,
 };
+use crate::types::ordered::OrderedMap;
 use crate::types::{NodeId, ProcessId, ProcessName};
 
 /// How many members each group has on each node, and its forwarders.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
     /// For each group, the hash of its name and the number of members on each node.
-    by_group: BTreeMap<ProcessName, (GroupDigest, BTreeMap<NodeId, usize>)>,
+    by_group: OrderedMap<ProcessName, (GroupDigest, OrderedMap<NodeId, usize>)>,
     /// An index of the announced forwarders, so that sending to a group need not format their
     /// names.
-    forwarders: BTreeMap<(GroupDigest, NodeId), ProcessId>,
+    forwarders: OrderedMap<(GroupDigest, NodeId), ProcessId>,
     members: usize,
     local_members: usize,
 }
@@ -43,7 +43,7 @@ impl Sizes {
         }
         let step =
             |size: &mut usize| *size = size.saturating_add_signed(if joined { 1 } else { -1 });
-        let new = || (GroupDigest::of(group), BTreeMap::new());
+        let new = || (GroupDigest::of(group), OrderedMap::new());
         let (_, nodes) = self.by_group.entry(group.clone()).or_insert_with(new);
         let size = nodes.entry(node).or_default();
         step(size);

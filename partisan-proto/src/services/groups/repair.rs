@@ -5,13 +5,13 @@
 //! the relay may flood the request and every node may have the same gap. That is only the fallback
 //! for when a peer cannot serve the data, because it runs no group server or one before 0.1.3.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::exchange::{Task, next_in_turn};
 use super::messages::{MemberMessage, NodeValues, ValuesRequest};
 use super::{GroupServer, RecordState};
 use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, NodeId};
 
 /// The initial backoff between requests, which grows by half of this with each attempt. It is also
@@ -26,7 +26,7 @@ const MAX_OWNERS: usize = 256;
 /// The nodes of which this server lacks changes or values.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
-    by_node: BTreeMap<NodeId, Gap>,
+    by_node: OrderedMap<NodeId, Gap>,
     /// The neighbor that was asked last.
     asked: Option<NodeId>,
 }
@@ -111,12 +111,12 @@ impl GroupServer {
         &mut self,
         cx: &ActorContext<'_>,
         source: Option<NodeId>,
-    ) -> BTreeMap<NodeId, Requests> {
+    ) -> OrderedMap<NodeId, Requests> {
         let me = cx.me().node;
         let now = cx.now();
         let due = self.gaps.by_node.iter().filter(|(_, gap)| gap.due <= now).map(|(node, _)| *node);
         let due: Vec<_> = due.collect();
-        let mut all = BTreeMap::<NodeId, Requests>::new();
+        let mut all = OrderedMap::<NodeId, Requests>::new();
         let can_gossip = |node: &NodeId| self.records.can_gossip(*node);
         let source = source.filter(can_gossip);
         // Until its greeting a server may not know which releases its peers run, and would relay

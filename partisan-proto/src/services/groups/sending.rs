@@ -10,7 +10,7 @@
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -25,6 +25,7 @@ use crate::processes::offer::ROOM_NUMBER;
 use crate::processes::retry::Retry;
 use crate::processes::{Actor, ActorContext, Input, Offer};
 use crate::services::receiver_poll::ReceiverPoll;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ChannelId, ExitReason, NodeId, ProcessId, ProcessName, Serial};
 
 /// The maximum number of groups that have a forwarder on one node. Forwarders count as processes of
@@ -114,9 +115,9 @@ pub(super) fn offer_to_all(
 #[derive(Debug, Default)]
 pub(super) struct Forwarders {
     /// The forwarder of each group, and the monitor on it.
-    by_group: BTreeMap<ProcessName, (ProcessId, u64)>,
-    by_monitor: BTreeMap<u64, (ProcessName, ProcessId)>,
-    serials: BTreeSet<Serial>,
+    by_group: OrderedMap<ProcessName, (ProcessId, u64)>,
+    by_monitor: OrderedMap<u64, (ProcessName, ProcessId)>,
+    serials: OrderedSet<Serial>,
 }
 
 impl Forwarders {
@@ -187,7 +188,7 @@ pub(super) struct Forwarder {
     /// themselves.
     monitor: u64,
     group: ProcessName,
-    members: BTreeSet<Serial>,
+    members: OrderedSet<Serial>,
     /// The copies of the last message that wait for a full mailbox. No new message is taken meanwhile.
     blocked: Vec<Offer>,
     retry: Retry,
@@ -196,7 +197,7 @@ pub(super) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(super) fn new(server: ProcessId, group: ProcessName, members: BTreeSet<Serial>) -> Self {
+    pub(super) fn new(server: ProcessId, group: ProcessName, members: OrderedSet<Serial>) -> Self {
         Self {
             server,
             monitor: 0,

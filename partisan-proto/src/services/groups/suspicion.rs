@@ -29,7 +29,6 @@
 //! full mesh there may be no newer heartbeats to contradict it. So a server does not immediately
 //! believe the death of a node to which it is connected.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
@@ -39,6 +38,7 @@ use super::{GroupNews, GroupServer, RecordState};
 use crate::interface::Spread;
 use crate::processes::ActorContext;
 use crate::processes::host::report_death;
+use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Instance, NodeId};
 
 /// How long a server waits for a reconnect before it spends a broadcast on a closed session.
@@ -58,7 +58,7 @@ const MAX_SLOT: u32 = 32;
 
 /// The suspected nodes.
 #[derive(Debug, Default)]
-pub(super) struct Suspicions(BTreeMap<NodeId, Suspicion>);
+pub(super) struct Suspicions(OrderedMap<NodeId, Suspicion>);
 
 #[derive(Debug)]
 struct Suspicion {

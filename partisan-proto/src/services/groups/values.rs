@@ -14,12 +14,12 @@
 //! Servers of 0.1.2 neither broadcast nor number their values. Other servers fetch values directly
 //! from them, and they fetch directly from each owner.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::messages::{MemberValue, NodeValues, ValuesRequest, values_name};
 use super::records::{Change, Records};
 use super::{MAX_VALUE_BYTES, Place, Value};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Instant, NodeId, ProcessId, ProcessName};
 
 /// A soft limit on the size of an answer, in bytes. The last value may exceed it.
@@ -32,15 +32,15 @@ pub(super) type Member = (ProcessName, ProcessId);
 #[derive(Debug, Default)]
 pub(super) struct Values {
     /// Each value with its sequence number. The number is zero for a value from a server of 0.1.2.
-    by_member: BTreeMap<Member, (Value, u64)>,
+    by_member: OrderedMap<Member, (Value, u64)>,
     /// The members by their node and the number of their value.
-    by_number: BTreeMap<(NodeId, u64), Member>,
+    by_number: OrderedMap<(NodeId, u64), Member>,
     /// This node. It is set with the first local value.
     own: Option<NodeId>,
     /// The total size of the local values.
     own_bytes: usize,
     /// For each other node, the sequence number up to which all its values have arrived.
-    known: BTreeMap<NodeId, u64>,
+    known: OrderedMap<NodeId, u64>,
 }
 
 impl Values {

@@ -1,16 +1,15 @@
 //! A timer queue, which multiplexes many deadlines of an actor onto one timer of its node.
 
-use alloc::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use crate::processes::ActorContext;
 use crate::types::Instant;
+use crate::types::ordered::OrderedSet;
 
 /// Tasks ordered by due time. After each input, the actor calls [`Agenda::take`] until it returns `None`.
 #[derive(Debug)]
 pub(super) struct Agenda<T> {
-    tasks: BTreeSet<(Instant, T)>,
+    tasks: OrderedSet<(Instant, T)>,
     alarm: Alarm,
 }
 
@@ -20,7 +19,7 @@ pub(super) struct Alarm(Option<(Instant, u64)>);
 
 impl<T: Ord> Agenda<T> {
     pub(super) const fn new() -> Self {
-        Self { tasks: BTreeSet::new(), alarm: Alarm(None) }
+        Self { tasks: OrderedSet::new(), alarm: Alarm(None) }
     }
 
     pub(super) fn add(&mut self, at: Instant, task: T) {

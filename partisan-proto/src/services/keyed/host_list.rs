@@ -8,7 +8,6 @@
 //! runs no group server. Such a router is declared dead by any other that cannot reach it, and
 //! refutes that with a higher version if it is alive.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -22,6 +21,7 @@ use crate::processes::ActorContext;
 use crate::processes::marked::Mark;
 use crate::processes::overview::Role;
 use crate::services::groups::directory::{Directory, Service, Update};
+use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Duration, HandlerId, Instant, NodeId, ProcessId, ProcessName};
 
 /// The broadcast handler of [`HostNews`].
@@ -48,10 +48,10 @@ pub(super) struct HostList {
     /// Whether this router has ever been in the directory.
     was_enlisted: bool,
     /// The router of each node, with the time at which its listing last changed.
-    listed: BTreeMap<NodeId, (Listing, Instant)>,
+    listed: OrderedMap<NodeId, (Listing, Instant)>,
     /// The newest listing of each router in which it is not a host. Broadcast caches replay old
     /// lists to a new node, in any order, and `listed` has room for only one router of each node.
-    non_hosts: BTreeMap<ProcessId, (Listing, Instant)>,
+    non_hosts: OrderedMap<ProcessId, (Listing, Instant)>,
     /// The changes for the next broadcast.
     news: Vec<Listing>,
     /// When the last list came. `None` before the first.
@@ -119,8 +119,8 @@ impl HostList {
             directory: Directory::default(),
             enlist_at: None,
             was_enlisted: false,
-            listed: BTreeMap::new(),
-            non_hosts: BTreeMap::new(),
+            listed: OrderedMap::new(),
+            non_hosts: OrderedMap::new(),
             news: Vec::new(),
             listed_at: None,
             asked_at: None,

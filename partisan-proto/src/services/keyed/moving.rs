@@ -7,11 +7,11 @@
 //! A shard does not pause while a handler has already run for longer than a pause would last. So a slow handler
 //! delays the move, but not the other keys. Pauses grow with the time waited, so every shard moves eventually.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::shared::{Gate, Permit};
 use super::slot::Slot;
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, Serial};
 
 /// The length of the first pauses.
@@ -52,7 +52,11 @@ impl Move {
     }
 
     /// Decides what to do about the busy servers. Returns `None` if the shard can move now.
-    pub(super) fn plan(&mut self, now: Instant, servers: &BTreeMap<Serial, Slot>) -> Option<Plan> {
+    pub(super) fn plan(
+        &mut self,
+        now: Instant,
+        servers: &OrderedMap<Serial, Slot>,
+    ) -> Option<Plan> {
         self.has_planned = true;
         let mut busy: Vec<(Serial, Instant)> = servers
             .iter()

@@ -1,7 +1,6 @@
 //! Reports calls between keyed servers that time out, because they may be deadlocked in a cycle.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::format;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use super::{KEYED_PREFIX, KeyedError};
 use crate::interface::{ProcessAct, Server, Signal};
 use crate::processes::behaviour::{Never, Report};
 use crate::processes::{ActorContext, Effect};
+use crate::types::ordered::OrderedMap;
 use crate::types::{ProcessName, Target, read_flat};
 
 /// The keyed calls that one keyed server has in flight. Allocated lazily, because most servers make none.
@@ -20,7 +20,7 @@ pub(super) struct NestedCalls(Option<Box<InFlight>>);
 
 /// The router and the request of each call, by its number.
 #[derive(Debug, Default)]
-struct InFlight(BTreeMap<u64, (ProcessName, Bytes)>);
+struct InFlight(OrderedMap<u64, (ProcessName, Bytes)>);
 
 impl NestedCalls {
     pub(super) const fn new() -> Self {

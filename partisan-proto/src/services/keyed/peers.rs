@@ -3,7 +3,6 @@
 //! A *router* is the process that routes a node's calls to keyed servers. Its *presence* is the
 //! versioned role that it announces. A *host* is a router that takes shards.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -16,6 +15,7 @@ use super::standby::RecentStarts;
 use crate::interface::{NodeFilter, ReachNews, Server, Signal};
 use crate::processes::ActorContext;
 use crate::processes::overview::Role;
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     CallError, CloseReason, CommandError, Duration, Failure, Instant, NodeId, ProcessId,
     ProcessName, ReachError, read_whole,
@@ -35,13 +35,13 @@ pub(super) struct Peers {
     name: ProcessName,
     pub(super) me: Presence,
     /// The neighbors, each with its router if it has one.
-    neighbors: BTreeMap<NodeId, Option<Peer>>,
+    neighbors: OrderedMap<NodeId, Option<Peer>>,
     host_list: Option<HostList>,
     recent_starts: RecentStarts,
     /// The nodes that had a session on demand when this one began to leave. Their calls may be in flight.
     callers: Vec<NodeId>,
     /// The calls to other routers that are in flight, by their numbers.
-    calls: BTreeMap<u64, (NodeId, Purpose)>,
+    calls: OrderedMap<u64, (NodeId, Purpose)>,
     probes: Agenda<NodeId>,
     /// When the last of these calls ended.
     settled_at: Instant,
@@ -71,11 +71,11 @@ impl Peers {
         Self {
             name,
             me: Presence { router: cx.me(), version: Presence::FIRST_VERSION, role },
-            neighbors: BTreeMap::new(),
+            neighbors: OrderedMap::new(),
             host_list: None,
             recent_starts: RecentStarts::default(),
             callers: Vec::new(),
-            calls: BTreeMap::new(),
+            calls: OrderedMap::new(),
             probes: Agenda::new(),
             settled_at: Instant::ZERO,
             has_changed: false,

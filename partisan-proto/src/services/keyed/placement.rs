@@ -9,7 +9,6 @@
 //! - A host rebalances only when the set of hosts changes.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -27,6 +26,7 @@ use super::{KeyedError, KeyedOptions, ShardId};
 use crate::interface::{Signal, SpawnOptions};
 use crate::processes::ActorContext;
 use crate::processes::overview::{Role, Router};
+use crate::types::ordered::OrderedMap;
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId};
 
 /// How long nodes may take to agree on the hosts. A longer gap between two lookups restarts the
@@ -44,9 +44,9 @@ pub(super) struct Placement {
     /// Whether this node reaches a quorum of voters.
     standing: Standing,
     pub(super) standby: Standby,
-    shards: BTreeMap<ShardId, ProcessId>,
+    shards: OrderedMap<ShardId, ProcessId>,
     /// For the shards of other hosts: the first and the last time at which this node was asked.
-    asked: BTreeMap<ShardId, (Instant, Instant)>,
+    asked: OrderedMap<ShardId, (Instant, Instant)>,
     /// Whether an operator has told this node to give up its shards.
     is_drained: bool,
     is_leaving: bool,
@@ -70,8 +70,8 @@ impl Placement {
             shares: Shares::default(),
             standing: Standing::default(),
             standby,
-            shards: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            shards: OrderedMap::new(),
+            asked: OrderedMap::new(),
             is_drained: false,
             is_leaving: false,
             serves_until: None,

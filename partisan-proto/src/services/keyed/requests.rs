@@ -5,7 +5,6 @@ pub(super) mod hedge;
 mod route;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -26,6 +25,7 @@ use super::{
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
 use crate::processes::overview::CallStats;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
 
 /// The bounds of the exponential backoff between retries.
@@ -50,17 +50,17 @@ pub(super) struct Requests {
     /// The caller that is excluded from `stats`, because the driver counts its calls.
     pub(super) uncounted: Option<ProcessId>,
     gauge: Gauge,
-    entries: BTreeMap<u64, Entry>,
+    entries: OrderedMap<u64, Entry>,
     last_entry: u64,
     /// The entries that only start their server, once.
-    restarts: BTreeSet<u64>,
+    restarts: OrderedSet<u64>,
     /// The number of entries that have a call.
     calls: usize,
     /// The total size of their payloads.
     bytes: usize,
-    routes: BTreeMap<ShardId, Route>,
+    routes: OrderedMap<ShardId, Route>,
     /// What the open calls and monitors are for, by their numbers.
-    open: BTreeMap<u64, Open>,
+    open: OrderedMap<u64, Open>,
     agenda: Agenda<Task>,
     /// A shard whose lookup has just failed for lack of a quorum, until that is reported.
     wait: Option<ShardId>,
@@ -120,13 +120,13 @@ impl Requests {
             stats: CallStats::default(),
             uncounted: None,
             gauge,
-            entries: BTreeMap::new(),
+            entries: OrderedMap::new(),
             last_entry: 0,
-            restarts: BTreeSet::new(),
+            restarts: OrderedSet::new(),
             calls: 0,
             bytes: 0,
-            routes: BTreeMap::new(),
-            open: BTreeMap::new(),
+            routes: OrderedMap::new(),
+            open: OrderedMap::new(),
             agenda: Agenda::new(),
             wait: None,
             is_sweeping: false,

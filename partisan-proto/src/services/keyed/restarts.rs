@@ -4,7 +4,6 @@
 //! that they do not crowd out starts for which a caller waits. A router whose node is leaving has no time for that,
 //! and transfers the keys to another host. If all hosts refuse, as those before 0.1.4 do, it restarts what it can.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -14,6 +13,7 @@ use super::requests::Requests;
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
 use crate::processes::overview::Role;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ProcessId, read_whole};
 
 /// How many keys the router locates at once.
@@ -25,9 +25,9 @@ const MAX_KEYS: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Restarts {
-    queued: BTreeSet<String>,
+    queued: OrderedSet<String>,
     /// The keys that another router was asked to take, by the number of the call.
-    transfers: BTreeMap<u64, (ProcessId, Vec<String>)>,
+    transfers: OrderedMap<u64, (ProcessId, Vec<String>)>,
     /// The routers to which a transfer has failed.
     refusing: Vec<ProcessId>,
 }

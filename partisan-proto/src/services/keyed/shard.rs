@@ -15,7 +15,6 @@ mod starts;
 mod stops;
 
 use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -37,6 +36,7 @@ use crate::processes::description::Description;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::services::leases::{Clocks, FenceRequest, LeaseCall, LeaseReply, LeaseServer, Offset};
 use crate::services::library_call::call_as_library;
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     CommandError, Duration, ExitReason, Failure, Instant, ProcessId, ProcessName, ReplyTo, Serial,
     Target,
@@ -82,12 +82,12 @@ pub(super) struct Shard {
     fence: u64,
     /// How many servers this process has started.
     activations: u64,
-    servers: BTreeMap<Serial, Slot>,
-    keys: BTreeMap<String, Serial>,
-    pending: BTreeMap<String, PendingStart>,
+    servers: OrderedMap<Serial, Slot>,
+    keys: OrderedMap<String, Serial>,
+    pending: OrderedMap<String, PendingStart>,
     queued: QueuedTickets,
     /// Recent start failures by key. Callers get the cached error until the backoff ends.
-    failures: BTreeMap<String, KeyedError>,
+    failures: OrderedMap<String, KeyedError>,
     /// Whether a router has sent a request since the last check of the lease.
     was_asked: bool,
     /// When a router last sent a request.
@@ -141,7 +141,7 @@ enum Task {
 /// The actions that wait for admission, by ticket number.
 #[derive(Debug, Default)]
 struct QueuedTickets {
-    purposes: BTreeMap<u64, Queued>,
+    purposes: OrderedMap<u64, Queued>,
     /// Whether this step has dropped a ticket, which may have made room for another.
     has_dropped: bool,
 }
@@ -177,11 +177,11 @@ impl Shard {
             waiters: Waiters::default(),
             fence: 0,
             activations: 0,
-            servers: BTreeMap::new(),
-            keys: BTreeMap::new(),
-            pending: BTreeMap::new(),
+            servers: OrderedMap::new(),
+            keys: OrderedMap::new(),
+            pending: OrderedMap::new(),
             queued: QueuedTickets::default(),
-            failures: BTreeMap::new(),
+            failures: OrderedMap::new(),
             was_asked: true,
             asked_at: now,
             should_move: false,

@@ -11,11 +11,11 @@
 //! becomes ready, because the others are about to follow.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use core::fmt;
 
 use super::agenda::Alarm;
 use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId};
 
 /// A node that has run for this long is not in a crash loop.
@@ -40,7 +40,7 @@ pub(super) struct Standby {
 
 /// The nodes that have started within [`STABLE_AFTER`], and have not begun a graceful shutdown.
 #[derive(Debug, Default)]
-pub(super) struct RecentStarts(BTreeMap<NodeId, Run>);
+pub(super) struct RecentStarts(OrderedMap<NodeId, Run>);
 
 /// One incarnation of a peer, as this node has seen it.
 #[derive(Debug)]

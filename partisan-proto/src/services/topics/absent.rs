@@ -9,8 +9,7 @@
 //! A *gap* tells subscribers that they may have missed an unknown number of publications. A
 //! *goodbye* is the last message of a server that shuts down gracefully.
 
-use alloc::collections::{BTreeMap, BTreeSet};
-
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Incarnation, NodeId, ProcessId};
 
 /// The maximum number of absent nodes that a server remembers. Beyond that it forgets them, and
@@ -20,8 +19,8 @@ pub(super) const MAX_ABSENT: usize = 1 << 16;
 /// The nodes that are unreachable.
 #[derive(Debug, Default)]
 pub(super) struct Absent {
-    nodes: BTreeMap<NodeId, Absence>,
-    members: BTreeSet<NodeId>,
+    nodes: OrderedMap<NodeId, Absence>,
+    members: OrderedSet<NodeId>,
 }
 
 /// Why a node counts as absent.
@@ -81,7 +80,7 @@ impl Absent {
     /// return, so its gap is due now.
     pub(super) fn on_members(
         &mut self,
-        members: &BTreeMap<NodeId, Incarnation>,
+        members: &OrderedMap<NodeId, Incarnation>,
         is_reachable: impl Fn(NodeId) -> bool,
     ) -> bool {
         let before = core::mem::replace(&mut self.members, members.keys().copied().collect());

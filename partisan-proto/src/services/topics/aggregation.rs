@@ -9,11 +9,11 @@
 //! A server learns of a child from the child's report, and forgets the child when a report times
 //! out.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 
 use super::rounds::Report;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, NodeId, ProcessId};
 
@@ -28,9 +28,9 @@ const MAX_ROUNDS: usize = 1 << 10;
 /// The answers that wait in one server.
 #[derive(Debug, Default)]
 pub(super) struct Aggregation {
-    children: BTreeSet<NodeId>,
+    children: OrderedSet<NodeId>,
     /// The rounds in progress, by their sender and their number.
-    rounds: BTreeMap<(ProcessId, u64), Waiting>,
+    rounds: OrderedMap<(ProcessId, u64), Waiting>,
 }
 
 /// The answers to one round that have been collected so far.
@@ -39,7 +39,7 @@ struct Waiting {
     report: Report,
     bytes: usize,
     /// The nodes that have not reported, this one among them.
-    awaited: BTreeSet<NodeId>,
+    awaited: OrderedSet<NodeId>,
     until: Instant,
 }
 

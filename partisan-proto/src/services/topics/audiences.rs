@@ -14,7 +14,6 @@
 //! A *forwarder* is the process that delivers a topic to the subscribers on its node. A *stamp*
 //! names a feed and a sequence number in it.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::hash::Hasher;
 
@@ -25,6 +24,7 @@ use super::table::Table;
 use super::{CopyWay, Draft, MAX_TOPICS, Publication, TopicName, WhenFull, record};
 use crate::interface::{Lane, Send};
 use crate::processes::ActorContext;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ChannelId, NodeId, ProcessId, Serial};
 use crate::wire::{Destination, StableHasher};
 
@@ -43,16 +43,16 @@ pub(super) struct Audiences {
     /// Identifies this server in the stamps that it writes.
     pub(super) run: Run,
     by_topic: Table<Audience>,
-    by_server: BTreeMap<ProcessId, ServerTopics>,
+    by_server: OrderedMap<ProcessId, ServerTopics>,
     history: History,
     /// The topics that may have unconfirmed publications, and wait for the next sweep.
-    active: BTreeSet<TopicName>,
+    active: OrderedSet<TopicName>,
     /// The topics that the current sweep has not reached yet.
-    unswept: BTreeSet<TopicName>,
+    unswept: OrderedSet<TopicName>,
     /// The topics with a publication that the driver has numbered but not sent yet. A watermark
     /// would overtake it and report it as lost. This small set saves a lookup among all topics
     /// after each publication.
-    sending: BTreeSet<TopicName>,
+    sending: OrderedSet<TopicName>,
     /// The identifier of the newest feed.
     feeds: u64,
     /// The number of publications of this node.
@@ -62,7 +62,7 @@ pub(super) struct Audiences {
 /// The topics of one server.
 #[derive(Debug, Default)]
 struct ServerTopics {
-    topics: BTreeSet<TopicName>,
+    topics: OrderedSet<TopicName>,
     /// A hash of their forwarders.
     digest: u64,
     /// Whether one of them was already in the [`History`] when this node learned of it.
@@ -368,8 +368,8 @@ impl Audiences {
     }
 
     /// The watermarks that forwarders have not confirmed, by their server.
-    pub(super) fn unconfirmed(&self) -> BTreeMap<ProcessId, Vec<(Serial, Stamp)>> {
-        let mut watermarks = BTreeMap::<_, Vec<_>>::new();
+    pub(super) fn unconfirmed(&self) -> OrderedMap<ProcessId, Vec<(Serial, Stamp)>> {
+        let mut watermarks = OrderedMap::<_, Vec<_>>::new();
         let audiences =
             self.active.union(&self.unswept).filter_map(|topic| self.by_topic.get(topic));
         for Receiver { server, forwarder, feeds, .. } in audiences.flat_map(|it| &it.forwarders) {

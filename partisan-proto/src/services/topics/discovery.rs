@@ -11,7 +11,6 @@
 //! identify its server. On any node a process can take the server's name, so subscriptions wait
 //! only [`NODE_PATIENCE`] for that answer.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{NODE_PATIENCE, TopicCall, TopicReply, TopicServer};
@@ -19,6 +18,7 @@ use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{AnswerError, Pending, ServerRef};
 use crate::services::groups::directory::Directory;
+use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
 use crate::types::{
     CallError, CommandError, Duration, Failure, Incarnation, Instance, Instant, NodeId, ProcessId,
@@ -33,12 +33,12 @@ const PROVISIONAL_TTL: Duration = Duration::from_secs(25);
 /// The connected nodes, and the known servers.
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
-    connected: BTreeMap<NodeId, Incarnation>,
+    connected: OrderedMap<NodeId, Incarnation>,
     /// The connected nodes that must say whether they have a server.
-    unidentified: BTreeMap<NodeId, Check>,
+    unidentified: OrderedMap<NodeId, Check>,
     pub(super) directory: Directory,
     /// The provisional servers, each with the time at which it expires.
-    provisional: BTreeMap<ProcessId, Instant>,
+    provisional: OrderedMap<ProcessId, Instant>,
 }
 
 /// A pending question to a connected node: which topic server does it run?

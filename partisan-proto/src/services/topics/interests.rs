@@ -1,6 +1,6 @@
 //! This node's *interests*: a versioned log of the topics that have a local subscriber.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::messages::{Batch, Policies};
 use super::{TopicName, WhenFull};
 use crate::types::Serial;
+use crate::types::ordered::OrderedMap;
 
 /// A soft limit on the size of a batch, in bytes. The last change may exceed it.
 const MAX_BATCH_BYTES: usize = 32 << 10;
@@ -18,7 +19,7 @@ const MAX_BATCH_BYTES: usize = 32 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Interests {
     pub(super) version: u64,
-    changes: BTreeMap<u64, (TopicName, Change)>,
+    changes: OrderedMap<u64, (TopicName, Change)>,
     /// The versions of the tombstones, in ascending order.
     tombstones: VecDeque<u64>,
 }

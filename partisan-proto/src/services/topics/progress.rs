@@ -9,10 +9,9 @@
 //!
 //! A skipped copy still uses up its sequence number, so the subscribers learn how many they missed.
 
-use alloc::collections::BTreeMap;
-
 use super::dialing::Dial;
 use super::{CopyWay, WhenFull};
+use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
 use crate::types::{ConnectionId, Duration, Instant};
 
@@ -44,7 +43,7 @@ const MAX_LANES: usize = 1 << 8;
 pub(super) struct Progress {
     /// The stall of each lane. The key `None` stands for waits that only a message from the node
     /// can end.
-    stalls: BTreeMap<Option<ConnectionId>, Stall>,
+    stalls: OrderedMap<Option<ConnectionId>, Stall>,
     /// The copies that needed a relay since the node was last heard.
     relayed: u32,
     /// When the node's server was last probed.

@@ -3,13 +3,12 @@
 //! Relayed publications overtake each other when the route changes, and direct ones overtake them
 //! when a session opens. So a jump in the sequence numbers counts as a loss only after a timeout.
 
-use alloc::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::messages::{FeedPath, Run, Stamp};
 use super::progress::RELAY_TIMEOUT;
 use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
 use crate::types::{ChannelId, Instant, NodeId};
 
 /// Beyond this many bytes, the forwarder stops waiting for the missing publications.
@@ -24,7 +23,7 @@ type Position = (u64, u64, bool);
 #[derive(Debug, Default)]
 pub(super) struct ReorderBuffer {
     /// The entries of each feed, with their deadlines.
-    feeds: BTreeMap<(Run, FeedPath), BTreeMap<Position, (Instant, Early)>>,
+    feeds: OrderedMap<(Run, FeedPath), OrderedMap<Position, (Instant, Early)>>,
     bytes: usize,
     /// The number and the deadline of the pending timer.
     timer: Option<(u64, Instant)>,

@@ -7,8 +7,6 @@
 //! A connected node is asked through a built-in function, because it may not run a topic server
 //! yet. Calls are not relayed, so any other node is asked by a message to its server.
 
-use alloc::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::TopicServer;
@@ -17,6 +15,7 @@ use super::discovery::{Discovery, is_transient};
 use super::messages::ServerMessage;
 use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, read_flat};
 
 /// The built-in function that returns the incarnation in the state with which a node has started,
@@ -31,7 +30,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The requests of this server, and its answer to those of the others.
 #[derive(Debug, Default)]
 pub(super) struct Restarts {
-    checks: BTreeMap<NodeId, Check>,
+    checks: OrderedMap<NodeId, Check>,
     /// The previous run of this node, once another server has asked for it.
     previous: Option<Incarnation>,
     /// The local call that looks up `previous`, while it is in flight.

@@ -13,7 +13,6 @@
 //! [exempt](crate::interface::Spread::fleeting_key) from that. Otherwise the new server would
 //! answer every other server over stale routes, and each answer would be flooded.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::hash::Hasher;
 
@@ -22,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::dialing::NodeAddress;
 use super::interests::Changes;
 use super::messages::{Link, Run};
+use crate::types::ordered::OrderedSet;
 use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, NodeId, ProcessId};
 use crate::wire::StableHasher;
@@ -136,7 +136,7 @@ pub(super) struct Rounds {
     /// Whether servers were added since the holds were last reviewed.
     pub(super) has_newcomers: bool,
     /// The servers that this one has declared dead.
-    dead: BTreeSet<ProcessId>,
+    dead: OrderedSet<ProcessId>,
 }
 
 impl Rounds {

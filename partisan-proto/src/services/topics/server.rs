@@ -8,7 +8,6 @@ mod broadcasting;
 mod links;
 mod publishing;
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -38,6 +37,7 @@ use crate::processes::behaviour::{
 use crate::processes::overview::{Losses, Overview, Topics};
 use crate::services::groups::directory::Service;
 use crate::services::receiver_poll::ReceiverPoll;
+use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
 use crate::types::{
     CloseReason, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, ReplyTo,
@@ -62,14 +62,14 @@ pub struct TopicServer {
     audiences: Audiences,
     subscriptions: Subscriptions,
     discovery: Discovery,
-    peers: BTreeMap<ProcessId, Peer>,
+    peers: OrderedMap<ProcessId, Peer>,
     epochs: Epochs,
     rounds: Rounds,
     search: Search,
     aggregation: Aggregation,
     dialing: Dialing,
     /// The departed servers whose losses are not reported yet, by server and local epoch.
-    departed: BTreeMap<(ProcessId, u64), Departed>,
+    departed: OrderedMap<(ProcessId, u64), Departed>,
     absent: Absent,
     restarts: Restarts,
     /// When the node first had a peer while this server ran.

@@ -5,7 +5,7 @@
 //! *adding* until the forwarder has acknowledged it.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::audiences::Audiences;
@@ -29,12 +29,12 @@ const MAX_ADDING: usize = 1 << 6;
 pub(super) struct Subscriptions {
     pub(super) interests: Interests,
     /// Boxed, because up to half of the slots of a B-tree are empty.
-    topics: BTreeMap<TopicName, Box<Topic>>,
+    topics: OrderedMap<TopicName, Box<Topic>>,
     /// Each subscriber with the monitor on it, and its topics.
-    subscribers: BTreeMap<Serial, (u64, OrderedSet<TopicName>)>,
-    monitors: BTreeMap<u64, Monitored>,
+    subscribers: OrderedMap<Serial, (u64, OrderedSet<TopicName>)>,
+    monitors: OrderedMap<u64, Monitored>,
     /// The topics with unconfirmed requests, by the version that the other servers must confirm.
-    unconfirmed: BTreeMap<u64, TopicName>,
+    unconfirmed: OrderedMap<u64, TopicName>,
     /// The highest version that needs no further confirmation.
     pub(super) confirmed: u64,
     /// The number of subscriptions, over all topics.
@@ -59,9 +59,9 @@ struct Topic {
     is_open: bool,
     /// Each subscriber's requests that wait for the other servers, with the version that these must
     /// confirm.
-    unconfirmed: BTreeMap<Serial, (u64, Callers)>,
+    unconfirmed: OrderedMap<Serial, (u64, Callers)>,
     /// The requests that wait for room in `adding`.
-    confirmed: BTreeMap<Serial, Callers>,
+    confirmed: OrderedMap<Serial, Callers>,
     /// The requests that wait for the forwarder, in the order in which it will answer.
     adding: VecDeque<(Serial, Callers)>,
     /// The subscribers that the forwarder was given.
@@ -159,8 +159,8 @@ impl Subscriptions {
     /// forwarder gets its subscribers only now, so they see no gap from before their subscription.
     pub(super) fn on_confirmed(&mut self, cx: &mut ActorContext<'_>, version: u64) {
         self.confirmed = self.confirmed.max(version.min(self.interests.version));
-        while let Some(entry) = self.unconfirmed.first_entry().filter(|it| *it.key() <= version) {
-            let Some(topic) = self.topics.get_mut(&entry.remove()) else { continue };
+        while let Some((_, name)) = self.unconfirmed.pop_first_if(|change| *change <= version) {
+            let Some(topic) = self.topics.get_mut(&name) else { continue };
             topic.unconfirmed.retain(|serial, (change, callers)| {
                 if *change <= version {
                     topic.confirmed.entry(*serial).or_default().append(callers);
@@ -183,8 +183,8 @@ impl Subscriptions {
             topic.add_confirmed(cx);
             if topic.waiting == 0 && topic.adding.is_empty() {
                 // Emptied collections would keep about a kilobyte for each topic.
-                topic.unconfirmed = BTreeMap::new();
-                topic.confirmed = BTreeMap::new();
+                topic.unconfirmed = OrderedMap::new();
+                topic.confirmed = OrderedMap::new();
                 topic.adding = VecDeque::new();
             }
         }
@@ -314,7 +314,7 @@ impl Subscriptions {
     }
 
     /// The forwarders of all topics.
-    pub(super) fn forwarders(&self) -> BTreeSet<Serial> {
+    pub(super) fn forwarders(&self) -> OrderedSet<Serial> {
         self.topics.values().map(|topic| topic.forwarder.serial).collect()
     }
 }
@@ -329,8 +329,8 @@ impl Topic {
             subscribers: OrderedMap::new(),
             blocking_subscribers: 0,
             is_open: false,
-            unconfirmed: BTreeMap::new(),
-            confirmed: BTreeMap::new(),
+            unconfirmed: OrderedMap::new(),
+            confirmed: OrderedMap::new(),
             adding: VecDeque::new(),
             given: OrderedSet::new(),
             waiting: 0,

@@ -1,14 +1,14 @@
 //! A map from topic names with stable indexes, so that a publisher can cache its lookup.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::TopicName;
+use crate::types::ordered::OrderedMap;
 
 /// Each value keeps its index until it is removed.
 #[derive(Debug, Default)]
 pub(super) struct Table<T> {
-    indexes: BTreeMap<TopicName, usize>,
+    indexes: OrderedMap<TopicName, usize>,
     slots: Vec<Option<(TopicName, T)>>,
     free: Vec<usize>,
 }

@@ -1,7 +1,6 @@
 //! The silo of one node. It knows which slots the node may serve, and activates their virtual
 //! actors.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
 use partisan_proto::interface::NodeFilter;
@@ -9,6 +8,7 @@ use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, PendingCalls, Protocol, ServerRef,
 };
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, ExitReason, Instant, NodeId, ProcessId, Signal};
 use serde::{Deserialize, Serialize};
 
@@ -121,14 +121,14 @@ struct Attempt {
 pub struct Silo<G> {
     options: SiloOptions,
     votes: Option<Votes>,
-    connected: BTreeSet<NodeId>,
+    connected: OrderedSet<NodeId>,
     /// The slots that the silo may serve, and until when.
-    held: BTreeMap<Slot, Instant>,
-    attempts: BTreeMap<Slot, Attempt>,
+    held: OrderedMap<Slot, Instant>,
+    attempts: OrderedMap<Slot, Attempt>,
     last_attempt: u64,
     /// The pending requests for votes, with their slots.
     asked: PendingCalls<SiloReply, Slot>,
-    active: BTreeMap<String, Active>,
+    active: OrderedMap<String, Active>,
     grain: PhantomData<fn() -> G>,
 }
 
@@ -144,12 +144,12 @@ impl<G: Grain> Silo<G> {
         Self {
             options,
             votes: None,
-            connected: BTreeSet::new(),
-            held: BTreeMap::new(),
-            attempts: BTreeMap::new(),
+            connected: OrderedSet::new(),
+            held: OrderedMap::new(),
+            attempts: OrderedMap::new(),
             last_attempt: 0,
             asked: PendingCalls::default(),
-            active: BTreeMap::new(),
+            active: OrderedMap::new(),
             grain: PhantomData,
         }
     }
@@ -303,7 +303,7 @@ impl<G: Grain> Silo<G> {
     fn tick(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
         self.held.retain(|_, until| now < *until);
-        let mut used = BTreeSet::new();
+        let mut used = OrderedSet::new();
         for (id, active) in &mut self.active {
             let slot = slot_of(id);
             let idle = now >= active.used + self.options.idle;

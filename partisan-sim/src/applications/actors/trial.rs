@@ -1,11 +1,11 @@
 //! The test of the directory: its simulated users, and the checker of its promises.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use partisan_proto::processes::Input;
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, NodeId, ProcessId};
 
 use super::activation::{Grain, Task};
@@ -50,10 +50,10 @@ pub struct Trial(RefCell<Answers>);
 #[derive(Debug, Default)]
 struct Answers {
     /// Every answer, with the identifier and the activation.
-    said: BTreeSet<(String, ProcessId, Vec<u8>)>,
+    said: OrderedSet<(String, ProcessId, Vec<u8>)>,
     /// The activation that last answered each identifier, by the node that asked. It is used at
     /// rest only.
-    latest: BTreeMap<(String, usize), ProcessId>,
+    latest: OrderedMap<(String, usize), ProcessId>,
 }
 
 fn id(number: u64) -> String {
@@ -137,7 +137,7 @@ impl Trial {
         let answers = self.0.borrow();
         for id in (0..IDS).map(id) {
             let reached = part.iter().map(|node| answers.latest.get(&(id.clone(), *node)));
-            let reached: BTreeSet<Option<&ProcessId>> = reached.collect();
+            let reached: OrderedSet<Option<&ProcessId>> = reached.collect();
             if reached.len() != 1 || reached.contains(&None) {
                 return Some(format!(
                     "from {part:?} {id} is reached at different places: {reached:?}"
@@ -176,8 +176,8 @@ fn is_mesh(world: &World, part: &[usize]) -> bool {
 #[derive(Debug, Default)]
 struct OneAtATime {
     /// The activation that handles the requests of each identifier, and the earlier ones.
-    now: BTreeMap<String, ProcessId>,
-    before: BTreeSet<(String, ProcessId)>,
+    now: OrderedMap<String, ProcessId>,
+    before: OrderedSet<(String, ProcessId)>,
 }
 
 impl Checker for OneAtATime {

@@ -1,7 +1,6 @@
 //! The votes of one node: which silo may serve which slot, and until when.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Duration, Instant, ProcessId};
 
 /// A part of all identifiers. One node at a time serves a slot.
@@ -25,7 +24,7 @@ pub enum Denied {
 pub struct Votes {
     lease: Duration,
     begin: Instant,
-    given: BTreeMap<Slot, Given>,
+    given: OrderedMap<Slot, Given>,
 }
 
 /// A vote that was given.
@@ -41,7 +40,7 @@ impl Votes {
     /// the same on all nodes.
     #[must_use]
     pub const fn new(lease: Duration, now: Instant) -> Self {
-        Self { lease, begin: now, given: BTreeMap::new() }
+        Self { lease, begin: now, given: OrderedMap::new() }
     }
 
     /// Gives the vote for a slot to `holder` for the length of a lease, unless another silo has it.

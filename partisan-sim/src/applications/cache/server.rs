@@ -1,6 +1,5 @@
 //! The cache of one node, and the limiter of the cluster.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use partisan_proto::processes::ActorContext;
@@ -9,6 +8,7 @@ use partisan_proto::processes::behaviour::{
     ServerProcess, ServerRef,
 };
 use partisan_proto::processes::groups::{GroupCall, GroupReply, GroupServer};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Broadcast, Duration, ExitReason, HandlerId, Instant, ProcessId, ProcessName};
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// A database that all nodes can reach.
 #[derive(Clone, Debug, Default)]
-pub struct Database(Arc<Mutex<BTreeMap<String, String>>>);
+pub struct Database(Arc<Mutex<OrderedMap<String, String>>>);
 
 impl Database {
     fn read(&self, key: &str) -> Option<String> {
@@ -74,14 +74,14 @@ pub enum CacheCast {
 pub struct Cache {
     database: Database,
     /// The values, and when they were read.
-    values: BTreeMap<String, (Option<String>, Instant)>,
+    values: OrderedMap<String, (Option<String>, Instant)>,
 }
 
 impl Cache {
     /// Creates an empty cache.
     #[must_use]
     pub const fn new(database: Database) -> Self {
-        Self { database, values: BTreeMap::new() }
+        Self { database, values: OrderedMap::new() }
     }
 
     async fn get(&mut self, key: String, cx: &AsyncContext) -> CacheReply {

@@ -1,11 +1,11 @@
 //! The test of the caches: their simulated users, and the checker of their promises.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use partisan_proto::processes::behaviour::AsyncServerProcess;
 use partisan_proto::processes::host::Service;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Config, Duration, Instant};
 
 use super::{Cache, CacheCall, CacheReply, Database, MAX_AGE, server_name};
@@ -26,7 +26,7 @@ const NEW: Duration = Duration::from_secs(15);
 pub struct Trial {
     database: Database,
     /// When each value was replaced at the latest, by key and value. Values are numbers that grow.
-    replaced: RefCell<BTreeMap<(String, u64), Instant>>,
+    replaced: RefCell<OrderedMap<(String, u64), Instant>>,
     written: RefCell<u64>,
 }
 

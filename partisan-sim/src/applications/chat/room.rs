@@ -1,12 +1,11 @@
 //! The copy of the room on one node.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Next, PendingCalls, Protocol, ServerRef, StoreAnswer,
     StoreQuestion,
 };
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::read_whole;
 use partisan_proto::{Broadcast, Duration, HandlerId, ProcessId, Signal};
 use serde::{Deserialize, Serialize};
@@ -106,13 +105,13 @@ impl TryFrom<ChatReply> for StoreAnswer {
 pub struct Room {
     /// The shown lines, in their order.
     lines: Vec<Line>,
-    places: BTreeMap<Dot, usize>,
+    places: OrderedMap<Dot, usize>,
     shown: Context,
     /// Lines that wait for earlier lines.
-    waiting: BTreeMap<Dot, Line>,
-    members: BTreeSet<ProcessId>,
+    waiting: OrderedMap<Dot, Line>,
+    members: OrderedSet<ProcessId>,
     /// The monitors of members.
-    watched: BTreeMap<u64, ProcessId>,
+    watched: OrderedMap<u64, ProcessId>,
     /// Comparisons with other copies, each with the caller that waits for the result.
     comparisons: PendingCalls<ChatReply, (ServerRef<Self>, Caller<ChatReply>)>,
 }
@@ -175,7 +174,7 @@ impl Room {
             return StoreAnswer::Failed;
         }
         self.waiting.insert(line.dot, line);
-        while let Some(dot) = self.waiting.values().find(|line| self.is_due(line)).map(|l| l.dot) {
+        while let Some((&dot, _)) = self.waiting.iter().find(|(_, line)| self.is_due(line)) {
             if let Some(line) = self.waiting.remove(&dot) {
                 self.show(cx, line);
             }

@@ -1,10 +1,10 @@
 //! The test of the chat room: its simulated users, and the checker of its promises.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Config, Duration};
 
 use super::room::{ChatCall, ChatReply, Line, Room};
@@ -30,10 +30,10 @@ struct Ledger {
     /// start of the node.
     said: Vec<Context>,
     /// The lines of the room that were seen, with their numbers.
-    dots: BTreeMap<Dot, usize>,
+    dots: OrderedMap<Dot, usize>,
     /// The lines that each node showed since its start, in their order, by node and number of the
     /// start.
-    shown: BTreeMap<(usize, u32), Vec<Dot>>,
+    shown: OrderedMap<(usize, u32), Vec<Dot>>,
 }
 
 impl Ledger {

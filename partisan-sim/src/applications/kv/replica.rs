@@ -1,8 +1,7 @@
 //! One replica of the whole store, and the comparison of two replicas.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::ProcessId;
+use partisan_proto::types::ordered::OrderedMap;
 use serde::{Deserialize, Serialize};
 
 use super::object::{Context, Dot, Object};
@@ -107,7 +106,7 @@ impl Step {
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
     /// The objects, ordered by leaf and then by key.
-    objects: BTreeMap<(u32, Key), Object>,
+    objects: OrderedMap<(u32, Key), Object>,
     tree: Tree,
     limits: Limits,
 }
@@ -226,8 +225,8 @@ impl Replica {
 
     /// Adds the objects of a leaf that differ, and requests those of the other replica.
     fn compare(&self, out: &mut Step, Leaf { index, digests }: Leaf) {
-        let theirs: BTreeMap<Key, u64> = digests.into_iter().collect();
-        let ours: BTreeMap<Key, u64> = self.digests(index).collect();
+        let theirs: OrderedMap<Key, u64> = digests.into_iter().collect();
+        let ours: OrderedMap<Key, u64> = self.digests(index).collect();
         for key in ours.iter().filter(|(key, digest)| theirs.get(*key) != Some(digest)) {
             self.tell(out, key.0);
         }

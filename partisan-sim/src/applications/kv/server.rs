@@ -1,13 +1,12 @@
 //! The server of one node. It has a replica, broadcasts writes, and compares its replica with
 //! others.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Next, PendingCalls, Protocol, ServerRef, StoreAnswer,
     StoreQuestion,
 };
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::read_whole;
 use partisan_proto::{Broadcast, Duration, HandlerId, Instance, ProcessId, Signal};
 use serde::{Deserialize, Serialize};
@@ -147,7 +146,7 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub struct Kv {
     replica: Replica,
-    waiting: BTreeMap<(Key, Dot), Waiting>,
+    waiting: OrderedMap<(Key, Dot), Waiting>,
     /// Comparisons with other replicas: the caller that waits for the result, the other replica,
     /// and the number of steps so far.
     comparisons: PendingCalls<KvReply, (Caller<KvReply>, ServerRef<Self>, u32)>,

@@ -1,10 +1,10 @@
 //! The test of the store: its simulated users, and the checker of its promises.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Config, Duration, ProcessId};
 
 use super::object::{Context, Dot, Object};
@@ -67,13 +67,13 @@ struct Ledger {
     /// The requested writes. A written value is its index here.
     attempts: Vec<Attempt>,
     /// The writes that were seen in the store, with their index in `attempts`.
-    dots: BTreeMap<(Key, Dot), usize>,
+    dots: OrderedMap<(Key, Dot), usize>,
     /// The writes that were confirmed with a reply, and the holders in that reply.
     stored: Vec<(Key, Dot, Vec<ProcessId>)>,
     /// What each node returned for each key since its start, by node, number of the start, and key.
-    told: BTreeMap<(usize, u32, Key), Context>,
+    told: OrderedMap<(usize, u32, Key), Context>,
     /// What the users on each node read last.
-    read: BTreeMap<(usize, Key), Context>,
+    read: OrderedMap<(usize, Key), Context>,
 }
 
 impl Ledger {
@@ -228,7 +228,7 @@ impl Trial {
     /// Checks the contents of all replicas.
     fn judge(&self, world: &mut World) {
         let contents = ask_all::<Kv>(world, &server_name(), &KvCall::Contents(0), PATIENCE);
-        let mut known: BTreeMap<usize, BTreeMap<Key, Object>> = BTreeMap::new();
+        let mut known: OrderedMap<usize, OrderedMap<Key, Object>> = OrderedMap::new();
         for (node, reply) in contents {
             let KvReply::Contents(objects) = reply else {
                 return broken(
@@ -257,7 +257,7 @@ impl Trial {
 
     /// Returns a confirmed write that is missing in these objects although one of its holders is
     /// live.
-    fn lacks(&self, objects: &BTreeMap<Key, Object>, living: &[ProcessId]) -> Option<(Key, Dot)> {
+    fn lacks(&self, objects: &OrderedMap<Key, Object>, living: &[ProcessId]) -> Option<(Key, Dot)> {
         let ledger = self.0.borrow();
         let lacks = |(key, dot, holders): &&(Key, Dot, Vec<ProcessId>)| {
             let knows = objects.get(key).is_some_and(|object| object.context().covers(dot));

@@ -1,10 +1,10 @@
 //! The test of the router: its simulated users, and the checker of its promises.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use partisan_proto::processes::behaviour::{AnswerError, ServerProcess};
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Action, Config, Duration, NodeId, Notification};
 
 use super::listener::{Heard, Listener};
@@ -59,15 +59,15 @@ struct Ledger {
     /// The publications. The payload of an event is its index here.
     published: Vec<(Session, Topic)>,
     /// The sessions of each node since its start, by node and number of the start.
-    sessions: BTreeMap<(usize, u32), Vec<Session>>,
+    sessions: OrderedMap<(usize, u32), Vec<Session>>,
     /// All topics that each listener ever subscribed to.
-    wanted: BTreeMap<ListenerId, BTreeSet<Topic>>,
+    wanted: OrderedMap<ListenerId, OrderedSet<Topic>>,
     /// For each listener and session: the number of the last event, and its index in `published`.
-    heard: BTreeMap<(ListenerId, Session), (u64, u64)>,
+    heard: OrderedMap<(ListenerId, Session), (u64, u64)>,
     /// The publications of the final check that got a reply, each with its node; and those that
     /// each listener got.
-    answered: BTreeMap<u64, usize>,
-    last: BTreeMap<ListenerId, BTreeSet<u64>>,
+    answered: OrderedMap<u64, usize>,
+    last: OrderedMap<ListenerId, OrderedSet<u64>>,
 }
 
 impl Ledger {
@@ -111,7 +111,7 @@ fn first_topics(pick: u64) -> Vec<Topic> {
 
 /// Records which nodes were told that they lost which other nodes.
 #[derive(Clone, Debug, Default)]
-struct Losses(Rc<RefCell<BTreeSet<(usize, NodeId)>>>);
+struct Losses(Rc<RefCell<OrderedSet<(usize, NodeId)>>>);
 
 impl Losses {
     /// Whether one of two nodes lost the other.
@@ -134,7 +134,7 @@ impl Checker for Losses {
 
 /// The pairs of nodes that are connected according to both. In overlays with partial views these
 /// pairs change even without faults.
-fn pairs(world: &World) -> BTreeSet<(usize, usize)> {
+fn pairs(world: &World) -> OrderedSet<(usize, usize)> {
     let all = world.live().flat_map(|from| world.live().map(move |to| (from, to)));
     let both = |a: usize, b: usize| world.is_connected(a, b) && world.is_connected(b, a);
     all.filter(|(from, to)| from != to && both(*from, *to)).collect()
@@ -305,7 +305,7 @@ impl Trial {
 
     /// Checks that each listener got all events of the final check from nodes that were connected
     /// to its own node during the whole check.
-    fn judge(&self, world: &mut World, steady: &BTreeSet<(usize, usize)>) {
+    fn judge(&self, world: &mut World, steady: &OrderedSet<(usize, usize)>) {
         for listener_id in self.listeners(world) {
             let ledger = self.0.borrow();
             let reaches =

@@ -1,8 +1,7 @@
 //! Reliable messages arrive at most once, are acknowledged only after their delivery, and do not
 //! expire early.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{
     Action, Answer, Command, CommandError, Event, Instance, Instant, NodeId, Ticket,
 };
@@ -18,15 +17,15 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub struct Acknowledged {
     /// The messages that were sent, and when each expires.
-    sent: BTreeMap<(usize, Ticket), (Parcel, Instant)>,
+    sent: OrderedMap<(usize, Ticket), (Parcel, Instant)>,
     /// The delivered messages: the number, the receiver, and the sender as the receiver knew it.
-    delivered: BTreeSet<(u64, Instance, Option<Instance>)>,
-    arrived: BTreeSet<u64>,
+    delivered: OrderedSet<(u64, Instance, Option<Instance>)>,
+    arrived: OrderedSet<u64>,
     /// The messages with equal payloads that wait for a reply, and their receivers.
-    equals: BTreeMap<(usize, Ticket), NodeId>,
+    equals: OrderedMap<(usize, Ticket), NodeId>,
     /// How many of these a receiver delivered, less those whose sender was told so, by sender and
     /// receiver.
-    untold: BTreeMap<(NodeId, NodeId), i64>,
+    untold: OrderedMap<(NodeId, NodeId), i64>,
 }
 
 impl Acknowledged {

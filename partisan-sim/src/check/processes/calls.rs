@@ -1,9 +1,8 @@
 //! Every call has exactly one outcome, which is its own.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use partisan_proto::interface::Server;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, RequestId};
 use partisan_proto::{
     Action, Duration, Event, ExitReason, Instant, ProcessAct, Serial, Signal, Target,
@@ -23,7 +22,7 @@ const GRACE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Outcomes {
     truth: Truth,
-    open: BTreeMap<(usize, RequestId), Asked>,
+    open: OrderedMap<(usize, RequestId), Asked>,
 }
 
 #[derive(Debug)]
@@ -39,7 +38,7 @@ impl Outcomes {
     /// Creates a checker that uses this record of what really happened.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
-        Self { truth, open: BTreeMap::new() }
+        Self { truth, open: OrderedMap::new() }
     }
 
     fn acted(&mut self, step: &Step<'_>, world: &World, owner: Serial, act: &ProcessAct) {

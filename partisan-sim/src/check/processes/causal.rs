@@ -1,7 +1,6 @@
 //! Causal order, compared with the vector clocks of all incarnations of all nodes.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Answer, Command, Event, Instance, Instant, NodeId, Ticket};
 
 use super::id;
@@ -10,7 +9,7 @@ use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
 /// How many messages of each incarnation of a node causally precede something.
-type Clock = BTreeMap<Instance, u64>;
+type Clock = OrderedMap<Instance, u64>;
 
 /// Of two messages with the same label to the same incarnation of a node, the causally earlier one
 /// is delivered first, even if the order results from a third node. The only exception is a message
@@ -19,13 +18,13 @@ type Clock = BTreeMap<Instance, u64>;
 #[derive(Debug, Default)]
 pub struct Causality {
     /// For each label and incarnation.
-    clocks: BTreeMap<(u8, Instance), Clock>,
+    clocks: OrderedMap<(u8, Instance), Clock>,
     /// The messages in flight, by number.
-    pending: BTreeMap<u64, Sent>,
-    tickets: BTreeMap<(usize, Ticket), u64>,
+    pending: OrderedMap<u64, Sent>,
+    tickets: OrderedMap<(usize, Ticket), u64>,
     /// How often each node has stopped waiting for an earlier message, with the start of the node
     /// to which the count belongs.
-    impatient: BTreeMap<usize, (u32, u64)>,
+    impatient: OrderedMap<usize, (u32, u64)>,
 }
 
 #[derive(Debug)]

@@ -1,8 +1,7 @@
 //! Exit signals and links take effect in order with the messages of their sender.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::types::Reference;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame, ProcessAt, ProcessMessage, TargetAt};
 use partisan_proto::{
     Action, ChannelId, Command, ConnectionId, Event, ExitReason, ProcessId, Signal,
@@ -23,13 +22,13 @@ pub struct ExitOrder {
     truth: Truth,
     series: SignalSeries,
     /// The number of the last message that each process sent.
-    noted: BTreeMap<ProcessId, u64>,
+    noted: OrderedMap<ProcessId, u64>,
     /// The exit signals on their way, by sender and receiving node, in the order of sending.
-    exits: BTreeMap<(ProcessId, usize), Vec<Exit>>,
+    exits: OrderedMap<(ProcessId, usize), Vec<Exit>>,
     /// The last time that a process linked or unlinked another, and whether it linked it.
-    links: BTreeMap<(ProcessId, ProcessId), (bool, Sent)>,
+    links: OrderedMap<(ProcessId, ProcessId), (bool, Sent)>,
     /// The place of the last exit signal that took effect, by sender and receiving node.
-    passed: BTreeMap<(ProcessId, usize), u64>,
+    passed: OrderedMap<(ProcessId, usize), u64>,
 }
 
 /// The place of a signal in the order of its sender.
@@ -66,8 +65,8 @@ impl ExitOrder {
     /// Creates a checker that uses this record of what really happened.
     #[must_use]
     pub fn new(truth: Truth) -> Self {
-        let (noted, exits, links) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (series, passed) = (SignalSeries::default(), BTreeMap::new());
+        let (noted, exits, links) = (OrderedMap::new(), OrderedMap::new(), OrderedMap::new());
+        let (series, passed) = (SignalSeries::default(), OrderedMap::new());
         Self { truth, series, noted, exits, links, passed }
     }
 

@@ -1,7 +1,6 @@
 //! Every exit signal has a cause: an ended process, a call of `exit/2`, or a lost session.
 
-use std::collections::BTreeSet;
-
+use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::{Action, Event, ExitReason, ProcessAct, ProcessId, Serial, Signal, Target};
 
 use super::{Truth, id, local, may_be};
@@ -15,16 +14,16 @@ use crate::world::{Step, World};
 pub struct Exits {
     truth: Truth,
     /// The reasons for which processes ended.
-    reasons: BTreeSet<ExitReason>,
+    reasons: OrderedSet<ExitReason>,
     /// The exit signals that were sent: reason, target and sender.
-    sent: BTreeSet<(ExitReason, Target, ProcessId)>,
+    sent: OrderedSet<(ExitReason, Target, ProcessId)>,
 }
 
 impl Exits {
     /// Creates a checker that uses this record of what really happened.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
-        Self { truth, reasons: BTreeSet::new(), sent: BTreeSet::new() }
+        Self { truth, reasons: OrderedSet::new(), sent: OrderedSet::new() }
     }
 
     fn was_sent(&self, to: ProcessId, reason: &ExitReason, from: Option<ProcessId>) -> bool {

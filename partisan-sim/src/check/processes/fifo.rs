@@ -4,8 +4,8 @@
 //! restarts. There the newest message may arrive again when its sender takes a later incarnation.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
 
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{MonitorId, Reference};
 use partisan_proto::{
     Action, Event, ExitReason, Incarnation, NodeId, ProcessAct, ProcessId, Signal, Target,
@@ -20,15 +20,15 @@ use crate::world::{Step, World};
 /// its end arrives later, except those that a monotonic channel held back.
 #[derive(Debug, Default)]
 pub struct Fifo {
-    last: BTreeMap<(ProcessId, NodeId, Road), u64>,
+    last: OrderedMap<(ProcessId, NodeId, Road), u64>,
     /// The same for monotonic channels, with the incarnation of the node that sent the last message.
-    newest: BTreeMap<(ProcessId, Reference, Road), (u64, Option<Incarnation>)>,
+    newest: OrderedMap<(ProcessId, Reference, Road), (u64, Option<Incarnation>)>,
     /// The lane of each monitor.
-    watched: BTreeMap<(usize, MonitorId), Road>,
+    watched: OrderedMap<(usize, MonitorId), Road>,
     /// The processes whose end was reported, to which node and on which lane.
-    ended: BTreeSet<(ProcessId, usize, Road)>,
+    ended: OrderedSet<(ProcessId, usize, Road)>,
     /// The messages that arrived without a key on a channel with several lanes.
-    unordered: BTreeSet<(ProcessId, u64)>,
+    unordered: OrderedSet<(ProcessId, u64)>,
 }
 
 impl Fifo {

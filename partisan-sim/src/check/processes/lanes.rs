@@ -1,7 +1,6 @@
 //! Records which connections were lost or overloaded, and when.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, ConnectionId, NodeId};
 
 use super::id;
@@ -10,14 +9,14 @@ use crate::world::{Happened, Step, World};
 /// When each node lost a connection to each other node, as the node itself sees it.
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
-    open: BTreeMap<(usize, ConnectionId), NodeId>,
+    open: OrderedMap<(usize, ConnectionId), NodeId>,
     /// The last step in which a connection broke, by node and peer. The peer is `None` if it is
     /// unknown.
-    broken: BTreeMap<(usize, Option<NodeId>), u64>,
+    broken: OrderedMap<(usize, Option<NodeId>), u64>,
     /// The open connections that have been full, each with the [`expired_calls`] of its node before that.
-    congested: BTreeMap<(usize, ConnectionId), u64>,
+    congested: OrderedMap<(usize, ConnectionId), u64>,
     /// The last step in which a lane could shed load, by node and peer.
-    overloaded: BTreeMap<(NodeId, NodeId), u64>,
+    overloaded: OrderedMap<(NodeId, NodeId), u64>,
 }
 
 impl Lanes {

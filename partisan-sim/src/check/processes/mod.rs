@@ -33,9 +33,9 @@ pub use ordered::Ordered;
 pub use references::References;
 
 use std::cell::{Ref, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{
     Action, Command, Event, ExitReason, Incarnation, NodeId, Notification, ProcessAct, ProcessId,
     Serial, Signal, Target, Ticket,
@@ -71,16 +71,16 @@ pub struct Truth(Rc<RefCell<Known>>);
 pub(super) struct Known {
     /// The number of steps so far.
     step: u64,
-    states: BTreeMap<ProcessId, State>,
-    spawning: BTreeMap<(usize, Ticket), ProcessId>,
+    states: OrderedMap<ProcessId, State>,
+    spawning: OrderedMap<(usize, Ticket), ProcessId>,
     /// The step in which a node was last told that its session with another ended.
-    lost: BTreeMap<(usize, NodeId), u64>,
+    lost: OrderedMap<(usize, NodeId), u64>,
     names: Names,
     lanes: Lanes,
     /// The step in which a node last served its maximum number of requests.
-    full: BTreeMap<NodeId, u64>,
+    full: OrderedMap<NodeId, u64>,
     /// The pairs of a process and another whose exit signal it got.
-    heard: BTreeSet<(ProcessId, ProcessId)>,
+    heard: OrderedSet<(ProcessId, ProcessId)>,
 }
 
 /// The state of a process.

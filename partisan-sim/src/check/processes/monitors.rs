@@ -1,9 +1,8 @@
 //! Every monitor fires exactly once, with a true reason.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::Input;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::types::{MonitorId, Reference};
 use partisan_proto::{
     Action, ChannelId, Command, Event, ExitReason, NodeId, ProcessAct, ProcessId, Serial, Signal,
@@ -20,12 +19,12 @@ use crate::world::{Step, World};
 #[derive(Debug)]
 pub struct Monitors {
     truth: Truth,
-    open: BTreeMap<(usize, MonitorId), Watch>,
-    spawning: BTreeMap<(usize, Ticket), (MonitorId, ProcessId)>,
+    open: OrderedMap<(usize, MonitorId), Watch>,
+    spawning: OrderedMap<(usize, Ticket), (MonitorId, ProcessId)>,
     /// The numbers that must not appear in signals any more, by owner.
-    ended: BTreeSet<(ProcessId, u64)>,
+    ended: OrderedSet<(ProcessId, u64)>,
     /// The number of the last note that each process sent.
-    noted: BTreeMap<ProcessId, u64>,
+    noted: OrderedMap<ProcessId, u64>,
 }
 
 #[derive(Debug)]
@@ -62,8 +61,8 @@ impl Monitors {
     /// Creates a checker that uses this record of what really happened.
     #[must_use]
     pub fn new(truth: Truth) -> Self {
-        let (open, spawning, ended) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        Self { truth, open, spawning, ended, noted: BTreeMap::new() }
+        let (open, spawning, ended) = (OrderedMap::new(), OrderedMap::new(), OrderedSet::new());
+        Self { truth, open, spawning, ended, noted: OrderedMap::new() }
     }
 
     fn begin(

@@ -1,7 +1,6 @@
 //! Records which process had which registered name, and when a name was free.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Command, Event, NodeId, ProcessId, ProcessName, Ticket};
 
 use super::{id, local};
@@ -11,11 +10,11 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub(super) struct Names {
     /// The commands that have no reply yet.
-    asked: BTreeMap<(usize, Ticket), Asked>,
+    asked: OrderedMap<(usize, Ticket), Asked>,
     /// The process that has the name, and since which step.
-    held: BTreeMap<(NodeId, ProcessName), (ProcessId, u64)>,
+    held: OrderedMap<(NodeId, ProcessName), (ProcessId, u64)>,
     /// All processes that ever had the name.
-    holders: BTreeSet<(NodeId, ProcessName, ProcessId)>,
+    holders: OrderedSet<(NodeId, ProcessName, ProcessId)>,
 }
 
 #[derive(Debug)]

@@ -1,7 +1,6 @@
 //! The signals about nodes that subscribed processes get.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Action, Event, ExitReason, Instance, NodeId, ProcessAct, Serial, Signal};
 
 use super::{Truth, local};
@@ -13,14 +12,14 @@ use crate::world::{Step, World};
 pub struct NodeNews {
     truth: Truth,
     /// The nodes that are up according to the signals that each subscriber got.
-    believed: BTreeMap<(usize, Serial), BTreeSet<Instance>>,
+    believed: OrderedMap<(usize, Serial), OrderedSet<Instance>>,
 }
 
 impl NodeNews {
     /// Creates a checker that uses this record of what really happened.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
-        Self { truth, believed: BTreeMap::new() }
+        Self { truth, believed: OrderedMap::new() }
     }
 
     fn acted(&mut self, world: &World, node: usize, process: Serial, act: &ProcessAct) {
@@ -28,7 +27,7 @@ impl NodeNews {
             ProcessAct::MonitorNodes(filter)
                 if self.truth.known().lives(local(world, node, process)) =>
             {
-                let up = if filter.present { BTreeSet::new() } else { sessions(world, node) };
+                let up = if filter.present { OrderedSet::new() } else { sessions(world, node) };
                 self.believed.entry((node, process)).or_insert(up);
             }
             ProcessAct::DemonitorNodes(_) | ProcessAct::Ended(_) => {
@@ -56,7 +55,7 @@ impl NodeNews {
 }
 
 /// The incarnations of other nodes that a node is connected to.
-fn sessions(world: &World, node: usize) -> BTreeSet<Instance> {
+fn sessions(world: &World, node: usize) -> OrderedSet<Instance> {
     let peers = world.hosts()[node].node().map(|node| node.routes().peers());
     peers.into_iter().flatten().map(|peer| peer.instance).collect()
 }
@@ -66,7 +65,7 @@ impl Checker for NodeNews {
         if let Some(Event::Process { process, act }) = step.told {
             self.acted(world, step.node, *process, act);
         }
-        let mut down: BTreeSet<(Serial, NodeId)> = BTreeSet::new();
+        let mut down: OrderedSet<(Serial, NodeId)> = OrderedSet::new();
         for action in step.actions {
             match action {
                 Action::End { process, .. } => _ = self.believed.remove(&(step.node, *process)),

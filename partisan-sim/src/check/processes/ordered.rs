@@ -1,7 +1,6 @@
 //! Reliable messages that keep the order of their lane.
 
-use std::collections::BTreeMap;
-
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Instance};
 
 use super::said::{Parcel, Said};
@@ -13,7 +12,7 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub struct Ordered {
     /// The greatest number that arrived, by sender and its start, receiver, channel and key.
-    last: BTreeMap<(u32, u32, Instance, (u8, u64)), u64>,
+    last: OrderedMap<(u32, u32, Instance, (u8, u64)), u64>,
 }
 
 impl Ordered {

@@ -1,8 +1,7 @@
 //! Tells new signals from those that a node repeats because a lane has closed.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::ConnectionId;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::ProcessMessage;
 
 /// The places of all signals in their series. A node gives each signal on a lane the next place there,
@@ -10,11 +9,11 @@ use partisan_proto::wire::ProcessMessage;
 #[derive(Debug, Default)]
 pub(super) struct SignalSeries {
     /// The series on each connection, by sender, and how many of its signals were sent there.
-    current: BTreeMap<(usize, ConnectionId), (u64, u64)>,
+    current: OrderedMap<(usize, ConnectionId), (u64, u64)>,
     /// The place that the sender named for its next signal on a connection.
-    named: BTreeMap<(usize, ConnectionId), (u64, u64)>,
+    named: OrderedMap<(usize, ConnectionId), (u64, u64)>,
     /// The last place of each series, by sender and receiver.
-    last: BTreeMap<(usize, usize, u64), u64>,
+    last: OrderedMap<(usize, usize, u64), u64>,
 }
 
 impl SignalSeries {

@@ -1,8 +1,7 @@
 //! What an explored node told its application, and the promises that it must keep.
 
-use std::collections::BTreeSet;
-
 use partisan_proto::process_host::HOST_TICKET;
+use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::{Action, Answer, Node, NodeId, Notification, Signal};
 
 use super::packet::Packet;
@@ -21,7 +20,7 @@ pub(super) struct Record {
     /// The neighbors in the overlay.
     pub(super) neighbors: u32,
     /// The nodes whose sessions were reported as up.
-    pub(super) up: BTreeSet<NodeId>,
+    pub(super) up: OrderedSet<NodeId>,
     /// The contents of the messages that arrived.
     pub(super) delivered: Vec<u8>,
     /// How many broadcasts arrived.

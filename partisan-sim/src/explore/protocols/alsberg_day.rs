@@ -1,8 +1,7 @@
 //! Replication by a primary (Alsberg and Day 1976), with the faults of Partisan's three versions.
 
-use std::collections::BTreeMap;
-
 use partisan_proto::Duration;
+use partisan_proto::types::ordered::OrderedMap;
 
 use crate::explore::linearizable::{Access, Operation, is_linearizable};
 use crate::explore::{Machine, Nodes, Output};
@@ -30,7 +29,7 @@ pub struct AlsbergDay(pub Version);
 pub struct Node {
     value: u64,
     /// Writes with the backups that have not answered, one bit for each.
-    outstanding: BTreeMap<u64, u8>,
+    outstanding: OrderedMap<u64, u8>,
     /// What the client did here.
     history: Vec<Operation>,
 }

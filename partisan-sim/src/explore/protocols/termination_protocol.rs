@@ -1,9 +1,8 @@
 //! Two-phase commit whose participants ask each other when they hear no decision: the cooperative
 //! termination protocol (Bernstein, Hadzilacos and Goodman 1987), as Partisan's tests have it.
 
-use std::collections::BTreeSet;
-
 use partisan_proto::Duration;
+use partisan_proto::types::ordered::OrderedSet;
 
 use super::atomic;
 use crate::explore::{Machine, Nodes, Output};
@@ -18,7 +17,7 @@ pub struct TerminationProtocol;
 pub struct Node {
     /// What the node knows of the decision.
     decision: Option<bool>,
-    prepared: BTreeSet<usize>,
+    prepared: OrderedSet<usize>,
 }
 
 /// What the nodes of [`TerminationProtocol`] say.

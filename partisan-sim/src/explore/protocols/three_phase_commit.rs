@@ -1,8 +1,7 @@
 //! Three-phase commit (Skeen 1981), as Partisan's tests have it.
 
-use std::collections::BTreeSet;
-
 use partisan_proto::Duration;
+use partisan_proto::types::ordered::OrderedSet;
 
 use super::atomic;
 use crate::explore::{Machine, Nodes, Output};
@@ -28,7 +27,7 @@ enum Stage {
 pub struct Node {
     stage: Stage,
     /// The nodes that have answered in this phase.
-    answers: BTreeSet<usize>,
+    answers: OrderedSet<usize>,
     /// What the client was told.
     answer: Option<bool>,
 }

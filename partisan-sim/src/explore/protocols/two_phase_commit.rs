@@ -1,8 +1,7 @@
 //! Two-phase commit (Lampson and Sturgis 1979), as Partisan's tests have it.
 
-use std::collections::BTreeSet;
-
 use partisan_proto::Duration;
+use partisan_proto::types::ordered::OrderedSet;
 
 use super::atomic;
 use crate::explore::{Machine, Nodes, Output};
@@ -20,8 +19,8 @@ pub struct TwoPhaseCommit {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
     has_value: bool,
-    prepared: BTreeSet<usize>,
-    acknowledged: BTreeSet<usize>,
+    prepared: OrderedSet<usize>,
+    acknowledged: OrderedSet<usize>,
     /// What the client was told.
     answer: Option<bool>,
 }

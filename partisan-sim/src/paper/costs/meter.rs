@@ -1,10 +1,10 @@
 //! Counts the frames of a cluster and their bytes, by kind.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use partisan_proto::processes::groups::GROUP_SERVER;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{self, ControlMessage, Frame, PlumtreeMessage};
 
 use crate::network::rules::Verdict;
@@ -75,7 +75,7 @@ impl Kind {
 
 /// The frames and bytes of each kind.
 #[derive(Debug, Default)]
-pub(super) struct Traffic(BTreeMap<Kind, (f64, f64)>);
+pub(super) struct Traffic(OrderedMap<Kind, (f64, f64)>);
 
 impl Traffic {
     pub(super) fn kinds(&self) -> impl Iterator<Item = (Kind, f64, f64)> {

@@ -1,7 +1,6 @@
 //! The processes that use groups and topics during a measurement, one on each node.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -10,6 +9,7 @@ use partisan_proto::processes::groups::{GroupServer, MemberReply, MemberRequest,
 use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{ChannelId, Duration, ProcessId, ProcessName};
 
 use crate::world::World;
@@ -19,7 +19,7 @@ use crate::world::World;
 pub(super) struct Users {
     has_topics: bool,
     /// The process of each node, and its value.
-    all: BTreeMap<usize, (ProcessId, Value)>,
+    all: OrderedMap<usize, (ProcessId, Value)>,
     /// The publications that should have arrived since the last check, and those that have.
     expected: usize,
     arrived: Arc<AtomicUsize>,
@@ -27,7 +27,7 @@ pub(super) struct Users {
 
 impl Users {
     pub(super) fn new(has_topics: bool) -> Self {
-        Self { has_topics, all: BTreeMap::new(), expected: 0, arrived: Arc::default() }
+        Self { has_topics, all: OrderedMap::new(), expected: 0, arrived: Arc::default() }
     }
 
     /// Starts the services of a node and its process, which subscribes to one topic after the other.
@@ -69,7 +69,7 @@ impl Users {
     /// Whether each node has the values of exactly the live nodes, and each publication has arrived.
     pub(super) fn is_complete(&mut self, world: &mut World) -> bool {
         self.all.retain(|node, _| world.hosts()[*node].node().is_some());
-        let values: BTreeMap<_, _> = self.all.values().cloned().collect();
+        let values: OrderedMap<_, _> = self.all.values().cloned().collect();
         let values = Rc::new(MemberReply::Values(values.into_iter().collect()));
         let (call, right) = (MemberRequest::Values(group()).into(), Rc::new(Cell::new(0)));
         for (node, (process, _)) in &self.all {

@@ -1,12 +1,12 @@
 //! Pairs each reply with its request, which says what the reply means.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::NodeId;
 use partisan_proto::interface::{Request, Servant};
 use partisan_proto::processes::description::Payload;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{CallError, Failure, ReplyTo};
 use partisan_proto::wire::ServerAt;
 
@@ -22,7 +22,7 @@ const MAX_REQUEST: usize = 512;
 /// The requests without a reply. A reply may come after its call has timed out.
 #[derive(Debug, Default)]
 pub(super) struct OpenCalls {
-    open: BTreeMap<ReplyTo, OpenCall>,
+    open: OrderedMap<ReplyTo, OpenCall>,
     count: usize,
 }
 

@@ -1,9 +1,10 @@
 //! Finds the frames in the bytes of connections, and learns when they arrive.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use partisan_proto::NodeId;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{self, Decoded, Frame};
 
 /// The longest frame that is read.
@@ -14,7 +15,7 @@ type CopyId = (usize, NodeId);
 
 /// The directions of connections on which bytes are under way, by their numbers.
 #[derive(Debug, Default)]
-pub(super) struct Connections(BTreeMap<u64, Direction>);
+pub(super) struct Connections(OrderedMap<u64, Direction>);
 
 #[derive(Debug, Default)]
 struct Direction {

@@ -1,10 +1,10 @@
 //! Records the starts and ends of nodes, and all faults: those of a sweep and those by hand.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_proto::NodeId;
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_tokio::{Disturbance, NodeActivity};
 
 use super::{Event, Recording, What};
@@ -26,10 +26,10 @@ pub(in crate::services) enum LinkChange {
 /// The faults that last.
 #[derive(Debug, Default)]
 pub(super) struct Troubles {
-    down: BTreeSet<NodeId>,
-    disturbances: BTreeSet<(NodeId, Disturbance)>,
+    down: OrderedSet<NodeId>,
+    disturbances: OrderedSet<(NodeId, Disturbance)>,
     /// Follows from the other two.
-    conditions: Arc<BTreeMap<NodeId, Condition>>,
+    conditions: Arc<OrderedMap<NodeId, Condition>>,
 }
 
 impl Troubles {
@@ -37,7 +37,7 @@ impl Troubles {
         self.down.contains(&node)
     }
 
-    pub(super) fn conditions(&self) -> Arc<BTreeMap<NodeId, Condition>> {
+    pub(super) fn conditions(&self) -> Arc<OrderedMap<NodeId, Condition>> {
         Arc::clone(&self.conditions)
     }
 

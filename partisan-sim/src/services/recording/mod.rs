@@ -15,12 +15,13 @@ mod frames;
 mod processes;
 mod values;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_proto::NodeId;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
 use partisan_tokio::{NetworkEvent, NodeActivity, NodeName, SimulatedNetwork};
 
@@ -74,7 +75,7 @@ pub(super) struct Event {
     pub(super) at: Duration,
     pub(super) what: What,
     /// The nodes that are not well after the event.
-    pub(super) conditions: Arc<BTreeMap<NodeId, Condition>>,
+    pub(super) conditions: Arc<OrderedMap<NodeId, Condition>>,
 }
 
 #[derive(Debug)]

@@ -1,11 +1,12 @@
 //! The processes of all nodes: their names, and what their messages mean.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use partisan_proto::config::BroadcastConfig;
 use partisan_proto::processes::Actor;
 use partisan_proto::processes::description::Description;
 use partisan_proto::processes::host::{Service, is_service};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{Destination, ProcessAt, ServerAt};
 use partisan_proto::{
     Config, ExitReason, HandlerId, HandlerName, Incarnation, NodeId, ProcessId, ProcessName, Serial,
@@ -20,11 +21,11 @@ const MAX_ENDED: usize = 4_096;
 #[derive(Debug, Default)]
 pub(super) struct Processes {
     /// The incarnation of each node that runs.
-    incarnations: BTreeMap<NodeId, Incarnation>,
-    known: BTreeMap<ProcessId, Receiver>,
-    names: BTreeMap<(NodeId, String), ProcessId>,
+    incarnations: OrderedMap<NodeId, Incarnation>,
+    known: OrderedMap<ProcessId, Receiver>,
+    names: OrderedMap<(NodeId, String), ProcessId>,
     ended: VecDeque<ProcessId>,
-    handlers: BTreeMap<HandlerId, String>,
+    handlers: OrderedMap<HandlerId, String>,
 }
 
 /// A process, a mailbox, a function or a broadcast handler.

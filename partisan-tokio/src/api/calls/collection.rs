@@ -1,12 +1,12 @@
 //! A collection of requests in progress, which returns the answers in the order of arrival.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
+use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use tokio::task::coop;
 
 use super::{RequestError, RequestHandle};
@@ -40,7 +40,7 @@ use crate::types::sync::Mutex;
 /// # }
 /// ```
 pub struct RequestCollection<L, R> {
-    requests: BTreeMap<u64, Entry<L, R>>,
+    requests: OrderedMap<u64, Entry<L, R>>,
     /// The number of the last request that was added.
     last: u64,
     woken: Arc<Mutex<Woken>>,
@@ -59,7 +59,7 @@ struct Entry<L, R> {
 /// The requests that have to be polled, and the task to wake for them.
 #[derive(Debug, Default)]
 struct Woken {
-    requests: BTreeSet<u64>,
+    requests: OrderedSet<u64>,
     waiting: Option<Waker>,
 }
 
@@ -73,7 +73,7 @@ impl<L, R> RequestCollection<L, R> {
     /// An empty collection.
     #[must_use]
     pub fn new() -> Self {
-        Self { requests: BTreeMap::new(), last: 0, woken: Arc::default() }
+        Self { requests: OrderedMap::new(), last: 0, woken: Arc::default() }
     }
 
     /// Adds a request. Several requests may have the same label (`reqids_add/3`).

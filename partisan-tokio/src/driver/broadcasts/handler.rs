@@ -2,7 +2,6 @@
 //! one that panics or blocks does no harm to others. The protocol has its own deadlines for the
 //! answers.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,6 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{
     Event, ExchangeId, ExchangeResult, Fetched, HandlerId, Instance, Merged, MessageId, NodeSpec,
@@ -115,7 +115,7 @@ enum Job {
 #[derive(Debug)]
 pub(crate) struct Answerers {
     deadline: Duration,
-    stores: Mutex<BTreeMap<HandlerId, mpsc::Sender<Job>>>,
+    stores: Mutex<OrderedMap<HandlerId, mpsc::Sender<Job>>>,
     oracle: Mutex<Option<mpsc::Sender<Job>>>,
 }
 
@@ -290,7 +290,7 @@ async fn serve_store(
     answering: Answering,
 ) {
     let mut exchanges = JoinSet::new();
-    let mut under_way: BTreeMap<ExchangeId, AbortHandle> = BTreeMap::new();
+    let mut under_way: OrderedMap<ExchangeId, AbortHandle> = OrderedMap::new();
     loop {
         let job = tokio::select! {
             biased;

@@ -1,6 +1,6 @@
 //! Streams of broadcasts: the lock and the wakers around each [`Subscription`] of the core.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::mem;
 use std::pin::Pin;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use partisan_proto::config::BroadcastConfig;
 use partisan_proto::processes::mailbox::{Load, Next, Subscription};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{HandlerId, HandlerName, MessageId, NodeId};
 use serde::de::DeserializeOwned;
@@ -261,7 +262,7 @@ type Queues = HashMap<HandlerId, Vec<Arc<Queue>>, BuildFixedHasher>;
 pub(crate) struct Subscriptions {
     max: Load,
     /// The handlers by name. Computing an identifier would take longer than a broadcast.
-    handlers: BTreeMap<String, HandlerId>,
+    handlers: OrderedMap<String, HandlerId>,
     /// `None` once the node has stopped.
     queues: Mutex<Option<Queues>>,
     /// Broadcasts that no subscriber or not every subscribed process received.

@@ -3,7 +3,6 @@
 //! The span of a handler is the child of its caller's span, or else a root. It is never below the span of its
 //! node, which would make one trace of all that the node ever does.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -11,6 +10,7 @@ use std::time::Duration;
 
 use partisan_proto::Serial;
 use partisan_proto::processes::call::{HandlerObserver, ServerKind};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{RequestId, TraceParent};
 use tracing::field::Empty;
 use tracing::{Span, debug_span, info_span};
@@ -44,7 +44,7 @@ pub(crate) struct Spans {
     node: String,
     propagator: OnceLock<(Box<ContextOf>, Box<SetParent>)>,
     /// The contexts of the calls of actors that are on their way to the event loop.
-    planned: OnceLock<Mutex<BTreeMap<RequestId, TraceParent>>>,
+    planned: OnceLock<Mutex<OrderedMap<RequestId, TraceParent>>>,
 }
 
 /// Gives each handler of one actor its span, and counts it.

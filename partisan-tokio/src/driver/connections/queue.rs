@@ -2,7 +2,6 @@
 //!
 //! The sender compresses and encodes its frame, so that this work runs on many threads.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -12,6 +11,7 @@ use parking_lot::MutexGuard;
 use partisan_proto::Instant;
 use partisan_proto::connections::{LaneShares, QueueGauge, QueueLimits};
 use partisan_proto::interface::{Room, Share};
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{self, AppHeader, COMPRESS_FROM, FRAME_PREFIX, Frame};
 use tokio::sync::Notify;
 
@@ -107,7 +107,7 @@ struct State {
     gauge: QueueGauge,
     /// The senders that wait for each share, in the order of their arrival, with the length of their
     /// frames. A share for which a sender waits is full.
-    line: BTreeMap<(Share, u64), (usize, Waker)>,
+    line: OrderedMap<(Share, u64), (usize, Waker)>,
     arrivals: u64,
 }
 
@@ -121,7 +121,7 @@ impl Queue {
             app: Batch::default(),
             control: Batch::default(),
             gauge: QueueGauge::new(limits),
-            line: BTreeMap::new(),
+            line: OrderedMap::new(),
             arrivals: 0,
         };
         Self {

@@ -1,6 +1,6 @@
 //! The processes of a node, as its event loop manages them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use partisan_proto::built_in::{Release, RemoteSpawn};
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::host::caught;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{
     Answer, Command, CommandError, Event, ExitReason, Instant, ProcessAct, ProcessName, Serial,
     Signal, Ticket,
@@ -38,7 +39,7 @@ pub(crate) struct ProcessEntry {
 /// The processes of a node.
 #[derive(Default)]
 pub(crate) struct Processes {
-    pub(crate) entries: BTreeMap<Serial, ProcessEntry>,
+    pub(crate) entries: OrderedMap<Serial, ProcessEntry>,
     /// The open commands of processes.
     pending: HashMap<Ticket, Reply, BuildIdHasher>,
     /// The processes that other nodes have asked for while the present actions were performed.

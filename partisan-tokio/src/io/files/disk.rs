@@ -1,7 +1,6 @@
 //! The files of a node's machine: those of the operating system, or simulated ones that lose at a
 //! crash what was not synced.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::future::pending;
 use std::io::{self, ErrorKind, Read, Write};
@@ -9,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{Random, Seed};
 
 use crate::types::sync::Mutex;
@@ -223,8 +223,8 @@ impl SimulatedDisk {
         Self(Arc::new(Mutex::new(Files {
             random: Random::fork(seed, "disk"),
             life: 0,
-            names: BTreeMap::new(),
-            synced: BTreeMap::new(),
+            names: OrderedMap::new(),
+            synced: OrderedMap::new(),
         })))
     }
 
@@ -246,7 +246,7 @@ impl SimulatedDisk {
     }
 }
 
-type Names = BTreeMap<PathBuf, Arc<Mutex<Content>>>;
+type Names = OrderedMap<PathBuf, Arc<Mutex<Content>>>;
 
 #[derive(Debug)]
 struct Files {

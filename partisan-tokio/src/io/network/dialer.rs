@@ -1,11 +1,12 @@
 //! Dials all the addresses of a peer, each a little after the one before, until one answers (RFC
 //! 8305).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, SocketAddrV6};
 use std::time::Duration;
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Address, Host, OpenError};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -28,7 +29,7 @@ const MAX_RECORDS: usize = 64;
 const MAX_REMEMBERED: usize = 4096;
 
 /// The order in which the records of names were last dialed by this process.
-static DIALED: Mutex<Turns> = Mutex::new(Turns { last: 0, of: BTreeMap::new() });
+static DIALED: Mutex<Turns> = Mutex::new(Turns { last: 0, of: OrderedMap::new() });
 
 /// Connects to the first target that answers. On failure returns the error of the last dial.
 ///
@@ -154,7 +155,7 @@ impl Waiting {
 /// The order in which targets were last dialed.
 struct Turns {
     last: u64,
-    of: BTreeMap<SocketAddr, u64>,
+    of: OrderedMap<SocketAddr, u64>,
 }
 
 impl Turns {

@@ -6,7 +6,6 @@ mod running;
 mod stream;
 mod suspend;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
@@ -14,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{Random, Seed};
 use partisan_proto::{Address, Host, NodeId, NodeName};
 use tokio::sync::mpsc;
@@ -86,11 +86,11 @@ struct State {
     starts: u64,
     hosts: Vec<SimulatedHost>,
     last_port: u16,
-    listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<SimulatedStream>>,
+    listeners: OrderedMap<SocketAddr, mpsc::UnboundedSender<SimulatedStream>>,
     /// From and to where nothing passes. A pair is there once for each cut.
     cuts: Vec<(IpAddr, IpAddr)>,
     /// Links that are slow, in bytes per second.
-    slow: BTreeMap<(IpAddr, IpAddr), u64>,
+    slow: OrderedMap<(IpAddr, IpAddr), u64>,
     /// How many directions of connections there were.
     numbers: u64,
     /// One direction of each connection.
@@ -177,9 +177,9 @@ impl SimulatedNetwork {
             starts: 0,
             hosts: Vec::new(),
             last_port: FIRST_PORT,
-            listeners: BTreeMap::new(),
+            listeners: OrderedMap::new(),
             cuts: Vec::new(),
-            slow: BTreeMap::new(),
+            slow: OrderedMap::new(),
             numbers: 0,
             pipes: Vec::new(),
             observers: Vec::new(),

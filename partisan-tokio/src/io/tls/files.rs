@@ -1,10 +1,10 @@
 //! The files with certificates, keys and revocation lists, as they were at one moment.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use partisan_proto::types::ordered::OrderedSet;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -51,7 +51,7 @@ impl Files {
             (self.authority.as_ref(), is_certificate, usize::MAX),
             (self.revocation_list.as_ref(), |kind| kind == Kind::RevocationList, usize::MAX),
         ];
-        let (mut used, mut others) = (BTreeSet::new(), Vec::new());
+        let (mut used, mut others) = (OrderedSet::new(), Vec::new());
         for (file, is_wanted, mut room) in settings {
             let Some(file) = file else { continue };
             for part in file.parts()? {

@@ -1,11 +1,11 @@
 //! Requests about what the application does: overviews, shards and drains.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use partisan_proto::processes::keyed::shard_of;
+use partisan_proto::types::ordered::OrderedSet;
 use tokio::time::Instant;
 
 use super::overlay::name;
@@ -54,7 +54,7 @@ pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
 /// Asks this node and its peers, and each node whose router an answer names. Returns the answers, and the
 /// number of nodes that were skipped at the limit.
 async fn ask_hosts(node: &Node) -> (Vec<(NodeId, Result<Overview, String>)>, usize) {
-    let mut known = BTreeSet::new();
+    let mut known = OrderedSet::new();
     let mut asking = FuturesUnordered::new();
     let mut answers = Vec::new();
     let mut found = vec![node.id()];

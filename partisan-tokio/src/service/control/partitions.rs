@@ -1,10 +1,10 @@
 //! Injected partitions: listing them, ending them after a time, and reminding of those that last.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use partisan_proto::config::duration_text;
+use partisan_proto::types::ordered::OrderedMap;
 
 use super::overlay::names;
 use super::requests::PartitionRow;
@@ -15,10 +15,10 @@ pub(crate) const REMINDER: Duration = Duration::from_secs(30);
 
 /// The end times of partitions that were injected by a request with a time limit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ends(Arc<Mutex<BTreeMap<PartitionId, Instant>>>);
+pub(crate) struct Ends(Arc<Mutex<OrderedMap<PartitionId, Instant>>>);
 
 impl Ends {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionId, Instant>> {
+    fn lock(&self) -> MutexGuard<'_, OrderedMap<PartitionId, Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -33,7 +33,7 @@ impl Ends {
 }
 
 pub(super) fn list(node: &Node, ends: &Ends) -> Vec<PartitionRow> {
-    let mut rows = BTreeMap::<PartitionId, Vec<_>>::new();
+    let mut rows = OrderedMap::<PartitionId, Vec<_>>::new();
     for (id, silent) in node.partitions().iter() {
         rows.entry(*id).or_default().push(*silent);
     }

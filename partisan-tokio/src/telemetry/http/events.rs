@@ -1,8 +1,9 @@
 //! The recent events of a node, in words.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::{CloseReason, NodeId, Notification};
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ impl Recent {
     pub(super) fn lost(&self, node: &Node) -> Vec<String> {
         let recent = self.0.lock();
         let lately = recent.iter().filter(|entry| entry.at.elapsed() < LATELY);
-        let names: BTreeSet<_> = lately.filter_map(|entry| node.name_of(entry.lost?)).collect();
+        let names: OrderedSet<_> = lately.filter_map(|entry| node.name_of(entry.lost?)).collect();
         names.iter().map(ToString::to_string).collect()
     }
 }

@@ -9,7 +9,6 @@ mod page;
 mod shards;
 mod state;
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -19,6 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use partisan_proto::connections::Pending;
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Address, Host};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -160,7 +160,7 @@ impl Node {
 /// Accepts connections until the node has stopped.
 async fn accept(listener: TcpListener, site: Arc<Site>) {
     let pending = Arc::new(Mutex::new(Pending::default()));
-    let (mut tasks, mut open, mut number) = (JoinSet::new(), BTreeMap::new(), 0_u64);
+    let (mut tasks, mut open, mut number) = (JoinSet::new(), OrderedMap::new(), 0_u64);
     loop {
         let accepted = tokio::select! {
             biased;

@@ -1,9 +1,8 @@
 //! Which node has which shards, as each node tells it, for the live page.
 
-use std::collections::BTreeSet;
-
 use futures_util::future::join_all;
 use partisan_proto::processes::overview::{KeyedCalls, KeyedDetails, Mailbox};
+use partisan_proto::types::ordered::OrderedSet;
 use serde::Serialize;
 
 use super::cache::PATIENCE;
@@ -33,7 +32,7 @@ pub(super) async fn ask(node: &Node) -> Vec<Row> {
     let mut routers: Vec<_> =
         node.overview().await.keyed.into_iter().flat_map(|keyed| keyed.routers).collect();
     routers.sort_by_key(|router| router.proposed == 0);
-    let mut seen = BTreeSet::new();
+    let mut seen = OrderedSet::new();
     let nodes = routers.iter().map(|router| router.node).filter(|node| seen.insert(*node));
     let ask = |id| async move { (id, node.overview_on(id, PATIENCE).await) };
     let answers: Vec<_> = nodes.take(MAX_NODES).map(ask).collect();

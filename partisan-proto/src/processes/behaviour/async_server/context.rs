@@ -1,7 +1,6 @@
 //! What a handler that waits may use.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::task::Wake;
@@ -19,6 +18,7 @@ use super::super::{AnswerError, Pending, Protocol, ServerRef, TimeOfDay};
 use super::timers::{Due, Timers};
 use crate::interface::Signal;
 use crate::processes::ActorContext;
+use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, Duration, ExitReason, Failure, Instant, ProcessId, Target};
 
 /// What a handler of an [`AsyncServer`](super::AsyncServer) may use: the time, timers, its identity, and
@@ -52,7 +52,7 @@ pub(super) struct Link {
     /// What the engine does as soon as the handler waits.
     acts: Vec<Act>,
     /// The signals that the handler waits for, by number.
-    awaited: BTreeMap<u64, Arc<Slot<Signal>>>,
+    awaited: OrderedMap<u64, Arc<Slot<Signal>>>,
     end: Option<ExitReason>,
 }
 

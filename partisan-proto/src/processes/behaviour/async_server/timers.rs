@@ -3,13 +3,13 @@
 //! Each is a timer of the process, whose payload holds its name. So a signal that was on its way when
 //! its timer was replaced or canceled is known by its number, and is dropped.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::processes::marked::Mark;
 use crate::types::Duration;
+use crate::types::ordered::OrderedMap;
 
 /// Marks the payload of a timer. Its name follows.
 const NAMED: Mark = Mark::new(*b"at");
@@ -19,7 +19,7 @@ const MIN_WAIT: Duration = Duration::from_millis(1);
 /// The timers that are set. `processes.max_timers` bounds them.
 #[derive(Default)]
 pub(super) struct Timers {
-    set: BTreeMap<String, (u64, Due)>,
+    set: OrderedMap<String, (u64, Due)>,
     /// How many of them keep the server.
     keeping: usize,
 }

@@ -4,8 +4,7 @@
 //! always about to time out, and serving it wastes the capacity. So once a caller has given up in
 //! the queue, the newest job goes first, until the queue has been empty.
 
-use alloc::collections::BTreeMap;
-
+use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, Serial};
 
 /// Once this many callers have given up in one overload, giving up long before the timeout counts
@@ -15,7 +14,7 @@ const HABIT: u32 = 8;
 /// The waiting jobs. The limits on servers and on pending starts bound their number.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    waiters: BTreeMap<Place, Waiter>,
+    waiters: OrderedMap<Place, Waiter>,
     /// In an overload, the longest time that a caller has waited in vain.
     futile_wait: Option<Duration>,
     /// How many callers have given up in this overload.

@@ -4,13 +4,13 @@
 //! A *reservation* keeps room for the stops of a shard that is about to drain. Handlers are grouped
 //! by the *class* of their call, and only slow classes are limited.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::limit::{Limit, Sample};
 use super::queue::{Place, Priority, Queue, Waiter};
 use super::saturation::SLOW;
 use crate::processes::call::CallClass;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant};
 
 /// A limit under which no job has had to wait for this long is out of date, and is reset.
@@ -23,13 +23,13 @@ pub(super) struct Window {
     pub(super) limit: Limit,
     pub(super) queue: Queue,
     /// The admitted jobs, by ticket number.
-    in_flight: BTreeMap<u64, Job>,
+    in_flight: OrderedMap<u64, Job>,
     /// The jobs in flight that count toward the limit, oldest first. A job drops out when it is far
     /// older than the others, so long polls and hung keys cannot fill the window.
-    counted: BTreeSet<(Instant, u64)>,
+    counted: OrderedSet<(Instant, u64)>,
     /// The number of jobs for which each admitted reservation keeps room, by ticket number.
-    reservations: BTreeMap<u64, usize>,
-    classes: BTreeMap<CallClass, Class>,
+    reservations: OrderedMap<u64, usize>,
+    classes: OrderedMap<CallClass, Class>,
     /// When a job last had to wait or was late, or the limit was reset.
     needed_at: Instant,
 }
@@ -65,10 +65,10 @@ impl Window {
         Self {
             limit,
             queue: Queue::default(),
-            in_flight: BTreeMap::new(),
-            counted: BTreeSet::new(),
-            reservations: BTreeMap::new(),
-            classes: BTreeMap::new(),
+            in_flight: OrderedMap::new(),
+            counted: OrderedSet::new(),
+            reservations: OrderedMap::new(),
+            classes: OrderedMap::new(),
             needed_at: Instant::ZERO,
         }
     }

@@ -1,6 +1,5 @@
 //! A router's route to one shard, and the requests that wait for its keys.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -13,6 +12,7 @@ use crate::services::keyed::messages::{QUESTION_TIMEOUT, Question};
 use crate::services::keyed::peers::Peers;
 use crate::services::keyed::placement::Placement;
 use crate::services::keyed::{KeyedError, Locations, ShardId, nested_request, shard_of};
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId, ProcessId, TraceParent};
 
 /// When a request times out, a question that has been unanswered for this long counts as the cause.
@@ -38,7 +38,7 @@ pub(super) struct Route {
     /// The last error of this search, for callers that time out.
     pub(super) error: Option<KeyedError>,
     pub(super) question: Option<PendingFind>,
-    pub(super) keys: BTreeMap<String, Waiting>,
+    pub(super) keys: OrderedMap<String, Waiting>,
 }
 
 /// A [`Question::Find`] in flight.
@@ -55,7 +55,7 @@ pub(super) struct PendingFind {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     /// The numbers of their [`Entry`]s.
-    pub(super) entries: BTreeSet<u64>,
+    pub(super) entries: OrderedSet<u64>,
     /// When the [`Question::Locate`] in flight was sent, and to which node.
     pub(super) question: Option<(Instant, NodeId)>,
     /// Whether any of the requests comes from the handler of a keyed server.
@@ -113,7 +113,7 @@ impl Requests {
         placement: &Placement,
     ) {
         let needs_dial = |node| placement.peers.may_need_dial(node);
-        let mut stale = BTreeSet::new();
+        let mut stale = OrderedSet::new();
         for (&shard, route) in &mut self.routes {
             let Some(owner) = placement.shares.owner(shard) else { return };
             if route.proposed.replace(owner) == Some(owner) {
@@ -177,7 +177,7 @@ impl Route {
 
 impl Waiting {
     /// Removes the nested requests, and returns their numbers.
-    pub(super) fn take_nested(&mut self, all: &BTreeMap<u64, Entry>) -> Vec<u64> {
+    pub(super) fn take_nested(&mut self, all: &OrderedMap<u64, Entry>) -> Vec<u64> {
         let is_nested = |id: &u64| all.get(id).is_some_and(|entry| entry.is_nested);
         let nested = self.entries.iter().copied().filter(is_nested).collect();
         self.entries.retain(|id| !is_nested(id));
@@ -190,7 +190,7 @@ impl Waiting {
         &mut self,
         cx: &mut ActorContext<'_>,
         peers: &Peers,
-        open: &mut BTreeMap<u64, Open>,
+        open: &mut OrderedMap<u64, Open>,
         key: &str,
         shard: ProcessId,
     ) {

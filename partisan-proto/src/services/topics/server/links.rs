@@ -11,7 +11,6 @@
 //! goodbye causes a gap in every topic, and so does the return of its node: see
 //! [`Absent`](super::Absent).
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
@@ -29,6 +28,7 @@ use crate::services::topics::messages::{
 use crate::services::topics::peer::Peer;
 use crate::services::topics::rounds::{LinkDigest, MIN_ROUND_SIZE, Receipt};
 use crate::services::topics::search::Search;
+use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, Duration, Incarnation, Instance, Instant, Member, NodeId, ProcessId, Serial,
 };
@@ -536,6 +536,6 @@ pub(super) const fn processes_of(node: NodeId) -> RangeInclusive<ProcessId> {
 }
 
 /// A server on `node` to which there is a link, if any.
-fn peer_on(peers: &BTreeMap<ProcessId, Peer>, node: NodeId) -> Option<ProcessId> {
+fn peer_on(peers: &OrderedMap<ProcessId, Peer>, node: NodeId) -> Option<ProcessId> {
     peers.range(processes_of(node)).next().map(|(server, _)| *server)
 }

@@ -1,7 +1,7 @@
 //! The two ways to publish: by a driver, and by a request to the server. Both follow the same
 //! [rules](crate::processes::topics::progress) about other nodes.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::{TopicServer, links};
@@ -17,6 +17,7 @@ use crate::services::topics::{
     CopyWay, Draft, MAX_WAITING_BYTES, Publication, TopicName, TopicRefusal, TopicReply,
     WaitingCopy, WhenFull,
 };
+use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
 use crate::types::{ChannelId, CommandError, Instant, NodeId, ProcessId};
 use crate::wire::Destination;
@@ -24,7 +25,7 @@ use crate::wire::Destination;
 /// The publications that wait in the server.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    by_topic: BTreeMap<TopicName, VecDeque<(Publication, Caller<TopicReply>)>>,
+    by_topic: OrderedMap<TopicName, VecDeque<(Publication, Caller<TopicReply>)>>,
     pub(super) count: usize,
     bytes: usize,
     /// Whether the fast timer must poll the queue, because a publication waits for a node that may
@@ -250,7 +251,7 @@ impl TopicServer {
 fn way_to(
     now: Instant,
     rtt: Rtt,
-    peers: &mut BTreeMap<ProcessId, Peer>,
+    peers: &mut OrderedMap<ProcessId, Peer>,
     discovery: &Discovery,
     receiver: &Receiver,
 ) -> CopyWay {

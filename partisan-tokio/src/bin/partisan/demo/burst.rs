@@ -1,8 +1,8 @@
 //! Many numbered messages on the channel `bulk`. None is lost, and each key keeps its order.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
+use partisan_proto::types::ordered::OrderedMap;
 use partisan_tokio::{ChannelId, Mailbox, Node, NodeId, SendOptions};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -48,7 +48,7 @@ pub(crate) async fn receive_numbered(
     messages: u64,
 ) -> Result<u64, DemoError> {
     let expected = senders as u64 * KEYS * messages;
-    let mut next: BTreeMap<(NodeId, u64), u64> = BTreeMap::new();
+    let mut next: OrderedMap<(NodeId, u64), u64> = OrderedMap::new();
     for received in 0..expected {
         let message = tokio::time::timeout(DEADLINE, inbox.recv()).await;
         let message = message
