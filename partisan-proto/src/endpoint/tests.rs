@@ -25,13 +25,14 @@ use crate::processes::mailbox::{Load, Next, Subscription};
 use crate::processes::streams::{
     Arrival, IncomingStream, MAX_PIECE, OutgoingStream, Piece, Progress,
 };
+use crate::processes::testing::name;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::services::groups::{GroupCall, GroupReply, GroupServer};
 use crate::services::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
 use crate::services::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use crate::types::{
     ChannelId, ChannelOptions, Channels, CloseReason, Compression, Duration, ExitReason, OpenError,
-    ProcessId, ProcessName, Target,
+    ProcessId, Target,
 };
 use crate::wire::Destination;
 
@@ -72,10 +73,6 @@ fn send(net: &mut Network, payload: impl Into<Bytes>) -> Result<Answer, CommandE
 
 fn inbox(net: &mut Network, index: usize) -> Vec<Bytes> {
     from_fn(|| net[index].recv(INBOX)).map(|message| message.payload).collect()
-}
-
-fn name(text: &str) -> ProcessName {
-    text.parse().unwrap()
 }
 
 fn attach(net: &mut Network, index: usize) -> ProcessId {

@@ -1,4 +1,4 @@
-//! A context for tests of code that offers messages to mailboxes.
+//! Helpers for the tests of actors, and a context for code that offers messages to mailboxes.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -7,9 +7,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Actor, ActorContext, Effect, Input, Offer};
+use super::behaviour::Report;
+use super::{Actor, ActorContext, Effect, Input, Offer, Solo};
 use crate::interface::{ProcessAct, Signal};
-use crate::types::{ExitReason, Incarnation, Instant, NodeId, ProcessId, Serial};
+use crate::types::{ExitReason, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial};
 
 /// The first process of the first node, and the mailboxes of the others.
 pub(crate) struct Bench {
@@ -22,8 +23,7 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    pub(crate) const ME: ProcessId =
-        ProcessId { node: NodeId::from_u64(1), birth: Incarnation(1), serial: Serial(1) };
+    pub(crate) const ME: ProcessId = process(1, 1);
 
     pub(crate) fn new() -> Self {
         let (full, effects, offered) = (BTreeSet::new(), Vec::new(), Vec::new());
@@ -85,6 +85,28 @@ impl Bench {
     pub(crate) fn take(&mut self, serial: u64) -> Vec<Offer> {
         self.offered.extract_if(.., |offer| offer.to == Serial(serial)).collect()
     }
+}
+
+/// A process of a node's first incarnation. [`Bench`] and [`Solo`] run on node 1.
+pub(crate) const fn process(node: u64, serial: u64) -> ProcessId {
+    ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(serial) }
+}
+
+pub(crate) fn name(text: &str) -> ProcessName {
+    ProcessName::new(text).unwrap()
+}
+
+pub(crate) fn why(text: &str) -> ExitReason {
+    ExitReason::other(text.as_bytes()).unwrap()
+}
+
+/// Takes the effects of an actor, and returns its reports.
+pub(crate) fn reports(solo: &mut Solo<impl Actor>) -> Vec<Report> {
+    let reports = solo.take_effects().into_iter().filter_map(|effect| match effect {
+        Effect::Report(report) => Some(*report),
+        _ => None,
+    });
+    reports.collect()
 }
 
 /// Compares payloads with a file of `tests/vectors`, which has a line for each.

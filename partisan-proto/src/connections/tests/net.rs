@@ -40,6 +40,12 @@ impl Keeper {
     pub(crate) fn keeping(spec: NodeSpec) -> Self {
         Self { keep: vec![spec.into()], ..Self::default() }
     }
+
+    /// The manager of node `index` in a full mesh of `count` nodes.
+    pub(crate) fn in_mesh(count: usize, index: usize, config: &Config) -> Self {
+        let others = (0..count).filter(|other| *other != index);
+        Self { keep: others.map(|other| spec(other, config).into()).collect(), ..Self::default() }
+    }
 }
 
 impl Manager for Keeper {
@@ -126,6 +132,7 @@ impl Manager for Keeper {
 pub(crate) type End = (usize, ConnectionId);
 
 /// Some nodes and the connections between them.
+#[derive(Default)]
 pub(crate) struct Net {
     pub(crate) now: Instant,
     pub(crate) nodes: Vec<Option<Node>>,
@@ -173,36 +180,22 @@ pub(crate) fn spec(index: usize, config: &Config) -> NodeSpec {
     NodeSpec::new(name, vec![address(index)], &config.channels, vec![]).unwrap()
 }
 
+pub(crate) fn node_id(index: usize) -> NodeId {
+    spec(index, &Config::default()).id()
+}
+
 pub(crate) fn address(index: usize) -> Address {
     Address::from(core::net::SocketAddr::from(([127, 0, 0, 1], 9000 + index as u16)))
 }
 
+/// Takes the entries of one node out of a list of the network.
+pub(crate) fn take_of<T>(list: &mut Vec<(usize, T)>, index: usize) -> Vec<T> {
+    list.extract_if(.., |(node, _)| *node == index).map(|(_, entry)| entry).collect()
+}
+
 impl Net {
     pub(crate) fn new() -> Self {
-        Self {
-            now: Instant::from_secs(1),
-            nodes: Vec::new(),
-            links: Vec::new(),
-            queue: VecDeque::new(),
-            accepted: 0,
-            shared: None,
-            notes: Vec::new(),
-            deliveries: Vec::new(),
-            signals: Vec::new(),
-            served: Vec::new(),
-            ended: Vec::new(),
-            replies: Vec::new(),
-            closes: Vec::new(),
-            mute: Vec::new(),
-            frames: 0,
-            late: Vec::new(),
-            held: Vec::new(),
-            dependencies: Vec::new(),
-            wakes: Vec::new(),
-            encryption: None,
-            intercepted: false,
-            receivers: None,
-        }
+        Self { now: Instant::from_secs(1), ..Self::default() }
     }
 
     /// A network of `count` nodes with this configuration. They do not know each other.
@@ -212,6 +205,21 @@ impl Net {
             net.add(config, 1, Keeper::default());
         }
         net
+    }
+
+    /// A network of `count` nodes that are connected with each other, and stay so.
+    pub(crate) fn mesh(count: usize, config: &Config) -> Self {
+        let mut net = Self::new();
+        for index in 0..count {
+            net.add(config, 1, Keeper::in_mesh(count, index, config));
+        }
+        net.run_for(Duration::from_secs(5));
+        net
+    }
+
+    /// Starts the second incarnation of a node of a [`Net::mesh`].
+    pub(crate) fn restart(&mut self, index: usize, config: &Config) {
+        self.start(index, config, 2, Keeper::in_mesh(self.nodes.len(), index, config));
     }
 
     pub(crate) fn add(&mut self, config: &Config, incarnation: u64, keeper: Keeper) -> usize {
@@ -492,7 +500,7 @@ impl Net {
     }
 
     pub(crate) fn id(&self, index: usize) -> NodeId {
-        spec(index, &Config::default()).id()
+        node_id(index)
     }
 
     pub(crate) fn node(&self, index: usize) -> &Node {
@@ -517,10 +525,7 @@ impl Net {
 
     /// The notifications of a node since the last call.
     pub(crate) fn take_notes(&mut self, index: usize) -> Vec<Notification> {
-        let (taken, left) = self.notes.drain(..).partition(|(node, _)| *node == index);
-        self.notes = left;
-        let taken: Vec<(usize, Notification)> = taken;
-        taken.into_iter().map(|(_, note)| note).collect()
+        take_of(&mut self.notes, index)
     }
 
     pub(crate) fn links(&self) -> usize {

@@ -6,49 +6,61 @@ use alloc::vec::Vec;
 use super::*;
 use crate::config::Config;
 use crate::interface::Action;
-use crate::interface::testing::{Network, id, instance, line, spec};
+use crate::interface::testing::{InFlight, Network, id, instance, line, spec};
 use crate::types::{ChannelId, CloseReason, Epoch, Incarnation};
 use crate::wire::Frame;
 
-type World = Network<Partitions>;
+struct World {
+    net: Network,
+    parts: Vec<Partitions>,
+    /// The notifications about partitions, each with its node.
+    notes: Vec<(usize, Notification)>,
+}
 
 impl World {
     fn linked(count: usize, edges: &[(usize, usize)]) -> Self {
-        let mut world = Self::new(count, &Config::default());
+        let net = Network::new(count, &Config::default());
+        let parts = (0..count).map(|_| Partitions::default()).collect();
+        let mut world = Self { net, parts, notes: Vec::new() };
         edges.iter().for_each(|(a, b)| world.link(*a, *b));
         world
     }
 
     fn link(&mut self, a: usize, b: usize) {
+        self.net.link(a, b);
         for (one, other) in [(a, b), (b, a)] {
-            let change = self.nodes[one].0.meet(other);
+            let change = Change::NeighborUp { instance: instance(other) };
             self.step(one, |partitions, cx| partitions.change(cx, &change));
         }
         self.settle();
     }
 
+    fn step<T>(
+        &mut self,
+        number: usize,
+        step: impl FnOnce(&mut Partitions, &mut Context<'_>) -> T,
+    ) -> T {
+        use Notification::{NeighborDown, NeighborUp};
+        let result = step(&mut self.parts[number], &mut self.net.context(number));
+        for action in self.net.flush(number) {
+            match action {
+                Action::Notify(NeighborUp { .. } | NeighborDown { .. }) => {}
+                Action::Notify(note) => self.notes.push((number, note)),
+                other => panic!("{other:?}"),
+            }
+        }
+        result
+    }
+
     fn settle(&mut self) {
         for _ in 0..10_000 {
-            let Some((from, to, frame)) = self.queue.pop_front() else {
+            let Some(InFlight { from, to, frame, .. }) = self.net.next_frame() else {
                 return;
             };
             let Frame::Control(ControlMessage::Partition(message)) = frame else { panic!() };
-            if self.is_linked(from, to) {
-                self.step(to, |partitions, cx| partitions.receive(cx, instance(from), message));
-            }
+            self.step(to, |partitions, cx| partitions.receive(cx, instance(from), message));
         }
         panic!("the messages never stop");
-    }
-
-    /// The notifications about partitions, each with its node.
-    fn notes(&self) -> Vec<(usize, Notification)> {
-        use Notification::{NeighborDown, NeighborUp};
-        let note = |(number, action): &(usize, Action)| match action {
-            Action::Notify(NeighborUp { .. } | NeighborDown { .. }) => None,
-            Action::Notify(note) => Some((*number, note.clone())),
-            other => panic!("{other:?}"),
-        };
-        self.actions.iter().filter_map(note).collect()
     }
 
     fn inject(&mut self, at: usize, ttl: u8) -> PartitionId {
@@ -64,12 +76,12 @@ impl World {
 
     /// The nodes that are in a partition.
     fn reached(&self) -> Vec<usize> {
-        let all = 0..self.nodes.len();
-        all.filter(|number| !self.nodes[*number].1.list().is_empty()).collect()
+        let all = 0..self.parts.len();
+        all.filter(|number| !self.parts[*number].list().is_empty()).collect()
     }
 
     fn check(&self, from: usize, to: usize) -> Result<(), CommandError> {
-        let routes = &self.nodes[from].0.routes;
+        let routes = &self.net.nodes[from].routes;
         routes.lane(id(to), ChannelId::DEFAULT, None, 10, |_| 0).map(|_| ())
     }
 }
@@ -82,9 +94,10 @@ fn a_partition_reaches_nodes_up_to_ttl_hops_away() {
         let reached: Vec<_> = (0..=usize::from(ttl)).collect();
         assert_eq!(world.reached(), reached, "ttl {ttl}");
         for number in reached {
-            let (place, partitions) = &world.nodes[number];
+            let node = &world.net.nodes[number];
+            let partitions = &world.parts[number];
             let marked: BTreeSet<_> = partitions.list().into_iter().map(|(_, node)| node).collect();
-            let neighbors = place.neighbors.iter().map(|neighbor| neighbor.node).collect();
+            let neighbors = node.neighbors.iter().map(|neighbor| neighbor.node).collect();
             assert_eq!(marked, neighbors);
             assert!(partitions.list().iter().all(|(id, _)| *id == partition));
         }
@@ -101,16 +114,16 @@ fn a_faster_longer_path_does_not_shorten_the_reach() {
     let mut world = World::linked(6, &edges);
     world.step(0, |partitions, cx| partitions.inject(cx, 3)).unwrap();
     // The direct message to node 3 arrives last.
-    let slow = world.queue.iter().position(|(_, to, _)| *to == 3).unwrap();
-    let slow = world.queue.remove(slow).unwrap();
+    let slow = world.net.in_flight.iter().position(|frame| frame.to == 3).unwrap();
+    let slow = world.net.in_flight.remove(slow).unwrap();
     world.settle();
     assert_eq!(world.reached(), [0, 1, 2, 3]);
-    world.queue.push_back(slow);
+    world.net.in_flight.push_back(slow);
     world.settle();
     assert_eq!(world.reached(), [0, 1, 2, 3, 4, 5]);
     let injected =
         |(_, note): &&(usize, Notification)| matches!(note, Notification::PartitionInjected { .. });
-    assert_eq!(world.notes().iter().filter(injected).count(), 6, "once each");
+    assert_eq!(world.notes.iter().filter(injected).count(), 6, "once each");
 }
 
 #[test]
@@ -124,7 +137,7 @@ fn a_partition_can_be_resolved_at_any_node() {
         let over = |(_, note): &&(usize, Notification)| {
             matches!(note, Notification::PartitionResolved { .. })
         };
-        assert_eq!(world.notes().iter().filter(over).count(), 4, "0 to 3, once each");
+        assert_eq!(world.notes.iter().filter(over).count(), 4, "0 to 3, once each");
     }
 }
 
@@ -143,7 +156,7 @@ fn one_partition_ends_and_the_others_stay() {
 fn a_disconnected_node_learns_of_the_end_from_a_new_neighbor() {
     let mut world = World::linked(4, &line(4));
     let partition = world.inject(0, 3);
-    world.cut(2, 3);
+    world.net.cut(2, 3);
     world.resolve(0, partition);
     assert_eq!(world.reached(), [3]);
     world.link(1, 3);
@@ -154,10 +167,10 @@ fn a_disconnected_node_learns_of_the_end_from_a_new_neighbor() {
 fn a_late_message_does_not_restart_an_ended_partition() {
     let mut world = World::linked(3, &line(3));
     let partition = world.step(0, |partitions, cx| partitions.inject(cx, 2)).unwrap();
-    let late = world.queue.pop_front().unwrap();
+    let late = world.net.in_flight.pop_front().unwrap();
     world.resolve(2, partition);
     assert!(world.reached().is_empty());
-    world.queue.push_back(late);
+    world.net.in_flight.push_back(late);
     world.settle();
     assert!(world.reached().is_empty());
 }
@@ -165,35 +178,35 @@ fn a_late_message_does_not_restart_an_ended_partition() {
 #[test]
 fn the_number_of_partitions_is_limited_and_refusals_are_counted() {
     let mut world = World::linked(2, &line(2));
-    world.nodes[1].0.config.partitions.max_active = 1;
-    world.nodes[0].0.config.partitions.max_active = 2;
+    world.net.nodes[1].config.partitions.max_active = 1;
+    world.net.nodes[0].config.partitions.max_active = 2;
     world.inject(0, 1);
     world.inject(0, 1);
     let error = world.step(0, |partitions, cx| partitions.inject(cx, 1));
     assert_eq!(error, Err(CommandError::TooManyPartitions { limit: 2 }));
-    assert_eq!(world.nodes[1].1.list().len(), 1);
-    assert_eq!(world.nodes[1].1.refused(), 1);
+    assert_eq!(world.parts[1].list().len(), 1);
+    assert_eq!(world.parts[1].refused(), 1);
 }
 
 #[test]
 fn the_memory_of_ended_partitions_is_limited_and_messages_still_stop() {
     let ring = [(0, 1), (1, 2), (2, 0)];
     let mut world = World::linked(3, &ring);
-    for node in &mut world.nodes {
-        node.0.config.partitions.max_resolved = 16;
+    for node in &mut world.net.nodes {
+        node.config.partitions.max_resolved = 16;
     }
     let unknown =
         |origin, number| PartitionId { origin: id(origin), incarnation: Incarnation(1), number };
     for number in 0..200 {
         world.step(0, |partitions, cx| partitions.resolve(cx, unknown(2, number)));
     }
-    let others = world.queue.len();
+    let others = world.net.in_flight.len();
     world.settle();
     assert_eq!(others, 400, "once along each connection of 0");
     for origin in 3..40 {
         world.resolve(0, unknown(origin, 1));
     }
-    assert!(world.nodes.iter().all(|(_, partitions)| partitions.resolved.len() == 16));
+    assert!(world.parts.iter().all(|partitions| partitions.resolved.len() == 16));
 }
 
 #[test]
@@ -204,7 +217,7 @@ fn a_new_incarnation_is_in_no_partition() {
     world.step(0, |partitions, cx| partitions.change(cx, &reborn));
     assert!(world.reached().is_empty());
     assert_eq!(world.check(0, 1), Ok(()));
-    assert_eq!(world.notes().last(), Some(&(0, Notification::PartitionResolved { id: partition })));
+    assert_eq!(world.notes.last(), Some(&(0, Notification::PartitionResolved { id: partition })));
 }
 
 #[test]
@@ -212,7 +225,7 @@ fn resolving_again_reaches_nodes_that_missed_the_first_time() {
     let mut world = World::linked(4, &line(4));
     let partition = world.inject(0, 3);
     world.step(0, |partitions, cx| partitions.resolve(cx, partition));
-    world.queue.clear();
+    world.net.in_flight.clear();
     assert_eq!(world.reached(), [1, 2, 3], "the messages are lost");
     world.resolve(0, partition);
     assert!(world.reached().is_empty());
@@ -221,8 +234,8 @@ fn resolving_again_reaches_nodes_that_missed_the_first_time() {
 #[test]
 fn the_end_reaches_peers_that_are_no_neighbors_of_the_resolving_node() {
     let mut world = World::linked(2, &[]);
-    world.nodes[0].0.meet(1);
-    world.nodes[1].0.connect(0);
+    world.net.meet(0, 1);
+    world.net.open_lane(1, 0);
     let partition = world.inject(0, 0);
     world.resolve(1, partition);
     assert!(world.reached().is_empty());
@@ -233,7 +246,7 @@ fn a_reconnected_neighbor_is_asked_whether_the_partition_has_ended() {
     let mut world = World::linked(2, &line(2));
     let partition = world.inject(0, 1);
     world.step(1, |partitions, cx| partitions.resolve(cx, partition));
-    world.queue.clear();
+    world.net.in_flight.clear();
     assert_eq!(world.reached(), [0], "it was not told");
     let (instance, spec, epoch) = (instance(1), spec(1), Epoch(2));
     let up = Change::PeerUp { instance, spec, epoch, contact: None };
@@ -246,7 +259,7 @@ fn a_reconnected_neighbor_is_asked_whether_the_partition_has_ended() {
 fn a_partition_of_an_earlier_incarnation_can_end_after_a_later_one() {
     let mut world = World::linked(3, &line(3));
     let old = world.inject(0, 2);
-    world.nodes[0].0.me.instance.incarnation = Incarnation(2);
+    world.net.nodes[0].me.instance.incarnation = Incarnation(2);
     let new = world.inject(0, 2);
     world.resolve(2, new);
     world.resolve(2, old);

@@ -9,21 +9,19 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::config::Config;
-use crate::interface::testing::{Network, TestNode, id, instance, line};
+use crate::interface::testing::{InFlight, Network, TestNode, clique, id, line, ring};
 use crate::types::{CloseReason, ConnectionId, Incarnation, Member, NodeSpec};
 use crate::wire::Destination;
 
 /// Nodes, the frames between them, and the results.
 struct World {
-    net: Network<Relay>,
-    /// How often each message crossed each edge, in each direction.
-    sent: BTreeMap<(usize, usize, RelayId), usize>,
+    net: Network,
+    relays: Vec<Relay>,
     /// The receiving node, the origin and the payload.
     delivered: Vec<(usize, NodeId, Vec<u8>)>,
     failed: Vec<(usize, u64, RelayFailure)>,
     hops: BTreeMap<usize, usize>,
     full: BTreeSet<(usize, usize)>,
-    notices: usize,
 }
 
 /// The lanes of a node.
@@ -72,22 +70,16 @@ impl World {
     fn with(count: usize, edges: &[(usize, usize)], config: &Config) -> Self {
         let mut world = Self {
             net: Network::new(count, config),
-            sent: BTreeMap::new(),
+            relays: (0..count).map(|_| Relay::default()).collect(),
             delivered: Vec::new(),
             failed: Vec::new(),
             hops: BTreeMap::new(),
             full: BTreeSet::new(),
-            notices: 0,
         };
         for (a, b) in edges {
-            world.link(*a, *b);
+            world.net.link(*a, *b);
         }
         world
-    }
-
-    fn link(&mut self, a: usize, b: usize) {
-        self.net.nodes[a].0.meet(b);
-        self.net.nodes[b].0.meet(a);
     }
 
     fn step<T>(
@@ -95,19 +87,11 @@ impl World {
         number: usize,
         step: impl FnOnce(&mut Relay, &mut Context<'_>, &mut TestLanes<'_>) -> T,
     ) -> T {
-        let (count, queued) = (self.net.nodes.len(), self.net.queue.len());
+        let count = self.relays.len();
         let hop = self.hops.get(&number).copied();
         let mut lanes = TestLanes { from: number, count, hop, full: &self.full };
-        let result = self.net.step(number, |relay, cx| step(relay, cx, &mut lanes));
-        for (_, to, frame) in self.net.queue.range(queued..) {
-            match frame {
-                Frame::Relayed { header, .. } => {
-                    *self.sent.entry((number, *to, header.id)).or_default() += 1;
-                }
-                _ => self.notices += 1,
-            }
-        }
-        for (_, action) in self.net.actions.drain(..) {
+        let result = step(&mut self.relays[number], &mut self.net.context(number), &mut lanes);
+        for action in self.net.flush(number) {
             match action {
                 Action::Deliver(delivery) => {
                     assert!(delivery.relayed);
@@ -134,32 +118,40 @@ impl World {
     }
 
     fn settle(&mut self) {
-        while let Some((from, to, frame)) = self.net.queue.pop_front() {
+        while let Some(InFlight { from, to, frame, .. }) = self.net.next_frame() {
             self.give(from, to, frame);
         }
     }
 
     fn give(&mut self, from: usize, to: usize, frame: Frame) {
-        if !self.net.is_linked(from, to) {
-            return;
-        }
+        assert!(self.net.is_linked(from, to), "frame given without a session");
+        let sender = self.net.instance(from);
         self.step(to, |relay, cx, ways| match frame {
             Frame::Relayed { header, payload } => {
-                relay.arrived(cx, ways, (id(from), ChannelId::DEFAULT), *header, payload);
+                relay.arrived(cx, ways, (sender.node, ChannelId::DEFAULT), *header, payload);
             }
             Frame::Control(ControlMessage::Relay(message)) => {
-                relay.receive(cx, instance(from), message);
+                relay.receive(cx, sender, message);
             }
             _ => panic!("not a relay message"),
         });
     }
 
     fn counters(&self, number: usize) -> RelayCounters {
-        self.net.nodes[number].1.counters()
+        self.relays[number].counters()
+    }
+
+    /// The sender, the receiver and the message of each transmission.
+    fn sent(&self) -> Vec<(usize, usize, RelayId)> {
+        let relayed = |(from, to, frame): &(usize, usize, Frame)| match frame {
+            Frame::Relayed { header, .. } => Some((*from, *to, header.id)),
+            _ => None,
+        };
+        self.net.log.iter().filter_map(relayed).collect()
     }
 
     fn transmissions(&self) -> usize {
-        self.sent.values().sum()
+        self.sent().len()
     }
 
     fn texts(&self, at: usize) -> Vec<&str> {
@@ -169,7 +161,8 @@ impl World {
 
     /// Checks that no message crossed a connection twice in one direction.
     fn check_edges(&self) {
-        assert!(self.sent.values().all(|count| *count == 1), "{:?}", self.sent);
+        let sent = self.sent();
+        assert_eq!(BTreeSet::from_iter(&sent).len(), sent.len(), "{sent:?}");
     }
 }
 
@@ -182,14 +175,6 @@ fn parcel(to: NodeId, text: &str) -> Parcel {
         cargo: RelayedFrame::Message,
         payload: text.as_bytes().to_vec().into(),
     }
-}
-
-fn ring(count: usize) -> Vec<(usize, usize)> {
-    (0..count).map(|number| (number, (number + 1) % count)).collect()
-}
-
-fn clique(count: usize) -> Vec<(usize, usize)> {
-    (0..count).flat_map(|a| (a + 1..count).map(move |b| (a, b))).collect()
 }
 
 #[test]
@@ -243,10 +228,9 @@ fn the_highest_ttl_can_be_used_up_and_every_frame_is_valid() {
     };
     // The highest hop count that a target accepts. Any other node must not forward the message.
     let frame = Frame::Relayed { header: header(0, MAX_RELAY_TTL + 1).into(), payload: "x".into() };
-    world.give(1, count - 2, frame.clone());
-    world.net.nodes[count - 2].0.meet(1);
+    world.net.link(1, count - 2);
     world.give(1, count - 2, frame);
-    assert!(world.net.queue.is_empty());
+    assert!(world.net.in_flight.is_empty());
     assert_eq!(world.counters(count - 2).ended, 1);
 }
 
@@ -285,13 +269,13 @@ fn a_message_that_comes_back_takes_the_path_that_has_changed_meanwhile() {
     let mut world = World::new(6, &[(0, 1), (1, 2), (2, 3), (3, 1), (1, 4), (4, 5)]);
     let bounds = Bounds { nodes: 9, window: 64 };
     for (node, via) in [(1, 2), (2, 3), (3, 1)] {
-        world.net.nodes[node].1.known.learn(id(5), id(via), bounds);
+        world.relays[node].known.learn(id(5), id(via), bounds);
     }
     world.hops.insert(0, 1);
     world.step(0, |relay, cx, ways| relay.send(cx, ways, parcel(id(5), "on time"))).unwrap();
-    let (from, to, frame) = world.net.queue.pop_front().unwrap();
+    let InFlight { from, to, frame, .. } = world.net.next_frame().unwrap();
     world.give(from, to, frame);
-    world.net.nodes[1].1.known.learn(id(5), id(4), bounds);
+    world.relays[1].known.learn(id(5), id(4), bounds);
     world.settle();
     assert_eq!((world.texts(5), &world.failed[..]), (vec!["on time"], &[][..]));
     world.check_edges();
@@ -301,9 +285,10 @@ fn a_message_that_comes_back_takes_the_path_that_has_changed_meanwhile() {
 fn no_copy_returns_to_its_sender_or_origin() {
     let mut world = World::new(6, &ring(5));
     world.send_to(0, id(5), "nobody has it").unwrap();
-    assert!(world.sent.keys().all(|(_, to, _)| *to != 0), "{:?}", world.sent);
-    assert!(world.sent.keys().all(|(from, to, id)| !world.sent.contains_key(&(*to, *from, *id))
-        || !world.sent.contains_key(&(*from, *to, *id))
+    let sent = world.sent();
+    assert!(sent.iter().all(|(_, to, _)| *to != 0), "{sent:?}");
+    assert!(sent.iter().all(|(from, to, id)| !sent.contains(&(*to, *from, *id))
+        || !sent.contains(&(*from, *to, *id))
         || (*from, *to) != (1, 0)));
     world.check_edges();
     assert!(world.delivered.is_empty());
@@ -372,14 +357,14 @@ fn the_next_hop_of_the_manager_takes_precedence() {
     world.send(0, 3, "hello").unwrap();
     assert_eq!(world.texts(3), ["hello"]);
     assert_eq!(world.transmissions(), 2);
-    assert!(world.sent.keys().all(|(_, to, _)| *to != 1));
+    assert!(world.sent().iter().all(|(_, to, _)| *to != 1));
 }
 
 #[test]
 fn a_message_in_a_loop_stops_and_its_sender_is_notified() {
     // The managers of a ring always name the next node to the right, and after 3 comes 1 again.
     let mut world = World::new(5, &ring(4));
-    world.link(3, 1);
+    world.net.link(3, 1);
     world.hops.extend([(0, 1), (1, 2), (2, 3), (3, 1)]);
     world.send_to(0, id(4), "nowhere").unwrap();
     assert_eq!(world.transmissions(), 4, "0 to 1 to 2 to 3 to 1");
@@ -402,7 +387,7 @@ fn astray() -> World {
     let mut world = World::new(7, &[(0, 1), (1, 2), (2, 3), (0, 4), (3, 5), (3, 6)]);
     world.send(0, 5, "by 1").unwrap();
     world.net.cut(3, 5);
-    world.link(4, 5);
+    world.net.link(4, 5);
     world
 }
 
@@ -420,25 +405,25 @@ fn a_path_that_ends_in_copies_is_removed_and_costs_one_message() {
 fn no_failure_is_reported_for_a_message_that_was_copied_on_its_way() {
     // Node 2 knows no path, and its copies reach the target.
     let mut world = World::new(5, &[(0, 1), (1, 2), (2, 3), (3, 4)]);
-    world.net.nodes[0].1.known.learn(id(4), id(1), Bounds { nodes: 9, window: 64 });
-    world.net.nodes[1].1.known.learn(id(4), id(2), Bounds { nodes: 9, window: 64 });
+    world.relays[0].known.learn(id(4), id(1), Bounds { nodes: 9, window: 64 });
+    world.relays[1].known.learn(id(4), id(2), Bounds { nodes: 9, window: 64 });
     world.send(0, 4, "found").unwrap();
     assert_eq!(world.texts(4), ["found"]);
     assert!(world.failed.is_empty());
-    assert_eq!(world.net.nodes[0].1.known.way(id(4)), Some(id(1)), "found again through 1");
+    assert_eq!(world.relays[0].known.way(id(4)), Some(id(1)), "found again through 1");
 }
 
 #[test]
 fn a_loop_of_learned_paths_is_removed() {
     let mut world = World::new(6, &[(0, 1), (1, 2), (2, 3), (3, 1), (1, 4), (0, 5)]);
     for (node, via) in [(0, 1), (1, 2), (2, 3), (3, 1)] {
-        world.net.nodes[node].1.known.learn(id(9), id(via), Bounds { nodes: 9, window: 64 });
+        world.relays[node].known.learn(id(9), id(via), Bounds { nodes: 9, window: 64 });
     }
     let gone = id(9);
     world.send_to(0, gone, "round").unwrap();
     assert_eq!(world.failed, [(0, 1, RelayFailure::Circle)]);
-    assert_eq!(world.net.nodes[1].1.known.way(gone), None);
-    assert_eq!(world.net.nodes[0].1.known.way(gone), None, "removed by the notice");
+    assert_eq!(world.relays[1].known.way(gone), None);
+    assert_eq!(world.relays[0].known.way(gone), None, "removed by the notice");
 }
 
 #[test]
@@ -449,7 +434,8 @@ fn a_message_that_exceeds_its_ttl_on_a_single_path_is_reported() {
     }
     world.send(0, 19, "too far").unwrap();
     assert_eq!(world.failed, [(0, 1, RelayFailure::Expired)]);
-    assert_eq!(world.notices, 16, "one for each hop back");
+    let notices = world.net.log.len() - world.transmissions();
+    assert_eq!(notices, 16, "one for each hop back");
 }
 
 #[test]
@@ -463,7 +449,7 @@ fn immediate_errors_are_the_answer_to_the_command() {
     assert_eq!(world.send(0, 2, "x"), Err(CommandError::QueueFull(id(1))));
     assert_eq!(world.transmissions(), 0);
     world.full.clear();
-    world.net.nodes[0].0.routes.partition(vec![id(1)]);
+    world.net.nodes[0].routes.partition(vec![id(1)]);
     assert_eq!(world.send(0, 2, "x"), Err(CommandError::Partitioned(id(1))));
 }
 
@@ -483,7 +469,7 @@ fn a_full_queue_on_the_path_is_reported_and_the_path_is_kept() {
 fn messages_do_not_cross_an_injected_partition() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "1").unwrap();
-    world.net.nodes[1].0.routes.partition(vec![id(2)]);
+    world.net.nodes[1].routes.partition(vec![id(2)]);
     world.send(0, 2, "2").unwrap();
     assert_eq!(world.texts(2), ["1"]);
     assert_eq!(world.failed, [(0, 2, RelayFailure::Partitioned)]);
@@ -500,9 +486,7 @@ fn the_number_of_notices_per_second_is_limited() {
     }
     assert_eq!(world.failed.len(), 3);
     assert_eq!(world.counters(2).unsaid, 2);
-    for node in [1, 2] {
-        world.net.nodes[node].0.now = Instant::from_secs(2);
-    }
+    world.net.now = Instant::from_secs(2);
     world.send_to(0, id(3), "nowhere").unwrap();
     assert_eq!(world.failed.len(), 4);
 }
@@ -536,7 +520,7 @@ fn duplicates_are_recognized_while_their_origin_is_remembered() {
     world.give(3, 1, frame(3, 1));
     world.give(0, 1, frame(0, 1));
     assert_eq!(world.delivered.len(), 4, "origin 3 replaced origin 0 in the record");
-    assert_eq!(world.net.nodes[1].1.known.len(), 2);
+    assert_eq!(world.relays[1].known.len(), 2);
     // A message beyond the window cannot be told from a duplicate.
     world.give(0, 1, frame(0, 5_000));
     world.give(0, 1, frame(0, 5_000 - 1_024));
@@ -550,10 +534,10 @@ fn a_new_incarnation_forgets_paths_and_remembers_messages() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "1").unwrap();
     world.send(2, 0, "2").unwrap();
-    assert_eq!(world.net.nodes[0].1.known.way(id(2)), Some(id(1)));
+    assert_eq!(world.relays[0].known.way(id(2)), Some(id(1)));
     let reborn = Change::Reborn { reason: CloseReason::Left };
     world.step(0, |relay, cx, ways| relay.change(cx, ways, &reborn));
-    assert_eq!(world.net.nodes[0].1.known.way(id(2)), None);
+    assert_eq!(world.relays[0].known.way(id(2)), None);
     let header = RelayHeader {
         id: RelayId { origin: id(2), incarnation: Incarnation(1), sequence: 1 },
         target: id(0),
@@ -579,9 +563,10 @@ fn a_restarted_target_can_be_reached_and_can_send() {
     world.net.cut(1, 2);
     let mut config = Config::default();
     config.relay.ttl = 5;
-    world.net.nodes[2] = (TestNode::new(2, &config), Relay::default());
-    world.net.nodes[2].0.me.instance.incarnation = Incarnation(2);
-    world.link(1, 2);
+    world.net.nodes[2] = TestNode::new(2, &config);
+    world.relays[2] = Relay::default();
+    world.net.nodes[2].me.instance.incarnation = Incarnation(2);
+    world.net.link(1, 2);
     world.send(0, 2, "to the second incarnation").unwrap();
     world.send(2, 0, "of the second incarnation").unwrap();
     assert_eq!(world.texts(2).last(), Some(&"to the second incarnation"));
@@ -597,7 +582,7 @@ fn a_restarted_target_can_be_reached_and_can_send() {
 fn equal_states_have_equal_fingerprints() {
     let fingerprint = |world: &World| {
         let mut hasher = StableHasher::default();
-        world.net.nodes[1].1.fingerprint(&mut hasher);
+        world.relays[1].fingerprint(&mut hasher);
         hasher.finish()
     };
     let (mut one, mut other) = (World::new(3, &line(3)), World::new(3, &line(3)));

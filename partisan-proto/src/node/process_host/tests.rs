@@ -12,9 +12,9 @@ use crate::built_in::{self, Description, SpawnRequest};
 use crate::interface::{Answer, Command, Send, SendReliable, Server, Signal, SpawnOptions};
 use crate::processes::host::{NameRefused, OUTPUT_PAUSE, Service};
 use crate::processes::mailbox::INBOX_GRACE;
+use crate::processes::testing::name;
 use crate::types::{
-    CallError, ChannelId, Duration, Failure, Incarnation, NodeSpec, ProcessName, Target,
-    read_whole, write_whole,
+    CallError, ChannelId, Duration, Failure, Incarnation, NodeSpec, Target, read_whole, write_whole,
 };
 use crate::{Config, NodeOptions};
 
@@ -123,10 +123,6 @@ impl Rig {
         let send = SendReliable::new(self.node.instance().node, "x");
         self.command(Command::SendReliable(Box::new(SendReliable { destination, ..send })))
     }
-}
-
-fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
 }
 
 fn named(text: &str) -> SpawnOptions {

@@ -10,23 +10,16 @@ use super::*;
 use crate::interface::{Lane, ProcessAct, Send, Signal};
 use crate::processes::behaviour::Report;
 use crate::processes::leases::LEASE_SERVER;
+use crate::processes::testing::{name, process};
 use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS};
 use crate::types::{
-    CallError, ChannelId, Duration, ExitReason, Incarnation, Instant, NodeId, ProcessId,
-    ProcessName, Serial, Target,
+    CallError, ChannelId, Duration, ExitReason, Incarnation, Instant, NodeId, ProcessId, Serial,
+    Target,
 };
 use crate::wire::Destination;
 
 const NOW: Instant = Instant::ZERO;
 const SECOND: Duration = Duration::from_secs(1);
-
-fn process(node: u64, serial: u64) -> ProcessId {
-    ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(serial) }
-}
-
-fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
 
 fn output() -> Output {
     Output::new(process(1, 1), None)

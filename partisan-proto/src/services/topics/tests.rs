@@ -19,7 +19,7 @@ use super::*;
 use crate::interface::Signal;
 use crate::processes::behaviour::{Caller, ServerProcess, ServerRef};
 use crate::processes::description::Payload;
-use crate::processes::testing::{Bench, assert_golden};
+use crate::processes::testing::{Bench, assert_golden, process};
 use crate::processes::{Actor, Effect, Input, Solo};
 use crate::types::rtt::Rtt;
 use crate::types::{CallError, Duration, Failure, Incarnation, Instant, NodeId, Serial, read_flat};
@@ -28,10 +28,6 @@ const CHANNEL: ChannelId = ChannelId::DEFAULT;
 
 fn topic(text: impl ToString) -> TopicName {
     TopicName::new(&text.to_string()).unwrap()
-}
-
-const fn process(node: u64, serial: u64) -> ProcessId {
-    ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(serial) }
 }
 
 fn stamp(feed: u64, number: u64) -> Stamp {

@@ -42,7 +42,7 @@ fn row() -> Net {
 fn a_peer_that_is_no_neighbor_changes_no_tree() {
     let mut net = row();
     let before = net.peers[1].engine().shared.clone();
-    let root = net.peers[3].me.instance;
+    let root = net.instance(3);
     net.take_log();
     net.forge(3, 1, PlumtreeMessage::Prune(TreeId::Shared));
     net.forge(3, 1, asking([invented(1)]));
@@ -71,7 +71,7 @@ fn a_message_of_another_peer_is_delivered_and_changes_no_tree() {
 #[test]
 fn messages_that_claim_to_come_from_the_receiver_are_forged() {
     let mut net = row();
-    let me = net.peers[1].me.instance;
+    let me = net.instance(1);
     for (incarnation, sequence) in [(me.incarnation.0, 77), (me.incarnation.0 + 1, 1)] {
         let mut forged = message(0, sequence);
         forged.id.origin = Instance { node: me.node, incarnation: Incarnation(incarnation) };
@@ -88,7 +88,7 @@ fn messages_that_claim_to_come_from_the_receiver_are_forged() {
 #[test]
 fn heartbeats_that_a_node_may_have_sent_itself_are_not_forged() {
     let mut net = row();
-    let me = net.peers[1].me.instance;
+    let me = net.instance(1);
     for incarnation in [me.incarnation.0 - 1, me.incarnation.0 + 1] {
         let root = Instance { incarnation: Incarnation(incarnation), ..me };
         let heartbeat = Heartbeat { root, own: true, number: 7, hops: 1, parent: false };
@@ -139,7 +139,7 @@ fn a_flood_of_prunes_leaves_other_nodes_their_tree() {
     for _ in 0..1_000 {
         net.forge(3, 1, PlumtreeMessage::Prune(TreeId::Shared));
         net.forge(3, 2, PlumtreeMessage::Prune(TreeId::Shared));
-        let root = TreeId::Own(net.peers[3].me.instance);
+        let root = TreeId::Own(net.instance(3));
         net.forge(3, 1, PlumtreeMessage::Prune(root));
     }
     let id = net.broadcast(0);

@@ -6,9 +6,9 @@ use core::time::Duration;
 
 use super::config;
 use super::net::{Net, ms, plumtree};
-use super::rules::mesh;
 use crate::config::{ManagerConfig, OwnTrees, StaticConfig};
 use crate::interface::Change;
+use crate::interface::testing::clique;
 use crate::types::{Bounded, CloseReason, Incarnation, Instance, NodeId};
 use crate::wire::{Heartbeat, PlumtreeMessage};
 
@@ -57,7 +57,7 @@ fn a_node_that_left_and_joined_again_forwards_known_messages() {
     let id = net.broadcast(0);
     net.pass(ms(500));
     net.disconnect(0, 1);
-    net.peers[1].me.instance.incarnation = Incarnation(2);
+    net.nodes[1].me.instance.incarnation = Incarnation(2);
     net.run(1, |part, cx| part.change(cx, &Change::Reborn { reason: CloseReason::Left }));
     net.connect_all(&[(0, 1), (1, 2)]);
     net.pass(Duration::from_secs(2));
@@ -69,7 +69,7 @@ fn a_node_that_left_and_joined_again_forwards_known_messages() {
 #[test]
 fn numbers_do_not_repeat_when_the_incarnation_cannot_grow() {
     let mut net = Net::new(2);
-    net.peers[0].me.instance.incarnation = Incarnation::MAX;
+    net.nodes[0].me.instance.incarnation = Incarnation::MAX;
     net.connect(0, 1);
     let first = net.broadcast(0);
     net.pass(ms(500));
@@ -139,7 +139,7 @@ fn another_broadcast_root_is_accepted_once_the_present_one_misses_a_heartbeat() 
 #[test]
 fn all_neighbors_become_links_when_few_are_left() {
     let mut net = Net::with(7, config(|broadcast| broadcast.max_links = 4));
-    net.connect_all(&mesh(7));
+    net.connect_all(&clique(7));
     net.broadcast(1);
     net.pass(Duration::from_secs(1));
     let is_link = |net: &Net, number: usize| {
@@ -173,7 +173,7 @@ fn broadcasts_cross_the_only_link_between_two_hubs() {
 fn the_tree_of_an_older_incarnation_is_removed_at_once() {
     let mut net = Net::new(2);
     net.connect(0, 1);
-    let root = |incarnation| Instance { node: net.peers[1].me.instance.node, incarnation };
+    let root = |incarnation| Instance { node: net.id(1), incarnation };
     let beat = |incarnation, own, number| {
         let root = root(Incarnation(incarnation));
         let heartbeat = Heartbeat { root, own, number, hops: 0, parent: false };

@@ -6,19 +6,10 @@ use alloc::vec::Vec;
 use super::config;
 use super::net::{Net, handler, message, ms, payloads, plumtree};
 use crate::config::{HandlerOptions, OwnTrees};
+use crate::interface::testing::{clique, ring};
 use crate::messaging::broadcast::BroadcastCounters;
 use crate::types::{CommandError, Duration, HandlerName};
 use crate::wire::{Frame, PlumtreeMessage};
-
-/// A full mesh.
-pub(super) fn mesh(nodes: usize) -> Vec<(usize, usize)> {
-    (0..nodes).flat_map(|a| (a + 1..nodes).map(move |b| (a, b))).collect()
-}
-
-/// A ring of `nodes` nodes.
-fn ring(nodes: usize) -> Vec<(usize, usize)> {
-    (0..nodes).map(|n| (n, (n + 1) % nodes)).collect()
-}
 
 /// A message is identified by its sender and number, not by its content.
 #[test]
@@ -93,7 +84,7 @@ fn a_node_forwards_messages_of_handlers_that_it_lacks() {
 #[test]
 fn no_payload_returns_to_its_sender_or_origin() {
     let mut net = Net::new(6);
-    net.connect_all(&mesh(6));
+    net.connect_all(&clique(6));
     net.broadcast(0);
     net.pass(ms(1_000));
     let mut came = Vec::new();
@@ -122,7 +113,7 @@ fn the_hop_count_saturates() {
 #[test]
 fn announcements_are_batched_and_skip_nodes_that_have_the_message() {
     let mut net = Net::new(4);
-    net.connect_all(&mesh(4));
+    net.connect_all(&clique(4));
     net.broadcast(0);
     net.pass(Duration::from_secs(5));
     net.take_log();
@@ -223,7 +214,7 @@ fn a_lazy_link_that_delivers_a_duplicate_is_pruned_again() {
             broadcast.own_trees = OwnTrees::Never;
         }),
     );
-    net.connect_all(&mesh(3));
+    net.connect_all(&clique(3));
     let send = |net: &mut Net| {
         let before = net.counters().payloads;
         net.broadcast(0);
@@ -343,7 +334,7 @@ fn a_repeating_sender_has_its_own_tree_if_configured() {
         [(OwnTrees::Never, false), (OwnTrees::Repeating, true), (OwnTrees::Always, true)]
     {
         let mut net = Net::with(6, config(|broadcast| broadcast.own_trees = own_trees));
-        net.connect_all(&mesh(6));
+        net.connect_all(&clique(6));
         net.broadcast(0);
         net.pass(Duration::from_secs(2));
         for _ in 0..3 {
@@ -362,7 +353,7 @@ fn a_repeating_sender_has_its_own_tree_if_configured() {
 #[test]
 fn the_number_of_senders_own_trees_is_bounded() {
     let mut net = Net::with(6, config(|broadcast| broadcast.max_own_trees = 2));
-    net.connect_all(&mesh(6));
+    net.connect_all(&clique(6));
     for round in 0..12 {
         let mut ids = Vec::new();
         for sender in 0..6 {
@@ -385,13 +376,13 @@ fn heartbeats_stop_when_nothing_is_broadcast() {
     net.pass(Duration::from_secs(3_600));
     assert_eq!(net.counters().heartbeats, before);
     assert!(net.log.is_empty(), "idle nodes send nothing: {:?}", net.log);
-    assert!(net.peers.iter().all(|peer| peer.timers.next().is_none()), "no timer is set");
+    assert!(net.nodes.iter().all(|node| node.timers.next().is_none()), "no timer is set");
 }
 
 #[test]
 fn disabled_heartbeats_are_not_sent() {
     let mut net = Net::with(6, config(|broadcast| broadcast.heartbeats = false));
-    net.connect_all(&mesh(6));
+    net.connect_all(&clique(6));
     for _ in 0..4 {
         net.broadcast(0);
         net.pass(Duration::from_secs(3));
@@ -408,7 +399,7 @@ fn disabled_heartbeats_are_not_sent() {
 #[test]
 fn one_node_replaces_a_lost_broadcast_root() {
     let mut net = Net::new(5);
-    net.connect_all(&mesh(5));
+    net.connect_all(&clique(5));
     net.broadcast(0);
     net.pass(Duration::from_secs(2));
     for other in 1..5 {
@@ -430,7 +421,7 @@ fn one_node_replaces_a_lost_broadcast_root() {
 #[test]
 fn one_of_two_broadcast_roots_remains() {
     let mut net = Net::new(6);
-    net.connect_all(&mesh(6));
+    net.connect_all(&clique(6));
     net.broadcast(2);
     net.broadcast(4);
     net.pass(Duration::from_secs(1));
@@ -462,7 +453,7 @@ fn a_node_without_broadcasts_is_idle() {
     net.pass(Duration::from_secs(3_600));
     assert!(net.log.is_empty());
     assert!(net.peers.iter().all(|peer| peer.part.engine.is_none()));
-    assert!(net.peers.iter().all(|peer| peer.timers.next().is_none()));
+    assert!(net.nodes.iter().all(|node| node.timers.next().is_none()));
     let size = size_of::<crate::messaging::broadcast::Broadcasts>();
     assert!(size <= 96, "{size} bytes");
 }

@@ -26,8 +26,8 @@ fn triangle() -> Net {
 }
 
 fn pace(net: &Net) -> Pace {
-    let peer = &net.peers[0];
-    peer.part.pace(net.now, peer.me.instance, &peer.config, &peer.routes)
+    let node = &net.nodes[0];
+    net.peers[0].part.pace(net.now, node.me.instance, &node.config, &node.routes)
 }
 
 fn short() -> Broadcast {
@@ -168,7 +168,7 @@ fn outcome(
     let announcement =
         Announcement { id: message(7, announced).id, hops: 1, own: false, subject: None };
     net.forge(3, 1, PlumtreeMessage::IHave(Bounded::from_first([announcement])));
-    let from = net.peers[0].me.instance;
+    let from = net.instance(0);
     for messages in messages.chunks(part) {
         net.run(1, |part, cx| part.receive_messages(cx, from, messages));
     }

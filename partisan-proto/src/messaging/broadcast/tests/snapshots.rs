@@ -34,7 +34,9 @@ fn broadcasts_reach_all_nodes_after_their_sender_was_restored() {
                     net.pass(ms(100));
                 }
                 net.pass(later);
-                net.peers[0] = past().peers.swap_remove(0);
+                let mut snapshot = past();
+                net.nodes[0] = snapshot.nodes.swap_remove(0);
+                net.peers[0] = snapshot.peers.swap_remove(0);
                 net.disconnect(0, 1);
                 net.disconnect(0, 2);
                 net.pass(ms(100));
@@ -67,8 +69,8 @@ fn impossible_sequence_numbers_are_ignored() {
     use crate::types::Bounded;
     use crate::wire::{Holdings, PlumtreeMessage, Range};
     let mut net = past();
-    let origin = net.peers[0].me.instance;
-    let from = net.peers[1].me.instance;
+    let origin = net.instance(0);
+    let from = net.instance(1);
     for last in [u64::MAX, u64::MAX - 1] {
         let ranges = Bounded::from_first([Range { origin, first: 1, last }]);
         let holdings = PlumtreeMessage::Holdings(Holdings { answer: false, ranges });

@@ -56,7 +56,7 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
     net.connect_all(&[(0, 1), (0, 2)]);
     net.filter = alloc::boxed::Box::new(|_, _, _| false);
     net.broadcast(0);
-    let root = net.peers[0].me.instance;
+    let root = net.instance(0);
     let say = |net: &mut Net, from: usize, number, parent| {
         let heartbeat = Heartbeat { root, own: false, number, hops: 1, parent };
         let list = Bounded::from_first([heartbeat]);

@@ -2,13 +2,12 @@
 
 use super::*;
 
-pub(super) fn causal(net: &Net, to: usize, number: u8) -> SendReliable {
-    SendReliable { label: Some(LabelId::of(&label())), ..message(net, to, number) }
+pub(super) fn causal(to: usize, number: u8) -> SendReliable {
+    SendReliable { label: Some(LabelId::of(&label())), ..message(to, number) }
 }
 
 pub(super) fn say(net: &mut Net, from: usize, to: usize, number: u8) {
-    let message = causal(net, to, number);
-    send(net, from, message);
+    send(net, from, causal(to, number));
 }
 
 /// Delivers all frames on their way, except those to node `held`.
@@ -48,7 +47,7 @@ fn labels_are_independent() {
     say(&mut net, 0, 2, 2);
     net.settle();
     let other = LabelId::of(&LabelName::new("b").unwrap());
-    let third = SendReliable { label: Some(other), ..causal(&net, 1, 3) };
+    let third = SendReliable { label: Some(other), ..causal(1, 3) };
     send(&mut net, 2, third);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [3]);
@@ -116,7 +115,7 @@ fn no_message_waits_forever_for_a_lost_one() {
 fn a_restart_of_the_sender_ends_the_wait_for_its_lost_message() {
     let mut net = with_a_lost_message();
     net.run_for(SECOND);
-    net.start(0, &config(), 2, keeper(3, 0, &config()));
+    net.restart(0, &config());
     net.run_for(55 * SECOND);
     assert_eq!(
         delivered(&mut net, 1),
@@ -135,7 +134,7 @@ fn messages_that_a_lost_one_stands_for_are_awaited() {
     let mut config = config();
     let late = 40 * SECOND;
     (config.delivery.retransmit_after, config.delivery.retransmit_most) = (late, late);
-    let mut net = cluster_of(4, &config);
+    let mut net = Net::mesh(4, &config);
     net.mute = vec![1];
     say(&mut net, 3, 1, 1);
     net.settle();
@@ -152,7 +151,7 @@ fn messages_that_a_lost_one_stands_for_are_awaited() {
     net.settle();
     say(&mut net, 2, 1, 5);
     net.run_for(SECOND);
-    net.start(0, &config, 2, keeper(4, 0, &config));
+    net.restart(0, &config);
     net.run_for(70 * SECOND);
     assert_eq!(delivered(&mut net, 1), [1, 5]);
     assert_eq!(net.node(1).counters().delivery.out_of_patience, 0);
@@ -169,7 +168,7 @@ fn a_causal_message_is_for_one_incarnation_of_its_receiver() {
     answers(&mut net);
     say(&mut net, 0, 1, 2);
     assert_eq!(answers(&mut net), [Err(CommandError::Disconnected(net.id(1)))]);
-    net.start(1, &config(), 2, keeper(2, 1, &config()));
+    net.restart(1, &config());
     net.run_for(20 * SECOND);
     assert!(answers(&mut net).contains(&Err(CommandError::PeerRestarted(net.id(1)))));
     assert_eq!(delivered(&mut net, 1), [0; 0]);
@@ -183,7 +182,7 @@ fn a_causal_message_is_for_one_incarnation_of_its_receiver() {
 fn messages_beyond_the_waiting_limit_are_retransmitted() {
     let mut config = config();
     config.delivery.max_waiting = 2;
-    let mut net = cluster_of(2, &config);
+    let mut net = Net::mesh(2, &config);
     (1..=5).for_each(|number| say(&mut net, 0, 1, number));
     while net.step(usize::MAX) {}
     assert!(net.node(1).deliveries().1 <= 2);
@@ -196,7 +195,7 @@ fn messages_beyond_the_waiting_limit_are_retransmitted() {
 fn the_number_of_dependencies_is_limited() {
     let mut config = config();
     config.delivery.max_dependencies = 2;
-    let mut net = cluster_of(5, &config);
+    let mut net = Net::mesh(5, &config);
     net.mute = vec![1, 2, 3];
     (1..=3).for_each(|to| say(&mut net, 0, to, to as u8));
     say(&mut net, 0, 4, 4);
@@ -212,9 +211,9 @@ fn the_number_of_dependencies_is_limited() {
 #[test]
 fn a_label_that_is_not_configured_at_the_receiver_is_counted() {
     let mut net = Net::new();
-    net.add(&config(), 1, keeper(2, 0, &config()));
+    net.add(&config(), 1, Keeper::in_mesh(2, 0, &config()));
     let other = Config { delivery: crate::config::DeliveryConfig::default(), ..config() };
-    net.add(&other, 1, keeper(2, 1, &config()));
+    net.add(&other, 1, Keeper::in_mesh(2, 1, &config()));
     net.run_for(5 * SECOND);
     say(&mut net, 0, 1, 1);
     net.run_for(61 * SECOND);
@@ -230,7 +229,7 @@ fn a_late_delivery_acknowledges_no_message_of_a_later_incarnation() {
     let mut config = config();
     let late = 40 * SECOND;
     (config.delivery.retransmit_after, config.delivery.retransmit_most) = (late, late);
-    let mut net = cluster_of(3, &config);
+    let mut net = Net::mesh(3, &config);
     net.mute = vec![1];
     say(&mut net, 0, 1, 1);
     net.mute.clear();
@@ -242,21 +241,17 @@ fn a_late_delivery_acknowledges_no_message_of_a_later_incarnation() {
     net.run_for(SECOND);
     net.crash(2);
     net.settle();
-    net.start(2, &config, 2, keeper(3, 2, &config));
+    net.restart(2, &config);
     net.run_for(117 * SECOND);
     answers(&mut net);
     net.mute = vec![1];
-    let lost = message(&net, 1, 9);
-    send(&mut net, 2, lost);
+    send(&mut net, 2, message(1, 9));
     net.settle();
     net.mute.clear();
     net.run_for(5 * SECOND);
     assert_eq!((delivered(&mut net, 1), answers(&mut net)), (vec![3], vec![]));
     net.run_for(late);
-    assert_eq!(
-        (delivered(&mut net, 1), answers(&mut net)),
-        (vec![9], vec![Ok(Answer::Acknowledged)])
-    );
+    assert_acknowledged(&mut net, 1, 9);
 }
 
 #[test]
@@ -269,7 +264,7 @@ fn messages_that_a_failed_one_stood_for_still_come_first() {
     let held = net.take_held();
     say(&mut net, 0, 2, 2);
     net.settle();
-    let large = SendReliable { payload: vec![3; 32 << 20].into(), ..causal(&net, 1, 3) };
+    let large = SendReliable { payload: vec![3; 32 << 20].into(), ..causal(1, 3) };
     send(&mut net, 2, large);
     assert!(matches!(answers(&mut net).pop(), Some(Err(CommandError::PayloadTooLarge { .. }))));
     say(&mut net, 2, 1, 4);

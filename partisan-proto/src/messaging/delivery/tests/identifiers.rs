@@ -2,14 +2,13 @@
 
 use super::*;
 
-fn named(net: &Net, to: usize, (number, id): (u8, u128)) -> SendReliable {
-    SendReliable { id: Some(id), ..message(net, to, number) }
+fn named(to: usize, (number, id): (u8, u128)) -> SendReliable {
+    SendReliable { id: Some(id), ..message(to, number) }
 }
 
 fn send_named(net: &mut Net, to: usize, all: impl IntoIterator<Item = (u8, u128)>) {
     for one in all {
-        let message = named(net, to, one);
-        send(net, 0, message);
+        send(net, 0, named(to, one));
     }
     net.run_for(SECOND / 10);
 }
@@ -24,8 +23,7 @@ fn one_message_of_each_identifier_is_delivered_and_all_are_acknowledged() {
         assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 3]);
         // Messages without an identifier are all delivered.
         for _ in 0..2 {
-            let message = message(&net, to, 4);
-            send(&mut net, 0, message);
+            send(&mut net, 0, message(to, 4));
         }
         net.run_for(SECOND / 10);
         assert_eq!(delivered(&mut net, to), [4, 4]);
@@ -36,8 +34,7 @@ fn one_message_of_each_identifier_is_delivered_and_all_are_acknowledged() {
 fn identifiers_of_different_senders_are_independent() {
     let mut net = cluster(3);
     for from in [0, 1] {
-        let message = named(&net, 2, (1, 10));
-        send(&mut net, from, message);
+        send(&mut net, from, named(2, (1, 10)));
     }
     net.run_for(SECOND / 10);
     assert_eq!(delivered(&mut net, 2), [1, 1]);
@@ -50,7 +47,7 @@ fn a_restarted_sender_can_safely_repeat_a_message() {
     assert_eq!(delivered(&mut net, 1), [1]);
     net.crash(0);
     net.run_for(SECOND);
-    net.start(0, &config(), 2, keeper(2, 0, &config()));
+    net.restart(0, &config());
     net.run_for(5 * SECOND);
     answers(&mut net);
     send_named(&mut net, 1, [(1, 10), (2, 11)]);
@@ -62,7 +59,7 @@ fn a_restarted_sender_can_safely_repeat_a_message() {
 fn the_number_of_remembered_identifiers_is_limited() {
     let mut config = config();
     config.delivery.max_ids = 2;
-    let mut net = cluster_of(2, &config);
+    let mut net = Net::mesh(2, &config);
     send_named(&mut net, 1, [(1, 10), (2, 11), (3, 10), (4, 12)]);
     assert_eq!(delivered(&mut net, 1), [1, 2, 4]);
     // The oldest identifier was removed for the last one.
@@ -75,20 +72,15 @@ fn ordered_and_causal_messages_can_have_identifiers() {
     let mut net = cluster(2);
     answers(&mut net);
     net.mute = vec![1];
-    let ordered = |net: &Net, number, id| SendReliable {
-        ordered: true,
-        key: Some(1),
-        ..named(net, 1, (number, id))
-    };
-    let first = ordered(&net, 1, 10);
-    send(&mut net, 0, first);
+    let ordered =
+        |number, id| SendReliable { ordered: true, key: Some(1), ..named(1, (number, id)) };
+    send(&mut net, 0, ordered(1, 10));
     net.settle();
     net.mute.clear();
     for (number, id) in [(2, 11), (3, 11)] {
-        let message = ordered(&net, number, id);
-        send(&mut net, 0, message);
+        send(&mut net, 0, ordered(number, id));
     }
-    let causal = SendReliable { label: Some(LabelId::of(&label())), ..named(&net, 1, (4, 12)) };
+    let causal = SendReliable { label: Some(LabelId::of(&label())), ..named(1, (4, 12)) };
     send(&mut net, 0, causal.clone());
     send(&mut net, 0, causal);
     net.run_for(3 * SECOND);

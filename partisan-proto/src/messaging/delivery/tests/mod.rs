@@ -18,8 +18,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::*;
-use crate::connections::tests::net::{Keeper, Net, channels, spec};
-use crate::interface::{Answer, Command, Delivery, Event, SendReliable};
+use crate::connections::tests::net::{Keeper, Net, channels, node_id, spec, take_of};
+use crate::interface::{Answer, Command, Event, SendReliable};
 use crate::types::{ChannelId, CloseReason, Duration, LabelName, Ticket};
 use crate::wire::{Acknowledgement, ControlMessage, Destination};
 
@@ -37,28 +37,14 @@ fn config() -> Config {
     config
 }
 
-fn keeper(count: usize, index: usize, config: &Config) -> Keeper {
-    let others = (0..count).filter(|other| *other != index);
-    Keeper { keep: others.map(|other| spec(other, config).into()).collect(), ..Keeper::default() }
-}
-
-fn cluster_of(count: usize, config: &Config) -> Net {
-    let mut net = Net::new();
-    for index in 0..count {
-        net.add(config, 1, keeper(count, index, config));
-    }
-    net.run_for(5 * SECOND);
-    net
-}
-
 fn cluster(count: usize) -> Net {
-    cluster_of(count, &config())
+    Net::mesh(count, &config())
 }
 
 /// A message whose payload is its number, on a lane of the wide channel.
-fn message(net: &Net, to: usize, number: u8) -> SendReliable {
+fn message(to: usize, number: u8) -> SendReliable {
     SendReliable {
-        to: net.id(to),
+        to: node_id(to),
         channel: ChannelId(2),
         key: Some(number.into()),
         destination: Destination::Inbox,
@@ -78,15 +64,20 @@ fn send(net: &mut Net, from: usize, send: SendReliable) {
 
 /// The messages that were delivered at a node since the last call.
 fn delivered(net: &mut Net, index: usize) -> Vec<u8> {
-    let (mine, others) = net.deliveries.drain(..).partition(|(node, _)| *node == index);
-    net.deliveries = others;
-    let mine: Vec<(usize, Delivery)> = mine;
-    mine.iter().map(|(_, delivery)| delivery.payload[0]).collect()
+    take_of(&mut net.deliveries, index).iter().map(|delivery| delivery.payload[0]).collect()
 }
 
 /// All answers to commands since the last call.
 fn answers(net: &mut Net) -> Vec<Result<Answer, CommandError>> {
     net.replies.drain(..).map(|(_, result)| result).collect()
+}
+
+/// Checks that a node has got only this message since the last check, and that its acknowledgement
+/// is the only answer.
+#[track_caller]
+fn assert_acknowledged(net: &mut Net, index: usize, number: u8) {
+    assert_eq!(delivered(net, index), [number]);
+    assert_eq!(answers(net), [Ok(Answer::Acknowledged)]);
 }
 
 fn assert_clean(net: &Net) {
@@ -99,8 +90,7 @@ fn assert_clean(net: &Net) {
 fn a_message_arrives_and_is_acknowledged() {
     let mut net = cluster(2);
     for number in 1..=9 {
-        let message = message(&net, 1, number);
-        send(&mut net, 0, message);
+        send(&mut net, 0, message(1, number));
     }
     net.settle();
     assert_eq!(answers(&mut net), [], "no answer before the acknowledgement");
@@ -115,20 +105,15 @@ fn a_message_arrives_and_is_acknowledged() {
 #[test]
 fn a_node_can_send_to_itself() {
     let mut net = cluster(1);
-    let message = message(&net, 0, 1);
-    send(&mut net, 0, message);
-    assert_eq!(
-        (delivered(&mut net, 0), answers(&mut net)),
-        (vec![1], vec![Ok(Answer::Acknowledged)])
-    );
+    send(&mut net, 0, message(0, 1));
+    assert_acknowledged(&mut net, 0, 1);
 }
 
 #[test]
 fn unacknowledged_messages_fail_when_their_receiver_leaves() {
     let mut net = cluster(2);
     for number in 1..=3 {
-        let message = message(&net, 1, number);
-        send(&mut net, 0, message);
+        send(&mut net, 0, message(1, number));
     }
     net.handle(1, Event::Command { ticket: Ticket(90), command: Command::Leave });
     net.settle();
@@ -142,8 +127,7 @@ fn unacknowledged_messages_fail_when_their_receiver_leaves() {
 fn a_node_acknowledges_before_it_leaves_or_stops() {
     for command in [Command::Leave, Command::Stop] {
         let mut net = cluster(2);
-        let message = message(&net, 1, 1);
-        send(&mut net, 0, message);
+        send(&mut net, 0, message(1, 1));
         net.settle();
         assert_eq!((delivered(&mut net, 1), answers(&mut net)), (vec![1], vec![]));
         net.handle(1, Event::Command { ticket: Ticket(90), command });
@@ -159,7 +143,7 @@ fn messages_for_a_disconnected_node_fail_when_it_is_removed() {
     net.cut(|_, _| true);
     net.settle();
     for relay in [false, true] {
-        let message = SendReliable { relay, ..message(&net, 1, relay.into()) };
+        let message = SendReliable { relay, ..message(1, relay.into()) };
         send(&mut net, 0, message);
     }
     assert_eq!(answers(&mut net), []);
@@ -173,8 +157,7 @@ fn messages_for_a_disconnected_node_fail_when_it_is_removed() {
 #[test]
 fn messages_under_way_to_a_removed_node_may_still_be_acknowledged() {
     let mut net = cluster(2);
-    let on_its_way = message(&net, 1, 1);
-    send(&mut net, 0, on_its_way);
+    send(&mut net, 0, message(1, 1));
     let command = Command::Remove(net.id(1));
     net.handle(0, Event::Command { ticket: Ticket(90), command });
     assert_eq!(answers(&mut net), [Ok(Answer::Done)]);
@@ -189,13 +172,9 @@ fn messages_to_a_node_that_left_wait_for_its_return() {
     net.handle(1, Event::Command { ticket: Ticket(90), command: Command::Leave });
     net.run_for(SECOND);
     answers(&mut net);
-    let message = message(&net, 1, 1);
-    send(&mut net, 0, message);
+    send(&mut net, 0, message(1, 1));
     net.run_for(20 * SECOND);
-    assert_eq!(
-        (delivered(&mut net, 1), answers(&mut net)),
-        (vec![1], vec![Ok(Answer::Acknowledged)])
-    );
+    assert_acknowledged(&mut net, 1, 1);
 }
 
 #[test]
@@ -203,14 +182,10 @@ fn messages_to_a_disconnected_node_arrive_later() {
     let mut net = cluster(2);
     net.cut(|_, _| true);
     net.settle();
-    let message = message(&net, 1, 1);
-    send(&mut net, 0, message);
+    send(&mut net, 0, message(1, 1));
     assert_eq!(answers(&mut net), []);
     net.run_for(20 * SECOND);
-    assert_eq!(
-        (delivered(&mut net, 1), answers(&mut net)),
-        (vec![1], vec![Ok(Answer::Acknowledged)])
-    );
+    assert_acknowledged(&mut net, 1, 1);
     assert_clean(&net);
 }
 
@@ -219,8 +194,7 @@ fn messages_lost_with_a_connection_are_delivered_once() {
     for session_too in [false, true] {
         let mut net = cluster(2);
         for number in 1..=5 {
-            let message = message(&net, 1, number);
-            send(&mut net, 0, message);
+            send(&mut net, 0, message(1, number));
         }
         let membership = (0, net.node(0).routes().membership_connection(net.id(1)).unwrap());
         net.lose(|a, b| session_too || (a != membership && b != membership));
@@ -236,8 +210,7 @@ fn messages_lost_with_a_connection_are_delivered_once() {
 #[test]
 fn a_lost_acknowledgement_causes_no_second_delivery() {
     let mut net = cluster(2);
-    let first = message(&net, 1, 1);
-    send(&mut net, 0, first);
+    send(&mut net, 0, message(1, 1));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [1]);
     net.lose(|_, _| true);
@@ -254,15 +227,11 @@ fn a_lost_acknowledgement_causes_no_second_delivery() {
 fn a_message_dropped_on_the_way_is_retransmitted() {
     let mut net = cluster(2);
     net.mute = vec![1];
-    let first = message(&net, 1, 1);
-    send(&mut net, 0, first);
+    send(&mut net, 0, message(1, 1));
     net.run_for(Duration::from_millis(900));
     net.mute.clear();
     net.run_for(Duration::from_millis(200));
-    assert_eq!(
-        (delivered(&mut net, 1), answers(&mut net)),
-        (vec![1], vec![Ok(Answer::Acknowledged)])
-    );
+    assert_acknowledged(&mut net, 1, 1);
     assert_eq!(net.node(0).counters().delivery.retransmitted, 1);
 }
 
@@ -270,8 +239,7 @@ fn a_message_dropped_on_the_way_is_retransmitted() {
 fn waits_between_transmissions_double() {
     let mut net = cluster(2);
     net.mute = vec![1];
-    let first = message(&net, 1, 1);
-    send(&mut net, 0, first);
+    send(&mut net, 0, message(1, 1));
     // After 1, 3 and 7 seconds. Keep-alive closes the silent connection later than that.
     net.run_for(8 * SECOND);
     assert_eq!(net.node(0).counters().delivery.retransmitted, 3);
@@ -282,10 +250,9 @@ fn an_expired_message_fails_once() {
     let mut net = cluster(2);
     net.crash(1);
     net.settle();
-    let first = SendReliable { expires: Some(10 * SECOND), ..message(&net, 1, 1) };
+    let first = SendReliable { expires: Some(10 * SECOND), ..message(1, 1) };
     send(&mut net, 0, first);
-    let second = message(&net, 1, 2);
-    send(&mut net, 0, second);
+    send(&mut net, 0, message(1, 2));
     net.run_for(9 * SECOND);
     assert_eq!(answers(&mut net), []);
     net.run_for(SECOND);
@@ -301,25 +268,22 @@ fn an_expired_message_fails_once() {
 #[test]
 fn messages_reach_a_restarted_receiver_and_a_restarted_sender_numbers_anew() {
     let mut net = cluster(2);
-    let first = message(&net, 1, 1);
-    send(&mut net, 0, first);
+    send(&mut net, 0, message(1, 1));
     net.settle();
     net.run_for(Duration::ZERO);
     assert_eq!(delivered(&mut net, 1), [1]);
     net.crash(1);
     net.settle();
-    let second = message(&net, 1, 2);
-    send(&mut net, 0, second);
-    net.start(1, &config(), 2, keeper(2, 1, &config()));
+    send(&mut net, 0, message(1, 2));
+    net.restart(1, &config());
     net.run_for(20 * SECOND);
     assert_eq!(delivered(&mut net, 1), [2]);
     net.crash(0);
     net.settle();
-    net.start(0, &config(), 2, keeper(2, 0, &config()));
+    net.restart(0, &config());
     net.run_for(20 * SECOND);
     // The numbers of the new incarnation begin with 1.
-    let third = message(&net, 1, 3);
-    send(&mut net, 0, third);
+    send(&mut net, 0, message(1, 3));
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [3]);
     assert_clean(&net);
@@ -335,8 +299,7 @@ fn a_full_lane_delays_only_its_own_messages() {
     let other = (2..50u8).find(|key| lane(&net, u64::from(*key)) != full).unwrap();
     net.handle(0, Event::Congested { connection: full });
     for number in [1, other] {
-        let message = message(&net, 1, number);
-        send(&mut net, 0, message);
+        send(&mut net, 0, message(1, number));
     }
     net.settle();
     assert_eq!(delivered(&mut net, 1), [other]);
@@ -348,7 +311,7 @@ fn a_full_lane_delays_only_its_own_messages() {
 #[test]
 fn a_message_that_can_never_be_sent_fails_at_once() {
     let mut net = cluster(2);
-    let large = SendReliable { payload: vec![0; 64 << 20].into(), ..message(&net, 1, 1) };
+    let large = SendReliable { payload: vec![0; 64 << 20].into(), ..message(1, 1) };
     let mut told = |send_it: SendReliable| {
         send(&mut net, 0, send_it);
         answers(&mut net).pop().unwrap().unwrap_err()
@@ -372,16 +335,14 @@ fn a_message_that_can_never_be_sent_fails_at_once() {
 fn the_number_of_outstanding_messages_is_limited() {
     let mut config = config();
     config.delivery.max_outstanding = 2;
-    let mut net = cluster_of(2, &config);
+    let mut net = Net::mesh(2, &config);
     for number in 1..=3 {
-        let message = message(&net, 1, number);
-        send(&mut net, 0, message);
+        send(&mut net, 0, message(1, number));
     }
     assert_eq!(answers(&mut net), [Err(CommandError::TooManyOutstanding { limit: 2 })]);
     net.run_for(SECOND);
     assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 2]);
-    let message = message(&net, 1, 4);
-    send(&mut net, 0, message);
+    send(&mut net, 0, message(1, 4));
     net.run_for(SECOND);
     assert_eq!(answers(&mut net), [Ok(Answer::Acknowledged)]);
 }
@@ -391,8 +352,7 @@ fn numbers_continue_after_the_record_of_an_idle_node_is_removed() {
     let mut net = cluster(3);
     for number in 1..=6u8 {
         for to in [1, 2] {
-            let message = message(&net, to, number);
-            send(&mut net, 0, message);
+            send(&mut net, 0, message(to, number));
         }
         net.run_for(SECOND);
         net.cut(|_, _| true);
@@ -407,10 +367,9 @@ fn numbers_continue_after_the_record_of_an_idle_node_is_removed() {
 fn the_number_of_remembered_senders_is_limited() {
     let mut config = config();
     config.delivery.max_senders = 1;
-    let mut net = cluster_of(3, &config);
+    let mut net = Net::mesh(3, &config);
     for from in [0, 1, 0, 1] {
-        let message = message(&net, 2, from as u8);
-        send(&mut net, from, message);
+        send(&mut net, from, message(2, from as u8));
         net.run_for(SECOND);
     }
     assert_eq!(delivered(&mut net, 2), [0, 1, 0, 1]);
@@ -424,8 +383,7 @@ fn waiting_messages_fail_when_the_node_stops_or_leaves() {
     {
         let mut net = cluster(2);
         net.mute = vec![1];
-        let message = message(&net, 1, 1);
-        send(&mut net, 0, message);
+        send(&mut net, 0, message(1, 1));
         answers(&mut net);
         net.command(0, command);
         assert!(answers(&mut net).contains(&Err(error)));
@@ -438,15 +396,13 @@ fn waiting_messages_fail_when_the_node_stops_or_leaves() {
 #[test]
 fn a_node_that_left_and_returned_gets_no_duplicates() {
     let mut net = cluster(2);
-    let first = message(&net, 1, 1);
-    send(&mut net, 0, first);
+    send(&mut net, 0, message(1, 1));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [1]);
     net.command(1, Command::Leave);
     net.run_for(20 * SECOND);
     assert!(net.joined(0, 1));
-    let second = message(&net, 1, 2);
-    send(&mut net, 0, second);
+    send(&mut net, 0, message(1, 2));
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [2]);
     assert!(answers(&mut net).iter().all(Result::is_ok));
@@ -467,8 +423,7 @@ fn acknowledgements_of_unsent_messages_are_ignored() {
                 .unwrap(),
         },
     );
-    let message = message(&net, 1, 1);
-    send(&mut net, 0, message);
+    send(&mut net, 0, message(1, 1));
     let lies = Acknowledgement {
         upto: u64::MAX,
         also: crate::types::Bounded::from_first([(9, 1)]),

@@ -12,7 +12,7 @@ fn monotonic() -> Config {
 }
 
 fn cluster(count: usize) -> Net {
-    cluster_of(count, &monotonic())
+    Net::mesh(count, &monotonic())
 }
 
 fn tell(net: &mut Net, from: usize, to: usize, key: Option<u64>, number: u8) {
@@ -159,7 +159,7 @@ const fn is_retransmit(timer: &Timer) -> bool {
 fn places_are_bounded_on_both_sides() {
     let mut config = monotonic();
     config.delivery.max_places = 2;
-    let mut net = cluster_of(2, &config);
+    let mut net = Net::mesh(2, &config);
     net.mute = vec![1];
     (1..=3).for_each(|key| tell(&mut net, 0, 1, Some(key), key as u8));
     assert_eq!(answers(&mut net).pop(), Some(Err(CommandError::TooManyPlaces { limit: 2 })));
@@ -178,8 +178,7 @@ fn places_are_bounded_on_both_sides() {
 #[test]
 fn unsupported_combinations_are_refused() {
     let mut net = cluster(2);
-    let reliable = message(&net, 1, 1);
-    send(&mut net, 0, reliable);
+    send(&mut net, 0, message(1, 1));
     assert!(matches!(answers(&mut net)[..], [Err(CommandError::NotSupported(_))]));
     let (to, channel, destination) = (net.id(1), ChannelId(2), Destination::Inbox);
     let payload = Bytes::new();

@@ -4,8 +4,8 @@ use super::*;
 use crate::wire::{Frame, InOrder, ReliableHeader, Terms};
 
 /// An ordered message. All of them have the same key.
-fn ordered(net: &Net, to: usize, number: u8) -> SendReliable {
-    SendReliable { ordered: true, key: Some(1), ..message(net, to, number) }
+fn ordered(to: usize, number: u8) -> SendReliable {
+    SendReliable { ordered: true, key: Some(1), ..message(to, number) }
 }
 
 /// Sends `first`, which is lost and must be retransmitted, and then `others` of the same order,
@@ -17,8 +17,7 @@ fn lose_first(net: &mut Net, first: SendReliable, others: impl IntoIterator<Item
     net.settle();
     net.mute.clear();
     for number in others {
-        let message = ordered(net, 1, number);
-        send(net, 0, message);
+        send(net, 0, ordered(1, number));
     }
     net.settle();
 }
@@ -30,14 +29,13 @@ fn acknowledged(count: usize) -> Vec<Result<Answer, CommandError>> {
 #[test]
 fn a_message_is_held_until_its_predecessors_arrive() {
     let mut net = cluster(2);
-    let first = ordered(&net, 1, 1);
-    lose_first(&mut net, first, [2, 3]);
+    lose_first(&mut net, ordered(1, 1), [2, 3]);
     let others = [
         // These belong to other orders, or to none.
-        SendReliable { key: Some(2), ..ordered(&net, 1, 4) },
-        SendReliable { key: None, ..ordered(&net, 1, 5) },
-        SendReliable { channel: ChannelId::DEFAULT, ..ordered(&net, 1, 6) },
-        SendReliable { ordered: false, ..ordered(&net, 1, 7) },
+        SendReliable { key: Some(2), ..ordered(1, 4) },
+        SendReliable { key: None, ..ordered(1, 5) },
+        SendReliable { channel: ChannelId::DEFAULT, ..ordered(1, 6) },
+        SendReliable { ordered: false, ..ordered(1, 7) },
     ];
     for message in others {
         send(&mut net, 0, message);
@@ -63,10 +61,9 @@ fn an_order_continues_despite_a_missing_earlier_number() {
     let connection = lane(&net, other);
     net.handle(0, Event::Congested { connection });
     // The first number waits for room on another lane, so there is a gap below all others.
-    let waits = SendReliable { key: Some(other), ..message(&net, 1, 9) };
+    let waits = SendReliable { key: Some(other), ..message(1, 9) };
     send(&mut net, 0, waits);
-    let first = ordered(&net, 1, 1);
-    lose_first(&mut net, first, [2]);
+    lose_first(&mut net, ordered(1, 1), [2]);
     assert_eq!(delivered(&mut net, 1), []);
     net.run_for(3 * SECOND);
     assert_eq!(delivered(&mut net, 1), [1, 2]);
@@ -79,7 +76,7 @@ fn an_order_continues_despite_a_missing_earlier_number() {
 #[test]
 fn a_failed_message_is_not_awaited() {
     let mut net = cluster(2);
-    let first = SendReliable { expires: Some(SECOND / 2), ..ordered(&net, 1, 1) };
+    let first = SendReliable { expires: Some(SECOND / 2), ..ordered(1, 1) };
     lose_first(&mut net, first, [2, 3]);
     assert_eq!(delivered(&mut net, 1), []);
     net.run_for(SECOND / 2);
@@ -96,15 +93,14 @@ fn a_held_message_that_its_sender_gave_up_keeps_its_place() {
     let mut net = cluster(2);
     let [first, second] = [1, 2].map(|number| {
         let expires = Some(SECOND / 2);
-        SendReliable { expires, ..ordered(&net, 1, number) }
+        SendReliable { expires, ..ordered(1, number) }
     });
     lose_first(&mut net, first, []);
     send(&mut net, 0, second);
     net.run_for(SECOND * 6 / 10);
     let failed = Err(CommandError::NotAcknowledged(net.id(1)));
     assert_eq!(answers(&mut net), [failed.clone(), failed]);
-    let third = ordered(&net, 1, 3);
-    send(&mut net, 0, third);
+    send(&mut net, 0, ordered(1, 3));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [2, 3]);
     assert_eq!(net.node(1).deliveries(), (0, 0));
@@ -117,18 +113,16 @@ fn a_message_that_was_given_up_is_not_delivered_after_a_later_one() {
     // This unordered message is missing, so the floor does not reveal that a later one was given
     // up.
     net.mute = vec![1];
-    let other = message(&net, 1, 9);
-    send(&mut net, 0, other);
+    send(&mut net, 0, message(1, 9));
     net.mute.clear();
-    let first = SendReliable { expires: Some(SECOND / 2), ..ordered(&net, 1, 1) };
+    let first = SendReliable { expires: Some(SECOND / 2), ..ordered(1, 1) };
     send(&mut net, 0, first);
     // The message is delayed until after its expiry.
     net.hold(1);
     let late = net.take_held();
     net.run_for(SECOND * 6 / 10);
     assert_eq!(answers(&mut net), [Err(CommandError::NotAcknowledged(net.id(1)))]);
-    let second = ordered(&net, 1, 2);
-    send(&mut net, 0, second);
+    send(&mut net, 0, ordered(1, 2));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [2]);
     net.release(late);
@@ -142,9 +136,8 @@ fn a_message_that_was_given_up_is_not_delivered_after_a_later_one() {
 fn the_number_of_held_messages_is_limited_and_the_others_are_retransmitted() {
     let mut config = config();
     config.delivery.max_waiting = 2;
-    let mut net = cluster_of(2, &config);
-    let first = ordered(&net, 1, 1);
-    lose_first(&mut net, first, 2..=5);
+    let mut net = Net::mesh(2, &config);
+    lose_first(&mut net, ordered(1, 1), 2..=5);
     assert_eq!(net.node(1).deliveries(), (0, 2));
     assert_eq!(net.node(1).counters().delivery.refused, 2);
     net.run_for(10 * SECOND);
@@ -156,7 +149,7 @@ fn the_number_of_held_messages_is_limited_and_the_others_are_retransmitted() {
 fn the_bytes_of_held_messages_are_limited_too() {
     let mut config = config();
     config.delivery.max_outstanding_bytes = 1 << 10;
-    let mut net = cluster_of(2, &config);
+    let mut net = Net::mesh(2, &config);
     let arrive = |net: &mut Net, sequence: u64| {
         let order = Some(InOrder { order: 1, after: Some(sequence - 1) });
         let (terms, destination) = (Terms { order, ..Terms::default() }, Default::default());
@@ -174,8 +167,7 @@ fn the_bytes_of_held_messages_are_limited_too() {
 #[test]
 fn messages_lost_with_their_sender_are_not_awaited_forever() {
     let mut net = cluster(2);
-    let first = ordered(&net, 1, 1);
-    lose_first(&mut net, first, [2, 3]);
+    lose_first(&mut net, ordered(1, 1), [2, 3]);
     net.crash(0);
     net.run_for(119 * SECOND);
     assert_eq!(delivered(&mut net, 1), []);
@@ -188,8 +180,7 @@ fn messages_lost_with_their_sender_are_not_awaited_forever() {
 #[test]
 fn a_node_that_leaves_drops_held_messages() {
     let mut net = cluster(2);
-    let first = ordered(&net, 1, 1);
-    lose_first(&mut net, first, [2]);
+    lose_first(&mut net, ordered(1, 1), [2]);
     assert_eq!(net.node(1).deliveries(), (0, 1));
     net.command(1, Command::Leave);
     assert_eq!(net.node(1).deliveries(), (0, 0));
@@ -200,7 +191,7 @@ fn a_node_that_leaves_drops_held_messages() {
 fn a_message_cannot_be_both_causal_and_ordered() {
     let mut net = cluster(2);
     answers(&mut net);
-    let both = SendReliable { label: Some(LabelId::of(&label())), ..ordered(&net, 1, 1) };
+    let both = SendReliable { label: Some(LabelId::of(&label())), ..ordered(1, 1) };
     send(&mut net, 0, both);
     assert!(matches!(answers(&mut net)[..], [Err(CommandError::NotSupported(_))]));
 }

@@ -5,6 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
+use crate::interface::Delivery;
 
 const NODES: usize = 4;
 
@@ -125,7 +126,7 @@ proptest! {
                     if causal {
                         truth.send(from, to, number);
                     }
-                    let mut message = SendReliable { label, ..message(&net, to, number) };
+                    let mut message = SendReliable { label, ..message(to, number) };
                     if let Order::Lane(key) = order {
                         truth.send_ordered(from, to, (key, number));
                         (message.key, message.ordered) = (Some(key), true);

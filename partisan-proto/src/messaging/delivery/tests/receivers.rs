@@ -39,21 +39,16 @@ fn ended() -> Destination {
 }
 
 /// The same message without an order, ordered and causal.
-fn kinds() -> [fn(&Net, u8) -> SendReliable; 3] {
+fn kinds() -> [fn(u8) -> SendReliable; 3] {
     [
-        |net, number| SendReliable { id: Some(number.into()), ..message(net, 1, number) },
-        |net, number| SendReliable { ordered: true, key: None, ..message(net, 1, number) },
-        |net, number| causal(net, 1, number),
+        |number| SendReliable { id: Some(number.into()), ..message(1, number) },
+        |number| SendReliable { ordered: true, key: None, ..message(1, number) },
+        |number| causal(1, number),
     ]
 }
 
-fn send_to(
-    net: &mut Net,
-    kind: fn(&Net, u8) -> SendReliable,
-    number: u8,
-    destination: Destination,
-) {
-    let message = SendReliable { destination, ..kind(net, number) };
+fn send_to(net: &mut Net, kind: fn(u8) -> SendReliable, number: u8, destination: Destination) {
+    let message = SendReliable { destination, ..kind(number) };
     send(net, 0, message);
 }
 
@@ -137,7 +132,7 @@ fn a_message_that_waited_is_not_acknowledged_if_its_receiver_has_gone_meanwhile(
 fn a_node_tells_itself_that_it_has_no_such_receiver() {
     let mut net = cluster(1);
     Open::at(&mut net, 0);
-    let message = SendReliable { destination: name(), ..message(&net, 0, 1) };
+    let message = SendReliable { destination: name(), ..message(0, 1) };
     send(&mut net, 0, message);
     assert_eq!(answers(&mut net), [Err(CommandError::NoReceiver(net.id(0)))]);
 }
@@ -147,7 +142,7 @@ fn the_newest_value_waits_for_a_name_for_a_limited_time() {
     let options = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
     let channels = Channels::new([(ChannelName::new("load").unwrap(), options)]).unwrap();
     for registers in [true, false] {
-        let mut net = cluster_of(2, &Config { channels: channels.clone(), ..config() });
+        let mut net = Net::mesh(2, &Config { channels: channels.clone(), ..config() });
         let open = Open::at(&mut net, 1);
         let (to, channel, payload) = (net.id(1), ChannelId(2), vec![1].into());
         let value = Send { to, channel, key: None, destination: name(), relay: false, payload };

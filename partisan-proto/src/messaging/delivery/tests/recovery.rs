@@ -11,7 +11,7 @@ fn acknowledged(net: &mut Net) -> usize {
 fn a_stream_goes_on_as_soon_as_a_long_silence_ends() {
     let mut config = config();
     config.connections.keep_alive.enabled = false;
-    let mut net = cluster_of(2, &config);
+    let mut net = Net::mesh(2, &config);
     net.mute = vec![1];
     for number in 0..150 {
         if number == 72 {
@@ -32,7 +32,7 @@ fn no_message_waits_for_the_expired_ones_of_its_sender() {
     let mut net = cluster(2);
     net.mute = vec![1];
     for number in 1..=3 {
-        let message = SendReliable { expires: Some(SECOND / 2), ..causal(&net, 1, number) };
+        let message = SendReliable { expires: Some(SECOND / 2), ..causal(1, number) };
         send(&mut net, 0, message);
     }
     net.run_for(SECOND);
@@ -48,7 +48,7 @@ fn a_message_that_skips_a_failed_one_waits_for_those_before_it() {
     net.mute = vec![1];
     say(&mut net, 0, 1, 1);
     net.mute.clear();
-    let short = SendReliable { expires: Some(SECOND / 2), ..causal(&net, 1, 2) };
+    let short = SendReliable { expires: Some(SECOND / 2), ..causal(1, 2) };
     send(&mut net, 0, short);
     net.hold(1);
     let late = net.take_held();
@@ -117,8 +117,8 @@ fn messages_that_waited_in_vain_are_delivered_in_causal_order() {
 fn a_message_that_waits_shares_no_memory_with_the_read_buffer() {
     for ordered in [false, true] {
         let mut net = cluster(2);
-        let label = causal(&net, 1, 0).label.filter(|_| !ordered);
-        let first = SendReliable { label, ordered, ..message(&net, 1, 1) };
+        let label = causal(1, 0).label.filter(|_| !ordered);
+        let first = SendReliable { label, ordered, ..message(1, 1) };
         let buffer = Bytes::from(vec![2; 1 << 16]);
         let second = SendReliable { payload: buffer.slice(..1), ..first.clone() };
         net.mute = vec![1];
@@ -143,7 +143,7 @@ fn send_after_a_failure(net: &mut Net) {
 #[test]
 fn a_failed_message_is_not_delivered_after_a_successor_from_another_node() {
     let mut net = cluster(3);
-    let short = SendReliable { expires: Some(SECOND / 2), ..causal(&net, 1, 1) };
+    let short = SendReliable { expires: Some(SECOND / 2), ..causal(1, 1) };
     send(&mut net, 0, short);
     net.hold(1);
     let late = net.take_held();
@@ -160,7 +160,7 @@ fn a_failed_message_that_waits_is_delivered_in_its_place_or_never() {
     for (seconds, expected) in [(70, [3, 8].as_slice()), (119, &[8])] {
         let mut config = config();
         config.connections.keep_alive.enabled = false;
-        let mut net = cluster_of(4, &config);
+        let mut net = Net::mesh(4, &config);
         net.mute = vec![1];
         say(&mut net, 3, 1, 1);
         say(&mut net, 3, 0, 2);

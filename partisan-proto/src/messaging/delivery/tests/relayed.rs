@@ -26,15 +26,14 @@ fn wishing_line(config: &Config, wishes: Shared<Change>) -> Net {
     net
 }
 
-fn relayed(net: &Net, to: usize, number: u8) -> SendReliable {
-    SendReliable { relay: true, ..message(net, to, number) }
+fn relayed(to: usize, number: u8) -> SendReliable {
+    SendReliable { relay: true, ..message(to, number) }
 }
 
 /// Sends the messages 1 to `count` from the first node to the last.
 fn send_all(net: &mut Net, count: u8) {
     for number in 1..=count {
-        let message = relayed(net, 2, number);
-        send(net, 0, message);
+        send(net, 0, relayed(2, number));
     }
 }
 
@@ -62,7 +61,7 @@ fn a_message_and_its_acknowledgement_go_through_another_node() {
 #[test]
 fn a_message_that_may_not_be_relayed_waits_for_its_target() {
     let mut net = line(&config());
-    let message = SendReliable { expires: Some(SECOND), ..message(&net, 2, 1) };
+    let message = SendReliable { expires: Some(SECOND), ..message(2, 1) };
     send(&mut net, 0, message);
     net.run_for(2 * SECOND);
     assert!(delivered(&mut net, 2).is_empty());
@@ -117,7 +116,7 @@ fn the_number_of_relayed_messages_under_way_is_limited() {
 #[test]
 fn messages_that_may_not_be_relayed_do_not_delay_others() {
     let mut net = line(&config());
-    let direct = SendReliable { expires: Some(30 * SECOND), ..message(&net, 2, 200) };
+    let direct = SendReliable { expires: Some(30 * SECOND), ..message(2, 200) };
     send(&mut net, 0, direct);
     send_all(&mut net, 3);
     net.run_for(SECOND);
@@ -154,8 +153,7 @@ fn a_late_message_of_an_earlier_incarnation_starts_no_new_record() {
     relay_by_hand(&mut net, (0, 1), 7);
     net.run_for(SECOND);
     assert!(delivered(&mut net, 2).is_empty());
-    let next = relayed(&net, 2, 4);
-    send(&mut net, 0, next);
+    send(&mut net, 0, relayed(2, 4));
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 2), [4], "and no message of the second incarnation again");
 }
@@ -182,8 +180,7 @@ fn relay_by_hand(net: &mut Net, (origin, incarnation): (usize, u64), sequence: u
 #[test]
 fn a_session_of_an_earlier_incarnation_delivers_no_duplicate() {
     let mut net = line(&config());
-    let first = message(&net, 2, 1);
-    send(&mut net, 1, first);
+    send(&mut net, 1, message(2, 1));
     net.settle();
     assert_eq!(delivered(&mut net, 2), [1]);
     // The acknowledgement is lost. Then a message of the sender's next incarnation arrives before
@@ -200,7 +197,7 @@ fn a_session_of_an_earlier_incarnation_delivers_no_duplicate() {
 #[test]
 fn causal_messages_are_not_relayed() {
     let mut net = line(&config());
-    let labelled = SendReliable { label: Some(LabelId::of(&label())), ..relayed(&net, 2, 1) };
+    let labelled = SendReliable { label: Some(LabelId::of(&label())), ..relayed(2, 1) };
     send(&mut net, 0, labelled);
     let refused =
         CommandError::NotSupported("relays of causal messages; leave out the label or the relay");
@@ -229,7 +226,7 @@ fn a_message_too_long_for_a_node_on_its_way_fails_at_once() {
         // Without a known path, copies are sent. A short message then shows the path, and the next
         // long message goes as a single copy. The origin must be told in both cases.
         for learned in [false, true] {
-            let long = SendReliable { payload: vec![7; 2 << 10].into(), ..relayed(&net, 2, 7) };
+            let long = SendReliable { payload: vec![7; 2 << 10].into(), ..relayed(2, 7) };
             send(&mut net, 0, long);
             net.run_for(SECOND / 2);
             assert_eq!(answers(&mut net), [Err(CommandError::RelayTooLarge(net.id(2)))], "{takes}");

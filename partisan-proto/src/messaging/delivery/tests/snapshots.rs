@@ -9,7 +9,7 @@ use crate::types::{ChannelName, ChannelOptions, Channels};
 
 /// Two nodes, of which the first has sent some messages. This is the state of the snapshot.
 fn past(config: &Config) -> Net {
-    let mut net = cluster_of(2, config);
+    let mut net = Net::mesh(2, config);
     (0..10).for_each(|number| send_numbered(&mut net, number));
     net.run_for(SECOND);
     net
@@ -17,7 +17,7 @@ fn past(config: &Config) -> Net {
 
 fn send_numbered(net: &mut Net, number: u32) {
     let payload = Bytes::copy_from_slice(&number.to_be_bytes());
-    let send = SendReliable { payload, ..message(net, 1, 0) };
+    let send = SendReliable { payload, ..message(1, 0) };
     let (ticket, command) = (Ticket(number.into()), Command::SendReliable(Box::new(send)));
     net.handle(0, Event::Command { ticket, command });
 }
@@ -89,7 +89,7 @@ fn the_newest_value_arrives_after_its_sender_was_restored() {
         net.command(0, Command::Send(send));
     };
     let past = || {
-        let mut net = cluster_of(2, &config);
+        let mut net = Net::mesh(2, &config);
         tell(&mut net, 1);
         net.run_for(SECOND);
         net
@@ -120,8 +120,7 @@ fn the_newest_value_arrives_after_its_sender_was_restored() {
 fn an_acknowledgement_of_unused_numbers_causes_one_retransmission() {
     let mut net = cluster(2);
     net.mute = vec![1];
-    let first = message(&net, 1, 1);
-    send(&mut net, 0, first);
+    send(&mut net, 0, message(1, 1));
     net.run_for(SECOND / 2);
     let acknowledge = |net: &mut Net, upto| {
         let connection = net.node(0).routes().membership_connection(net.id(1)).unwrap();
@@ -143,7 +142,7 @@ fn an_acknowledgement_of_unused_numbers_causes_one_retransmission() {
 fn causal_order_holds_after_the_sender_was_restored() {
     let say = |net: &mut Net, from: usize, to: usize, number: u8| {
         let label = Some(LabelId::of(&label()));
-        let message = SendReliable { label, ..message(net, to, number) };
+        let message = SendReliable { label, ..message(to, number) };
         send(net, from, message);
     };
     let past = || {

@@ -13,14 +13,14 @@ impl World {
     }
 
     fn open_lane(&mut self, from: usize, to: usize) {
-        self.net.nodes[from].0.connect(to);
+        self.net.open_lane(from, to);
         self.change(from, &Change::LaneOpened { node: id(to) });
     }
 
     fn end_session(&mut self, from: usize, to: usize) {
         let (instance, spec) = (instance(to), spec(to));
         let (epoch, reason) = (Epoch(1), CloseReason::Broken);
-        self.net.nodes[from].0.lose(to);
+        self.net.forget(from, to);
         self.change(from, &Change::PeerDown { instance, spec, epoch, reason });
     }
 }
@@ -28,12 +28,12 @@ impl World {
 #[test]
 fn a_target_with_a_closed_lane_is_reached_through_other_nodes() {
     let mut world = World::new(4, &[(0, 1), (1, 2), (0, 2), (2, 3)]);
-    world.net.nodes[0].0.lose_lane(2);
+    world.net.close_lane(0, 2);
     world.send(0, 2, "by 1").unwrap();
     assert_eq!(world.texts(2), ["by 1"]);
     // A node on the path does the same, as long as the ttl permits more hops.
-    world.net.nodes[1].0.lose_lane(2);
-    world.link(1, 3);
+    world.net.close_lane(1, 2);
+    world.net.link(1, 3);
     world.send(0, 2, "by 1 and 3").unwrap();
     assert_eq!(world.texts(2), ["by 1", "by 1 and 3"]);
     world.check_edges();
@@ -46,8 +46,8 @@ fn a_closed_lane_at_the_last_hop_is_not_reported_as_an_exceeded_ttl() {
     let mut world = World::with(4, &line(3), &config);
     world.hops.insert(0, 1);
     world.send_to(0, id(3), "too far").unwrap();
-    world.net.nodes[1].0.routes.partition(vec![]);
-    world.net.nodes[1].0.lose_lane(2);
+    world.net.nodes[1].routes.partition(vec![]);
+    world.net.close_lane(1, 2);
     world.send(0, 2, "lane down").unwrap();
     assert_eq!(world.failed.len(), 1, "it waits for the lane");
     world.end_session(1, 2);
@@ -58,8 +58,8 @@ fn a_closed_lane_at_the_last_hop_is_not_reported_as_an_exceeded_ttl() {
 #[test]
 fn a_new_neighbor_gets_its_copy_once_its_lane_is_open() {
     let mut world = World::new(5, &line(4));
-    world.link(1, 4);
-    world.net.nodes[1].0.lose_lane(2);
+    world.net.link(1, 4);
+    world.net.close_lane(1, 2);
     world.send(0, 3, "early").unwrap();
     assert!(world.texts(3).is_empty());
     world.open_lane(1, 4);
@@ -75,9 +75,9 @@ fn a_new_neighbor_gets_its_copy_once_its_lane_is_open() {
 fn a_message_waits_for_a_lane_only_so_long() {
     for (after, arrives) in [(MAX_WAIT, true), (MAX_WAIT + Duration::from_nanos(1), false)] {
         let mut world = World::new(3, &line(3));
-        world.net.nodes[1].0.lose_lane(2);
+        world.net.close_lane(1, 2);
         world.send(0, 2, "early").unwrap();
-        world.net.nodes[1].0.now += after;
+        world.net.now += after;
         world.open_lane(1, 2);
         assert_eq!(world.texts(2).len(), usize::from(arrives));
         assert_eq!(world.counters(1).ended, u64::from(!arrives));
@@ -87,7 +87,7 @@ fn a_message_waits_for_a_lane_only_so_long() {
 #[test]
 fn only_so_many_messages_wait_for_a_lane() {
     let mut world = World::new(3, &line(3));
-    world.net.nodes[1].0.lose_lane(2);
+    world.net.close_lane(1, 2);
     for _ in 0..=MAX_MESSAGES {
         world.send(0, 2, "early").unwrap();
     }
@@ -101,7 +101,7 @@ fn only_so_many_bytes_wait_for_a_lane() {
     let long = "x".repeat(60_000);
     let fit = MAX_BYTES / long.len();
     let mut world = World::new(3, &line(3));
-    world.net.nodes[1].0.lose_lane(2);
+    world.net.close_lane(1, 2);
     for _ in 0..=fit {
         world.send(0, 2, &long).unwrap();
     }
@@ -114,7 +114,7 @@ fn only_so_many_bytes_wait_for_a_lane() {
 fn a_message_whose_only_lane_never_opened_is_reported() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "first").unwrap();
-    world.net.nodes[1].0.lose_lane(2);
+    world.net.close_lane(1, 2);
     world.send(0, 2, "second").unwrap();
     assert_eq!(world.failed, []);
     world.end_session(1, 2);

@@ -12,8 +12,9 @@ use bytes::Bytes;
 
 use super::*;
 use crate::interface::{ProcessAct, Signal};
-use crate::processes::behaviour::testing::{reports, step_caught};
+use crate::processes::behaviour::testing::step_caught;
 use crate::processes::behaviour::{Never, ServerRef};
+use crate::processes::testing::reports;
 use crate::processes::{Actor, Effect, Solo};
 use crate::types::{CallError, Duration, ExitReason, ProcessId, ReplyTo};
 

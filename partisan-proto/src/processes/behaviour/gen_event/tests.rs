@@ -9,8 +9,9 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::interface::{ProcessAct, Signal};
-use crate::processes::behaviour::testing::{ask_system, reports, step_caught};
+use crate::processes::behaviour::testing::{ask_system, step_caught};
 use crate::processes::behaviour::{ServerRef, Severity, Started, SystemRequest, TraceEvent};
+use crate::processes::testing::reports;
 use crate::processes::{Effect, Solo};
 use crate::types::{Failure, ReplyTo, Target};
 

@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::interface::{ProcessAct, Signal};
-use crate::processes::behaviour::testing::{ask_system, reports, step_caught};
+use crate::processes::behaviour::testing::{ask_system, step_caught};
 use crate::processes::behaviour::{
     DEFAULT_HELD, Pending, Report, ServerRef, Severity, StateBytes, Status, SystemRequest, Term,
     TraceEvent, envelope,
 };
+use crate::processes::testing::{reports, why};
 use crate::processes::{Effect, Solo};
 use crate::types::{Failure, Instant, ProcessId, ReplyTo, Serial, Target};
 
@@ -169,10 +170,6 @@ fn ask<R: Term>(solo: &mut SoloScript, request: SystemRequest) -> R {
 fn replied(solo: &mut SoloScript, request: ReplyTo) -> Option<String> {
     let reply = solo.take_reply(request)?;
     Some(ServerRef::<Script>::read_reply(&reply.unwrap()).unwrap())
-}
-
-fn why(text: &str) -> ExitReason {
-    ExitReason::other(text.as_bytes()).unwrap()
 }
 
 const fn ms(span: u64) -> Duration {

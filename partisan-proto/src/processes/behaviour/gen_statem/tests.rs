@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::processes::Solo;
-use crate::processes::behaviour::testing::{ask_system, reports};
+use crate::processes::behaviour::testing::ask_system;
 use crate::processes::behaviour::{Report, ServerRef, StateBytes, Status, SystemRequest, envelope};
+use crate::processes::testing::reports;
 use crate::types::{Duration, Instant, ReplyTo};
 
 /// Postpones all calls until it is open.

@@ -34,8 +34,7 @@ fn the_withdrawals_of_a_released_caller_tell_its_timeout() {
 #[test]
 fn an_answer_that_waits_for_room_is_dropped_when_its_caller_gives_up() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
-    call(&mut net, 0, 1, server);
+    call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
     let lane = net.node(1).routes().lane(net.id(0), Lane::default().channel, None, 0, |_| 0);
     net.handle(1, Event::Congested { connection: lane.unwrap() });
@@ -50,7 +49,7 @@ fn an_answer_that_waits_for_room_is_dropped_when_its_caller_gives_up() {
 #[test]
 fn after_a_call_has_expired_on_a_lane_only_a_window_is_in_flight() {
     let mut net = cluster(2);
-    let (server, lane) = (process(pid(&net, 1, 2)), Lane::default());
+    let (server, lane) = (process(pid(1, 2)), Lane::default());
     let connection = net.node(0).routes().lane(net.id(1), lane.channel, None, 0, |_| 0).unwrap();
     net.handle(0, Event::Congested { connection });
     call(&mut net, 0, 1, server.clone());

@@ -9,11 +9,10 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::config::Config;
-use crate::connections::tests::net::Net;
+use crate::connections::tests::net::{Net, take_of};
 use crate::interface::{Event, ProcessAct, Servant, Server, Signal, Timer};
-use crate::processes::tests::{
-    WIDE, act, assert_clean, cluster, cluster_with, end, name, pid, why,
-};
+use crate::processes::testing::{name, why};
+use crate::processes::tests::{WIDE, act, assert_clean, cluster, cluster_with, end, pid};
 use crate::types::{ExitReason, Incarnation, ProcessId, Target};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -48,10 +47,7 @@ fn reply(net: &mut Net, index: usize, reply_to: ReplyTo, text: &str) {
 
 /// Takes the requests that a node was to serve since the last call of this function.
 fn served(net: &mut Net, index: usize) -> Vec<Request> {
-    let (mine, others) = net.served.drain(..).partition(|(node, _)| *node == index);
-    net.served = others;
-    let mine: Vec<(usize, Request)> = mine;
-    mine.into_iter().map(|(_, request)| request).collect()
+    take_of(&mut net.served, index)
 }
 
 /// Takes the outcomes that process 1 of a node received since the last call of this function.
@@ -71,13 +67,13 @@ fn failed(failure: Failure) -> Result<Bytes, CallError> {
 #[test]
 fn a_call_takes_one_request_and_one_answer() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
+    let server = process(pid(1, 2));
     let before = net.frames;
     call(&mut net, 0, 7, server);
     net.settle();
     let [request] = &served(&mut net, 1)[..] else { panic!() };
     assert_eq!((&request.servant, &request.payload), (&Servant::Process(Serial(2)), &bytes("ask")));
-    assert_eq!(request.reply_to.caller(), pid(&net, 0, 1));
+    assert_eq!(request.reply_to.caller(), pid(0, 1));
     reply(&mut net, 1, request.reply_to, "answer");
     net.settle();
     assert_eq!(answers(&mut net, 0), [(7, Ok(bytes("answer")))]);
@@ -90,8 +86,7 @@ fn a_call_takes_one_request_and_one_answer() {
 #[test]
 fn a_process_calls_another_of_its_node() {
     let mut net = cluster(1);
-    let server = process(pid(&net, 0, 2));
-    call(&mut net, 0, 1, server);
+    call(&mut net, 0, 1, process(pid(0, 2)));
     let request = served(&mut net, 0).pop().unwrap();
     reply(&mut net, 0, request.reply_to, "answer");
     assert_eq!(answers(&mut net, 0), [(1, Ok(bytes("answer")))]);
@@ -101,8 +96,7 @@ fn a_process_calls_another_of_its_node() {
 #[test]
 fn a_process_that_calls_itself_gets_an_error() {
     let mut net = cluster(1);
-    let server = process(pid(&net, 0, 1));
-    call(&mut net, 0, 1, server);
+    call(&mut net, 0, 1, process(pid(0, 1)));
     assert_eq!(answers(&mut net, 0), [(1, Err(CallError::CallingItself))]);
     assert_clean(&net);
 }
@@ -111,16 +105,15 @@ fn a_process_that_calls_itself_gets_an_error() {
 fn a_call_to_a_missing_process_or_node_fails() {
     let mut net = cluster(2);
     let there = net.id(1);
-    call(&mut net, 0, 1, process(ProcessId { serial: Serial(99), ..pid(&Net::new(), 1, 1) }));
+    call(&mut net, 0, 1, process(ProcessId { serial: Serial(99), ..pid(1, 1) }));
     call(&mut net, 0, 2, Server::Process(Target::Name(there, name("nobody"))));
-    let old = ProcessId { birth: Incarnation(9), ..pid(&Net::new(), 1, 2) };
+    let old = ProcessId { birth: Incarnation(9), ..pid(1, 2) };
     call(&mut net, 0, 3, process(old));
     net.settle();
     let nobody = failed(Failure::NoProcess);
     let expected = [(1, nobody.clone()), (2, nobody.clone()), (3, nobody)];
     assert_eq!(answers(&mut net, 0), expected);
-    let stranger = process(pid(&net, 7, 1));
-    call(&mut net, 0, 4, stranger);
+    call(&mut net, 0, 4, process(pid(7, 1)));
     assert!(matches!(
         &answers(&mut net, 0)[..],
         [(4, Err(CallError::NotSent(CommandError::UnknownNode(_))))]
@@ -132,8 +125,7 @@ fn a_call_to_a_missing_process_or_node_fails() {
 fn the_end_of_a_server_fails_its_calls_with_the_reason() {
     let mut net = cluster(2);
     for index in [0, 1] {
-        let server = process(pid(&net, index, 2));
-        call(&mut net, 0, index as u64, server);
+        call(&mut net, 0, index as u64, process(pid(index, 2)));
         net.settle();
         end(&mut net, index, 2, why("x"));
         net.settle();
@@ -146,8 +138,7 @@ fn the_end_of_a_server_fails_its_calls_with_the_reason() {
 #[test]
 fn a_call_that_times_out_is_withdrawn() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
-    call(&mut net, 0, 1, server);
+    call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
     net.run_for(Duration::from_millis(4_999));
@@ -156,8 +147,7 @@ fn a_call_that_times_out_is_withdrawn() {
     assert_eq!(answers(&mut net, 0), [(1, Err(CallError::Timeout))]);
     assert_clean(&net);
     // The answer to the first call arrives late. It must not count for the second.
-    let server = process(pid(&net, 1, 2));
-    call(&mut net, 0, 2, server);
+    call(&mut net, 0, 2, process(pid(1, 2)));
     reply(&mut net, 1, request.reply_to, "late");
     net.settle();
     assert_eq!(answers(&mut net, 0), []);
@@ -172,7 +162,7 @@ fn a_call_that_times_out_is_withdrawn() {
 #[test]
 fn an_answer_that_arrives_before_the_timeout_fires_counts() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
+    let server = process(pid(1, 2));
     call_with(&mut net, 0, 1, server.clone(), Some(Duration::ZERO), Lane::default());
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
@@ -190,8 +180,7 @@ fn an_answer_that_arrives_before_the_timeout_fires_counts() {
 fn a_call_that_is_given_up_has_no_outcome() {
     let mut net = cluster(2);
     for index in [0, 1] {
-        let server = process(pid(&net, index, 2));
-        call(&mut net, 0, 1, server);
+        call(&mut net, 0, 1, process(pid(index, 2)));
         act(&mut net, 0, 1, ProcessAct::Abandon { number: 1 });
         net.settle();
         if let Some(request) = served(&mut net, index).pop() {
@@ -207,8 +196,7 @@ fn a_call_that_is_given_up_has_no_outcome() {
 #[test]
 fn the_end_of_a_caller_withdraws_its_calls() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
-    call(&mut net, 0, 1, server);
+    call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
     end(&mut net, 0, 1, ExitReason::Normal);
     net.settle();
@@ -221,7 +209,7 @@ fn the_loss_of_the_connection_ends_the_call() {
     // Closes the whole session, or only the lane that the first request used.
     for lane_alone in [false, true] {
         let mut net = cluster(2);
-        let server = process(pid(&net, 1, 2));
+        let server = process(pid(1, 2));
         call(&mut net, 0, 1, server.clone());
         let lane = Lane { channel: WIDE, key: Some(1) };
         call_with(&mut net, 0, 2, server, None, lane);
@@ -250,8 +238,7 @@ fn the_loss_of_the_connection_ends_the_call() {
 #[test]
 fn any_node_may_answer_and_the_first_answer_counts() {
     let mut net = cluster(3);
-    let server = process(pid(&net, 1, 2));
-    call(&mut net, 0, 1, server);
+    call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
     reply(&mut net, 2, request.reply_to, "from the third");
@@ -268,7 +255,7 @@ fn any_node_may_answer_and_the_first_answer_counts() {
 #[test]
 fn requests_on_one_lane_arrive_in_order() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
+    let server = process(pid(1, 2));
     let lane = Lane { channel: WIDE, key: Some(9) };
     (1..=5).for_each(|number| call_with(&mut net, 0, number, server.clone(), None, lane));
     net.settle();
@@ -308,7 +295,7 @@ fn a_function_returns_an_answer_or_any_failure() {
 #[test]
 fn a_request_or_answer_that_is_too_long_fails_the_call() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
+    let server = process(pid(1, 2));
     call(&mut net, 0, 1, server.clone());
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
@@ -331,7 +318,7 @@ fn calls_and_served_requests_are_limited() {
     let mut config = Config::default();
     (config.calls.max_asked, config.calls.max_served) = (2, 1);
     let mut net = cluster_with(2, &config);
-    let server = process(pid(&net, 1, 2));
+    let server = process(pid(1, 2));
     (1..=3).for_each(|number| call(&mut net, 0, number, server.clone()));
     assert_eq!(answers(&mut net, 0), [(3, Err(CallError::TooManyCalls { limit: 2 }))]);
     net.settle();
@@ -342,8 +329,7 @@ fn calls_and_served_requests_are_limited() {
 #[test]
 fn a_withdrawal_waits_for_room_on_its_lane() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
-    call(&mut net, 0, 1, server);
+    call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
     let id = net.id(1);
     let connection =
@@ -360,7 +346,7 @@ fn a_withdrawal_waits_for_room_on_its_lane() {
 #[test]
 fn calls_wait_in_order_for_room_on_their_lane() {
     let mut net = cluster(2);
-    let server = process(pid(&net, 1, 2));
+    let server = process(pid(1, 2));
     let id = net.id(1);
     let connection =
         net.node(0).routes().lane(id, Lane::default().channel, None, 0, |_| 0).unwrap();
@@ -389,8 +375,7 @@ fn calls_wait_in_order_for_room_on_their_lane() {
 fn an_answer_waits_for_room_on_its_connection() {
     let mut net = cluster(2);
     for number in [1, 2] {
-        let server = process(pid(&net, 1, 2));
-        call(&mut net, 0, number, server);
+        call(&mut net, 0, number, process(pid(1, 2)));
     }
     net.settle();
     let requests = served(&mut net, 1);

@@ -53,7 +53,7 @@ proptest! {
                 Step::Call { to, millis } => {
                     next += 1;
                     open.insert(next);
-                    let (server, lane) = (process(pid(&net, to, 2)), Lane { channel: WIDE, key: Some(next) });
+                    let (server, lane) = (process(pid(to, 2)), Lane { channel: WIDE, key: Some(next) });
                     let timeout = Some(Duration::from_millis(millis));
                     call_with(&mut net, 0, next, server, timeout, lane);
                 }

@@ -5,9 +5,9 @@ use crate::interface::{Alias, AliasUntil};
 
 /// Lets process 1 of node 0 monitor process 2 of node 1 with these options.
 fn watch(net: &mut Net, number: u64, alias: Option<AliasUntil>) -> Alias {
-    let (target, lane, tag) = (pid(net, 1, 2).into(), Lane::default(), 40 + number);
+    let (target, lane, tag) = (pid(1, 2).into(), Lane::default(), 40 + number);
     act(net, 0, 1, ProcessAct::Monitor { number, target, lane, tag, alias });
-    Alias { process: pid(net, 0, 1), number }
+    Alias { process: pid(0, 1), number }
 }
 
 fn owner_of(net: &Net, alias: Alias) -> Option<ProcessId> {
@@ -17,7 +17,7 @@ fn owner_of(net: &Net, alias: Alias) -> Option<ProcessId> {
 #[test]
 fn an_alias_names_its_process_until_unalias() {
     let mut net = cluster(1);
-    let own = pid(&net, 0, 1);
+    let own = pid(0, 1);
     let [first, second] = [1, 2].map(|number| Alias { process: own, number });
     for alias in [first, second] {
         act(&mut net, 0, 1, ProcessAct::Alias { number: alias.number });
@@ -43,7 +43,7 @@ fn an_alias_names_its_process_until_unalias() {
 fn the_alias_of_a_monitor_ends_with_the_monitor_or_with_unalias() {
     for (how, ends) in [(AliasUntil::MonitorEnds, true), (AliasUntil::TakenBack, false)] {
         let mut net = cluster(2);
-        let own = Some(pid(&net, 0, 1));
+        let own = Some(pid(0, 1));
         let told = watch(&mut net, 1, Some(how));
         let ended = watch(&mut net, 2, Some(how));
         let none = watch(&mut net, 3, None);
@@ -73,8 +73,7 @@ fn a_notice_carries_the_tag_of_its_monitor() {
     let mut net = cluster(2);
     watch(&mut net, 1, None);
     watch(&mut net, 2, None);
-    let target = pid(&net, 1, 2);
-    monitor(&mut net, 0, 3, target);
+    monitor(&mut net, 0, 3, pid(1, 2));
     net.settle();
     end(&mut net, 1, 2, why("end"));
     net.settle();

@@ -36,7 +36,7 @@ fn assert_ended_in_order(net: &Net, index: usize) {
 fn signals_behind_a_goodbye_take_effect_and_lose_no_message() {
     let mut net = cluster(2);
     act(&mut net, 1, 2, ProcessAct::TrapExit(true));
-    let target = pid(&net, 1, 2);
+    let target = pid(1, 2);
     monitor(&mut net, 0, 1, target);
     act(&mut net, 0, 1, ProcessAct::Exit { target: target.into(), reason: why("over") });
     send(&mut net, 0, "last");

@@ -15,7 +15,7 @@ fn ended(net: &mut Net) -> Vec<(usize, u64, ExitReason)> {
 fn an_exit_signal_ends_a_linked_process() {
     for (here, there) in [(0, 0), (0, 1)] {
         let mut net = cluster(2);
-        let other = pid(&net, there, 2);
+        let other = pid(there, 2);
         link(&mut net, here, other);
         end(&mut net, there, 2, why("x"));
         net.settle();
@@ -27,7 +27,7 @@ fn an_exit_signal_ends_a_linked_process() {
 #[test]
 fn an_exit_signal_passes_from_link_to_link() {
     let mut net = cluster(3);
-    let (second, third) = (pid(&net, 1, 1), pid(&net, 2, 1));
+    let (second, third) = (pid(1, 1), pid(2, 1));
     link(&mut net, 0, second);
     link(&mut net, 1, third);
     end(&mut net, 0, 1, why("x"));
@@ -38,14 +38,14 @@ fn an_exit_signal_passes_from_link_to_link() {
 #[test]
 fn a_normal_exit_only_reaches_linked_processes_that_trap_exits() {
     let mut net = cluster(2);
-    let other = pid(&net, 1, 2);
+    let other = pid(1, 2);
     link(&mut net, 0, other);
     end(&mut net, 1, 2, ExitReason::Normal);
     net.settle();
     assert_eq!((ended(&mut net), signals(&mut net, 0, 1)), (vec![], vec![]));
 
     act(&mut net, 0, 1, ProcessAct::TrapExit(true));
-    let from = pid(&net, 1, 1);
+    let from = pid(1, 1);
     link(&mut net, 0, from);
     end(&mut net, 1, 1, ExitReason::Normal);
     net.settle();
@@ -59,9 +59,9 @@ fn a_normal_exit_only_reaches_linked_processes_that_trap_exits() {
 fn linking_to_a_missing_process_returns_an_exit_signal() {
     let mut net = cluster(2);
     act(&mut net, 0, 1, ProcessAct::TrapExit(true));
-    let targets = [(pid(&net, 0, 99), ExitReason::NoProcess)];
-    let there = [(pid(&net, 1, 99), ExitReason::NoProcess)];
-    let unknown = [(pid(&net, 7, 1), ExitReason::NoConnection)];
+    let targets = [(pid(0, 99), ExitReason::NoProcess)];
+    let there = [(pid(1, 99), ExitReason::NoProcess)];
+    let unknown = [(pid(7, 1), ExitReason::NoConnection)];
     for (from, reason) in targets.into_iter().chain(there).chain(unknown) {
         link(&mut net, 0, from);
         assert_eq!(signals(&mut net, 0, 1), [Signal::Exit { from, reason }]);
@@ -72,7 +72,7 @@ fn linking_to_a_missing_process_returns_an_exit_signal() {
 #[test]
 fn the_loss_of_a_node_sends_exit_signals() {
     let mut net = cluster(2);
-    let other = pid(&net, 1, 2);
+    let other = pid(1, 2);
     link(&mut net, 0, other);
     net.crash(1);
     net.settle();
@@ -83,7 +83,7 @@ fn the_loss_of_a_node_sends_exit_signals() {
 #[test]
 fn an_unlinked_process_gets_no_exit_signal() {
     let mut net = cluster(2);
-    for other in [pid(&net, 0, 2), pid(&net, 1, 2)] {
+    for other in [pid(0, 2), pid(1, 2)] {
         link(&mut net, 0, other);
         act(&mut net, 0, 1, ProcessAct::Unlink(other));
         net.settle();
@@ -98,7 +98,7 @@ fn an_unlinked_process_gets_no_exit_signal() {
 #[test]
 fn concurrent_link_and_unlink_leave_both_ends_in_the_same_state() {
     let mut net = cluster(2);
-    let (one, other) = (pid(&net, 0, 1), pid(&net, 1, 1));
+    let (one, other) = (pid(0, 1), pid(1, 1));
     link(&mut net, 0, other);
     // Each process acts before it learns what the other did.
     act(&mut net, 0, 1, ProcessAct::Link(other));
@@ -126,7 +126,7 @@ fn running_count(net: &Net) -> usize {
 fn an_exit_signal_that_crosses_unlink_is_dropped() {
     let mut net = cluster(2);
     act(&mut net, 0, 1, ProcessAct::TrapExit(true));
-    let other = pid(&net, 1, 2);
+    let other = pid(1, 2);
     link(&mut net, 0, other);
     end(&mut net, 1, 2, why("x"));
     act(&mut net, 0, 1, ProcessAct::Unlink(other));
@@ -139,7 +139,7 @@ fn an_exit_signal_that_crosses_unlink_is_dropped() {
 fn an_exit_signal_ends_a_process_that_does_not_trap_exits() {
     let mut net = cluster(2);
     let exit = |target: ProcessId, reason| ProcessAct::Exit { target: target.into(), reason };
-    let (one, two) = (pid(&net, 1, 1), pid(&net, 1, 2));
+    let (one, two) = (pid(1, 1), pid(1, 2));
     act(&mut net, 0, 1, exit(one, ExitReason::Normal));
     net.settle();
     assert_eq!(ended(&mut net), [], "a normal exit signal does not end another process");
@@ -148,14 +148,14 @@ fn an_exit_signal_ends_a_process_that_does_not_trap_exits() {
     act(&mut net, 0, 1, exit(two, why("y")));
     net.settle();
     assert_eq!(ended(&mut net), [(1, 1, why("x"))]);
-    let from = pid(&net, 0, 1);
+    let from = pid(0, 1);
     assert_eq!(signals(&mut net, 1, 2), [Signal::Exit { from, reason: why("y") }]);
     // Kill cannot be trapped, and a process that has ended is not killed again.
     act(&mut net, 0, 1, exit(two, ExitReason::Kill));
     act(&mut net, 0, 1, exit(two, ExitReason::Kill));
     net.settle();
     assert_eq!(ended(&mut net), [(1, 2, ExitReason::Killed)]);
-    let own = pid(&net, 0, 1);
+    let own = pid(0, 1);
     act(&mut net, 0, 1, exit(own, ExitReason::Normal));
     assert_eq!(
         ended(&mut net),
@@ -194,7 +194,7 @@ fn the_links_of_a_peer_are_limited() {
     let mut net = cluster_with(2, &config);
     act(&mut net, 1, 1, ProcessAct::TrapExit(true));
     act(&mut net, 1, 2, ProcessAct::TrapExit(true));
-    let one = pid(&net, 0, 1);
+    let one = pid(0, 1);
     for serial in [1, 2] {
         act(&mut net, 1, serial, ProcessAct::Link(one));
         net.settle();
@@ -208,7 +208,7 @@ fn the_links_of_a_peer_are_limited() {
 fn exit_signals_do_not_end_the_process_of_the_node_itself() {
     let mut net = cluster(1);
     spawn(&mut net, 0, Serial::NODE.0, SpawnOptions::default());
-    let target = Target::from(pid(&net, 0, Serial::NODE.0));
+    let target = Target::from(pid(0, Serial::NODE.0));
     act(&mut net, 0, 1, ProcessAct::Exit { target, reason: ExitReason::Kill });
     assert!(net.node(0).process(Serial::NODE).is_some());
 }

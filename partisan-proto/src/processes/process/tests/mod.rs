@@ -17,8 +17,9 @@ use alloc::{format, vec};
 
 use super::*;
 use crate::config::Config;
-use crate::connections::tests::net::{Keeper, Net, channels, spec};
+use crate::connections::tests::net::{Keeper, Net, channels, node_id};
 use crate::interface::{Command, Event};
+use crate::processes::testing::{name, why};
 use crate::types::{ChannelId, Duration};
 
 /// The channel with two lanes.
@@ -31,13 +32,7 @@ pub(crate) fn cluster(count: usize) -> Net {
 }
 
 pub(crate) fn cluster_with(count: usize, config: &Config) -> Net {
-    let mut net = Net::new();
-    for index in 0..count {
-        let others = (0..count).filter(|other| *other != index);
-        let keep = others.map(|other| spec(other, config).into()).collect();
-        net.add(config, 1, Keeper { keep, ..Keeper::default() });
-    }
-    net.run_for(Duration::from_secs(5));
+    let mut net = Net::mesh(count, config);
     for (index, serial) in (0..count).flat_map(|index| [(index, 1), (index, 2)]) {
         spawn(&mut net, index, serial, SpawnOptions::default());
     }
@@ -53,17 +48,9 @@ pub(crate) fn act(net: &mut Net, index: usize, serial: u64, act: ProcessAct) {
     net.handle(index, Event::Process { process: Serial(serial), act: act.into() });
 }
 
-pub(crate) fn pid(net: &Net, index: usize, serial: u64) -> ProcessId {
+pub(crate) fn pid(index: usize, serial: u64) -> ProcessId {
     let birth = Incarnation(1);
-    ProcessId { node: net.id(index), birth, serial: Serial(serial) }
-}
-
-pub(crate) fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
-pub(crate) fn why(text: &str) -> ExitReason {
-    ExitReason::other(text.as_bytes()).unwrap()
+    ProcessId { node: node_id(index), birth, serial: Serial(serial) }
 }
 
 pub(crate) fn end(net: &mut Net, index: usize, serial: u64, reason: ExitReason) {
@@ -88,11 +75,8 @@ pub(crate) fn downs(net: &mut Net, index: usize) -> Vec<(u64, ExitReason)> {
 
 /// Takes the signals that a process received since the last call of this function.
 pub(crate) fn signals(net: &mut Net, index: usize, serial: u64) -> Vec<Signal> {
-    let mine = |told: &(usize, Serial, Signal)| told.0 == index && told.1 == Serial(serial);
-    let (told, others) = net.signals.drain(..).partition(mine);
-    net.signals = others;
-    let told: Vec<(usize, Serial, Signal)> = told;
-    told.into_iter().map(|(.., signal)| signal).collect()
+    let told = net.signals.extract_if(.., |told| told.0 == index && told.1 == Serial(serial));
+    told.map(|(.., signal)| signal).collect()
 }
 
 /// Checks that no node keeps a monitor, link, subscription or call.

@@ -6,8 +6,7 @@ use crate::types::{CloseReason, ConnectionId, MAX_REASON};
 #[test]
 fn the_end_of_a_process_is_reported_once_with_its_reason() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2);
-    monitor(&mut net, 0, 7, target);
+    monitor(&mut net, 0, 7, pid(1, 2));
     net.settle();
     assert_eq!(downs(&mut net, 0), []);
     end(&mut net, 1, 2, why("enough"));
@@ -33,8 +32,7 @@ fn a_notice_names_the_target_as_the_watcher_did() {
 #[test]
 fn the_longest_reason_arrives_complete() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2);
-    monitor(&mut net, 0, 1, target);
+    monitor(&mut net, 0, 1, pid(1, 2));
     let reason = ExitReason::other(&vec![9; MAX_REASON]).unwrap();
     net.settle();
     end(&mut net, 1, 2, reason.clone());
@@ -45,12 +43,12 @@ fn the_longest_reason_arrives_complete() {
 #[test]
 fn a_monitor_on_a_missing_process_ends_at_once() {
     let mut net = cluster(2);
-    let (absent, nobody) = (pid(&net, 1, 99), Target::Name(net.id(1), name("nobody")));
+    let (absent, nobody) = (pid(1, 99), Target::Name(net.id(1), name("nobody")));
     monitor(&mut net, 0, 1, absent);
     monitor(&mut net, 0, 2, nobody);
     // A process of an earlier incarnation of its node.
-    monitor(&mut net, 0, 3, ProcessId { birth: Incarnation(9), ..pid(&Net::new(), 1, 2) });
-    let (own, stranger) = (pid(&net, 0, 99), pid(&net, 5, 1));
+    monitor(&mut net, 0, 3, ProcessId { birth: Incarnation(9), ..pid(1, 2) });
+    let (own, stranger) = (pid(0, 99), pid(5, 1));
     monitor(&mut net, 0, 4, own);
     monitor(&mut net, 0, 5, stranger);
     net.settle();
@@ -64,7 +62,7 @@ fn a_monitor_on_a_missing_process_ends_at_once() {
 #[test]
 fn the_loss_of_a_node_ends_the_monitors_of_its_processes() {
     let mut net = cluster(3);
-    let (one, two, other) = (pid(&net, 1, 1), pid(&net, 1, 2), pid(&net, 2, 1));
+    let (one, two, other) = (pid(1, 1), pid(1, 2), pid(2, 1));
     monitor(&mut net, 0, 1, one);
     monitor(&mut net, 0, 2, two);
     monitor(&mut net, 0, 3, other);
@@ -82,8 +80,7 @@ fn the_loss_of_a_node_ends_the_monitors_of_its_processes() {
 #[test]
 fn a_monitor_request_that_is_lost_ends_with_the_session() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2);
-    monitor(&mut net, 0, 1, target);
+    monitor(&mut net, 0, 1, pid(1, 2));
     net.lose(|_, _| true);
     net.settle();
     assert_eq!(downs(&mut net, 0), [(1, ExitReason::NoConnection)]);
@@ -98,7 +95,7 @@ fn a_monitor_request_that_is_lost_ends_with_the_session() {
 #[test]
 fn a_notice_lost_with_its_lane_is_sent_again_on_the_membership_channel() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2).into();
+    let target = pid(1, 2).into();
     let lane = Lane { channel: WIDE, key: Some(5) };
     act(&mut net, 0, 1, ProcessAct::Monitor { number: 1, target, lane, tag: 0, alias: None });
     net.settle();
@@ -117,8 +114,7 @@ fn a_notice_lost_with_its_lane_is_sent_again_on_the_membership_channel() {
 #[test]
 fn a_notice_waits_for_room_on_a_full_lane() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2);
-    monitor(&mut net, 0, 1, target);
+    monitor(&mut net, 0, 1, pid(1, 2));
     net.settle();
     let lanes = net.node(1).routes().peer(net.id(0)).unwrap().channels[1].to_vec();
     let connection = lanes[0].unwrap();
@@ -136,8 +132,7 @@ fn a_notice_waits_for_room_on_a_full_lane() {
 #[test]
 fn no_notice_comes_after_demonitor() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2);
-    monitor(&mut net, 0, 1, target);
+    monitor(&mut net, 0, 1, pid(1, 2));
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 1 });
     net.settle();
     end(&mut net, 1, 2, ExitReason::Normal);
@@ -145,8 +140,7 @@ fn no_notice_comes_after_demonitor() {
     assert_eq!(downs(&mut net, 0), []);
 
     // The notice is already on its way.
-    let target = pid(&net, 1, 1);
-    monitor(&mut net, 0, 2, target);
+    monitor(&mut net, 0, 2, pid(1, 1));
     net.settle();
     end(&mut net, 1, 1, ExitReason::Normal);
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 2 });
@@ -158,7 +152,7 @@ fn no_notice_comes_after_demonitor() {
 #[test]
 fn monitors_of_one_process_are_independent() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2);
+    let target = pid(1, 2);
     (1..=3).for_each(|number| monitor(&mut net, 0, number, target));
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 2 });
     net.settle();
@@ -170,7 +164,7 @@ fn monitors_of_one_process_are_independent() {
 #[test]
 fn the_monitors_of_a_process_end_with_it() {
     let mut net = cluster(2);
-    let (there, here) = (pid(&net, 1, 2), pid(&net, 0, 2));
+    let (there, here) = (pid(1, 2), pid(0, 2));
     monitor(&mut net, 0, 1, there);
     monitor(&mut net, 0, 2, here);
     net.settle();
@@ -185,7 +179,7 @@ fn the_monitors_of_a_process_end_with_it() {
 #[test]
 fn processes_of_one_node_can_monitor_each_other() {
     let mut net = cluster(1);
-    let (other, own) = (pid(&net, 0, 2), pid(&net, 0, 1));
+    let (other, own) = (pid(0, 2), pid(0, 1));
     monitor(&mut net, 0, 1, other);
     monitor(&mut net, 0, 2, own);
     end(&mut net, 0, 2, why("x"));
@@ -226,8 +220,7 @@ fn the_helpers_of_the_library_take_no_monitors_of_the_application() {
     }
     // The child of a helper is a process of the application.
     for (number, target) in (1..).zip([4, 2, 4, 5]) {
-        let target = pid(&net, 0, target);
-        monitor(&mut net, 0, number, target);
+        monitor(&mut net, 0, number, pid(0, target));
     }
     assert_eq!(downs(&mut net, 0), [(4, ExitReason::SystemLimit)]);
 }
@@ -237,7 +230,7 @@ fn the_monitors_of_a_peer_are_limited() {
     let mut config = Config::default();
     config.processes.max_monitors = 2;
     let mut net = cluster_with(2, &config);
-    let target = pid(&net, 1, 2);
+    let target = pid(1, 2);
     (1..=3).for_each(|number| monitor(&mut net, 0, number, target));
     net.settle();
     assert_eq!(downs(&mut net, 0), [(3, ExitReason::SystemLimit)]);
@@ -255,8 +248,7 @@ fn the_monitors_of_a_peer_are_limited() {
 #[test]
 fn a_monitor_ends_when_only_one_node_notices_the_loss() {
     let mut net = cluster(2);
-    let target = pid(&net, 1, 2);
-    monitor(&mut net, 0, 1, target);
+    monitor(&mut net, 0, 1, pid(1, 2));
     net.settle();
     // Only node 1 notices that the connections are lost, and drops the monitors of node 0. Then the
     // nodes reconnect.

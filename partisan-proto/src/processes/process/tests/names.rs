@@ -16,7 +16,7 @@ fn a_name_belongs_to_one_process_until_that_ends() {
     net.command(0, register(2));
     let (taken, holder) = (name("shop"), Serial(1));
     assert_eq!(last(&mut net), Err(CommandError::NameTaken { name: taken, holder }));
-    assert_eq!(net.node(0).whereis(&name("shop")), Some(pid(&net, 0, 1)));
+    assert_eq!(net.node(0).whereis(&name("shop")), Some(pid(0, 1)));
     end(&mut net, 0, 1, ExitReason::Normal);
     assert_eq!(net.node(0).whereis(&name("shop")), None);
     net.command(0, register(1));
@@ -71,11 +71,11 @@ fn processes_and_names_are_limited() {
 fn process_info_lists_names_links_monitors_and_timers() {
     let mut net = cluster(2);
     net.command(0, Command::Register { name: name("shop"), process: Serial(1) });
-    let other = pid(&net, 1, 2);
+    let other = pid(1, 2);
     monitor(&mut net, 0, 4, other);
     act(&mut net, 0, 1, ProcessAct::Link(other));
     act(&mut net, 0, 1, ProcessAct::TrapExit(true));
-    let own = pid(&net, 0, 1);
+    let own = pid(0, 1);
     act(
         &mut net,
         0,
@@ -92,13 +92,13 @@ fn process_info_lists_names_links_monitors_and_timers() {
     assert_eq!((info.process, info.names, info.trap_exit), (own, vec![name("shop")], true));
     assert_eq!((info.links, info.monitors), (vec![other], vec![(4, other.into())]));
     assert_eq!((info.watched_by, info.timers), (1, vec![]));
-    assert_eq!(net.node(0).processes().collect::<Vec<_>>(), [own, pid(&net, 0, 2)]);
+    assert_eq!(net.node(0).processes().collect::<Vec<_>>(), [own, pid(0, 2)]);
 }
 
 #[test]
 fn leaving_the_cluster_keeps_processes_and_their_identifiers() {
     let mut net = cluster(2);
-    let (own, other) = (pid(&net, 0, 2), pid(&net, 1, 2));
+    let (own, other) = (pid(0, 2), pid(1, 2));
     monitor(&mut net, 0, 1, own);
     monitor(&mut net, 0, 2, other);
     net.settle();

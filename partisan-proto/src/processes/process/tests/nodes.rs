@@ -1,6 +1,7 @@
 //! Monitors of nodes, and subscriptions to nodes.
 
 use super::*;
+use crate::connections::tests::net::spec;
 use crate::interface::NodeFilter;
 use alloc::sync::Arc;
 
@@ -77,8 +78,7 @@ fn cluster_with_scripted_manager() -> (Net, Arc<std::sync::Mutex<Vec<Change>>>) 
     let wishes = Arc::default();
     let mut net = Net::new();
     for index in 0..2 {
-        let keep = vec![spec(1 - index, &config).into()];
-        let mut keeper = Keeper { keep, ..Keeper::default() };
+        let mut keeper = Keeper::in_mesh(2, index, &config);
         if index == 0 {
             keeper.wishes = Arc::clone(&wishes);
         }
@@ -120,7 +120,7 @@ fn a_process_that_subscribes_while_a_session_ends_is_not_notified() {
 #[test]
 fn process_monitors_end_before_node_monitors() {
     let mut net = cluster(2);
-    let (node, target) = (net.id(1), pid(&net, 1, 2));
+    let (node, target) = (net.id(1), pid(1, 2));
     act(&mut net, 0, 1, ProcessAct::MonitorNodes(NodeFilter::default()));
     act(&mut net, 0, 1, ProcessAct::MonitorNode { number: 1, node });
     monitor(&mut net, 0, 2, target);

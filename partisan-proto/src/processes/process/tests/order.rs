@@ -14,7 +14,7 @@ fn trapping() -> Net {
 
 /// Process 1 of the first node sends an exit signal with each of these reasons.
 fn exits(net: &mut Net, reasons: &[&str]) {
-    let target = Target::Process(pid(net, 1, 2));
+    let target = Target::Process(pid(1, 2));
     for reason in reasons {
         act(net, 0, 1, ProcessAct::Exit { target: target.clone(), reason: why(reason) });
     }

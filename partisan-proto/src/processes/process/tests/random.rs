@@ -81,7 +81,7 @@ impl Run {
                 }
                 self.number += 1;
                 self.open.entry((index, serial)).or_default().insert(self.number);
-                let target = pid(&self.net, other, target).into();
+                let target = pid(other, target).into();
                 let channel = if self.number.is_multiple_of(2) { WIDE } else { ChannelId::DEFAULT };
                 let lane = Lane { channel, key: Some(self.number) };
                 let number = self.number;
@@ -102,17 +102,17 @@ impl Run {
             }
             Step::Link(index, choice, other, target) => {
                 let (serial, target) = (self.serial(index, choice), self.serial(other, target));
-                let target = pid(&self.net, other, target);
+                let target = pid(other, target);
                 act(&mut self.net, index, serial, ProcessAct::Link(target));
             }
             Step::Unlink(index, choice, other, target) => {
                 let (serial, target) = (self.serial(index, choice), self.serial(other, target));
-                let target = pid(&self.net, other, target);
+                let target = pid(other, target);
                 act(&mut self.net, index, serial, ProcessAct::Unlink(target));
             }
             Step::Exit(index, choice, other, target, kill) => {
                 let (serial, target) = (self.serial(index, choice), self.serial(other, target));
-                let target = pid(&self.net, other, target).into();
+                let target = pid(other, target).into();
                 let reason = if kill { ExitReason::Kill } else { why("exit") };
                 act(&mut self.net, index, serial, ProcessAct::Exit { target, reason });
             }
@@ -172,7 +172,7 @@ impl Run {
             run.net.node(index).process(Serial(serial)).map(|info| info.links)
         };
         for one in all(&self) {
-            let own = pid(&self.net, one.0, one.1);
+            let own = pid(one.0, one.1);
             for other in links(&self, one).unwrap() {
                 let there = (0..3).find(|index| self.net.id(*index) == other.node).unwrap();
                 let back = links(&self, (there, other.serial.0));
@@ -219,7 +219,7 @@ proptest! {
         let mut expected = 0;
         for step in steps {
             if let Step::Monitor(index, _, other, target) = step {
-                let target = pid(&run.net, other, 1 + target as u64 % 2).into();
+                let target = pid(other, 1 + target as u64 % 2).into();
                 expected += 1;
                 let lane = Lane { channel: WIDE, key: Some(expected) };
                 let number = 1_000 + expected;

@@ -23,7 +23,7 @@ fn left(net: &mut Net, command: Command) -> Option<Duration> {
 #[test]
 fn a_delayed_message_arrives_once_and_on_time() {
     let mut net = cluster(2);
-    let (own, other) = (pid(&net, 0, 1), pid(&net, 1, 2));
+    let (own, other) = (pid(0, 1), pid(1, 2));
     later(&mut net, 1, 1_000, own);
     later(&mut net, 2, 1_000, other);
     later(&mut net, 3, 1_000, Target::Name(NodeId::from_u64(9), name("nobody")));
@@ -42,7 +42,7 @@ fn a_delayed_message_arrives_once_and_on_time() {
 #[test]
 fn a_message_for_a_past_time_is_sent_at_once() {
     let mut net = cluster(1);
-    let (own, now) = (pid(&net, 0, 1), net.now);
+    let (own, now) = (pid(0, 1), net.now);
     let at = |net: &mut Net, number, at| {
         let (target, payload) = (own.into(), Bytes::new());
         act(net, 0, 1, ProcessAct::SendAt { number, at, target, payload });
@@ -67,7 +67,7 @@ fn a_message_for_a_past_time_is_sent_at_once() {
 #[test]
 fn a_canceled_message_does_not_arrive() {
     let mut net = cluster(1);
-    let own = pid(&net, 0, 1);
+    let own = pid(0, 1);
     let timer = TimerId { owner: Serial(1), number: 1 };
     later(&mut net, 1, 1_000, own);
     net.run_for(Duration::from_millis(400));
@@ -87,7 +87,7 @@ fn a_canceled_message_does_not_arrive() {
 #[test]
 fn the_timers_of_a_process_end_with_it() {
     let mut net = cluster(1);
-    let other = pid(&net, 0, 2);
+    let other = pid(0, 2);
     later(&mut net, 1, 1_000, other);
     end(&mut net, 0, 1, ExitReason::Normal);
     assert!(!net.node(0).timers().any(|(_, timer)| matches!(timer, Timer::Process(_))));
@@ -101,7 +101,7 @@ fn a_process_that_exceeds_the_timer_limit_ends() {
     let mut config = Config::default();
     config.processes.max_timers = 1;
     let mut net = cluster_with(1, &config);
-    let own = pid(&net, 0, 1);
+    let own = pid(0, 1);
     later(&mut net, 1, 1_000, own);
     later(&mut net, 2, 1_000, own);
     assert_eq!(net.ended, [(0, Serial(1), ExitReason::SystemLimit)]);
@@ -113,7 +113,7 @@ fn the_helpers_of_a_library_server_take_no_timers_and_monitors_from_the_applicat
     let mut config = Config::default();
     (config.processes.max_timers, config.processes.max_monitors) = (1, 1);
     let mut net = cluster_with(1, &config);
-    let (own, server) = (pid(&net, 0, 1), pid(&net, 0, 3));
+    let (own, server) = (pid(0, 1), pid(0, 3));
     let name = Some(Service::Topics.name());
     spawn(&mut net, 0, 3, SpawnOptions { name, ..SpawnOptions::default() });
     for helper in [4, 5] {

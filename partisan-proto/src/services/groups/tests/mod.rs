@@ -13,21 +13,12 @@ use super::records::{Change, MAX_CHANGES, Outcome, Records};
 use super::*;
 use crate::interface::ProcessAct;
 use crate::processes::behaviour::{ServerProcess, ServerRef};
+use crate::processes::testing::{name, process};
 use crate::processes::{Effect, Solo};
 use crate::types::{Duration, Instant};
 
 fn at(seconds: u64) -> Instant {
     Instant::from_secs(seconds)
-}
-
-fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
-fn process(node: u64, serial: u64) -> ProcessId {
-    let node = NodeId::from_u64(node);
-    let birth = Incarnation(1);
-    ProcessId { node, birth, serial: Serial(serial) }
 }
 
 fn change(group: &str, process: ProcessId, joined: bool) -> Change {

@@ -26,6 +26,7 @@ use crate::processes::behaviour::{
 };
 use crate::processes::description::Description;
 use crate::processes::overview::{Overview, Role};
+use crate::processes::testing::{process, reports};
 use crate::processes::{Actor, ActorContext, Effect, Solo};
 use crate::types::{
     CallError, CommandError, ExitReason, Failure, Incarnation, Instant, ProcessId, ReplyTo, Serial,
@@ -90,20 +91,6 @@ fn suspendable() -> (KeyedOptions, impl Fn()) {
     let read = Arc::clone(&suspends);
     let options = options().clocks(move || (Duration::ZERO, SECOND * read.load(Ordering::Relaxed)));
     (options, move || _ = suspends.fetch_add(1, Ordering::Relaxed))
-}
-
-/// Takes the effects of an actor, and returns its reports.
-fn reports<A: Actor>(solo: &mut Solo<A>) -> Vec<Report> {
-    let reports = solo.take_effects().into_iter().filter_map(|effect| match effect {
-        Effect::Report(report) => Some(*report),
-        _ => None,
-    });
-    reports.collect()
-}
-
-/// [`Solo`] runs on node 1.
-fn process(node: u64, serial: u64) -> ProcessId {
-    ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(serial) }
 }
 
 /// Takes the effects of an actor, and returns its calls: their numbers, targets and payloads.

@@ -1,7 +1,7 @@
 //! Children on other nodes. Owners and hosts are tested separately.
 
 use super::*;
-use crate::processes::behaviour::testing::reports;
+use crate::processes::testing::reports;
 use crate::types::{CallError, NodeId, ProcessName, Serial};
 
 /// The effects of an owner that concern other nodes.
