@@ -21,6 +21,7 @@ use crate::processes::behaviour::{Caller, ServerProcess, ServerRef};
 use crate::processes::description::Payload;
 use crate::processes::testing::{Bench, assert_golden, process};
 use crate::processes::{Actor, Effect, Input, Solo};
+use crate::types::ordered::OrderedMap;
 use crate::types::rtt::Rtt;
 use crate::types::{CallError, Duration, Failure, Incarnation, Instant, NodeId, Serial, read_flat};
 
@@ -444,11 +445,11 @@ fn a_node_that_has_said_goodbye_is_absent_also_while_it_is_no_member() {
     let server = process(2, 1);
     let run = Incarnation;
     let node = server.node;
-    absent.on_members(&[(node, run(1))].into(), |_| true);
+    absent.on_members(&OrderedMap::from_iter([(node, run(1))]), |_| true);
     absent.add(node, Absence::Stopped(server, run(1)));
     assert_eq!(absent.on_returned(node, run(1), None), Loss::None, "it has not ended yet");
     absent.add(node, Absence::WithoutTopics(run(1)));
-    assert!(!absent.on_members(&[].into(), |_| true) && absent.has_stopped(server));
+    assert!(!absent.on_members(&OrderedMap::new(), |_| true) && absent.has_stopped(server));
     assert_eq!(absent.on_returned(node, run(2), None), Loss::UnlessItFollows(server, run(1)));
     absent.add(node, Absence::Stopped(server, run(1)));
     assert_eq!(absent.on_returned(node, run(1), Some(process(2, 5))), Loss::Gap);

@@ -20,6 +20,7 @@ use crate::services::groups::sending::{Forwarder, Forwarders, offer_to_all};
 use crate::services::groups::values::Values;
 use crate::services::groups::*;
 use crate::types::ChannelId;
+use crate::types::ordered::OrderedSet;
 
 fn value(text: &str) -> Value {
     Value::new(text).unwrap()
@@ -393,7 +394,8 @@ fn a_forwarder_runs_from_the_second_member_to_the_last_within_a_bound() {
 fn a_forwarder_waits_for_a_full_member_and_keeps_the_sender() {
     let mut bench = Bench::new();
     let from = NodeId::from_u64(9);
-    let mut forwarder = Forwarder::new(process(1, 1), name("a"), [Serial(7), Serial(8)].into());
+    let mut forwarder =
+        Forwarder::new(process(1, 1), name("a"), OrderedSet::from_iter([Serial(7), Serial(8)]));
     bench.full.insert(Serial(7));
     let channel = ChannelId(3);
     let payload = Bytes::from("hello");
@@ -410,7 +412,7 @@ fn a_forwarder_waits_for_a_full_member_and_keeps_the_sender() {
 #[test]
 fn a_forwarder_ends_with_its_server() {
     let mut bench = Bench::new();
-    let mut forwarder = Forwarder::new(process(1, 2), name("a"), [].into());
+    let mut forwarder = Forwarder::new(process(1, 2), name("a"), OrderedSet::new());
     let down = bench.start_watcher(&mut forwarder);
     bench.handle(&mut forwarder, down);
     assert!(matches!(bench.effects[..], [Effect::End(_)]));
