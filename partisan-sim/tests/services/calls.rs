@@ -1,6 +1,5 @@
 //! Calls between nodes while connections break: each has one outcome, and nothing is left of it.
 
-use std::error::Error;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use partisan_tokio::{
     CallError, CallOptions, Input, LocalCluster, Node, Process, ProcessId, RequestError,
 };
 
-use crate::{MINUTE, cluster, pass};
+use crate::support::{MINUTE, Outcome, cluster, pass};
 
 /// All but crashes.
 const FAULTS: [FaultClass; 5] = [
@@ -79,7 +78,7 @@ async fn ask(node: Node, server: ProcessId, first: u64) -> usize {
     answered
 }
 
-async fn call_each_other(cluster: &LocalCluster) -> Result<usize, Box<dyn Error>> {
+async fn call_each_other(cluster: &LocalCluster) -> Outcome<usize> {
     let nodes: Vec<&Node> = (0..3).map(|index| cluster.node(index)).collect();
     let mut servers = Vec::new();
     for (index, node) in nodes.iter().enumerate() {
@@ -108,7 +107,7 @@ fn calls_between_nodes_have_one_outcome_and_leave_nothing() {
             let left = cluster.node(index).calls_under_way().await?;
             assert_eq!(left, (0, 0), "{}", cluster.node(index).name());
         }
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     };
     Sweep::new(0..10).run(calls);
     // Each seed runs twice, with 1,200 calls, of which a quarter gets no answer.

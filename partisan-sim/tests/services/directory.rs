@@ -1,49 +1,26 @@
 //! Keyed servers and groups follow one directory of live nodes, also under a partial view.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
-    Config, Contact, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeId, NodeName,
-    Process, Settings, SpawnOptions, View,
+    Config, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, Process, Settings, SpawnOptions, View,
 };
 
-use crate::{MINUTE, pass};
+use crate::support::{Constant, MINUTE, Outcome, SECOND, contact, name, pass, start_unjoined};
 
-const SECOND: Duration = Duration::from_secs(1);
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 const MESH: &str = "";
 const HYPARVIEW: &str = "config.manager.hyparview.active_size = 4
     config.on_demand = { enabled = true, idle = '2s' }";
 const KEYS: usize = 40;
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
-
 /// Answers with its host.
-#[derive(Debug)]
-struct Room(NodeId);
-
-impl Protocol for Room {
-    type Call = ();
-    type Reply = NodeId;
-    type Cast = Never;
-}
-
-impl AsyncServer for Room {
-    async fn handle_call(&mut self, (): (), _: &AsyncContext) -> NodeId {
-        self.0
-    }
-}
-
-fn name(number: usize) -> NodeName {
-    format!("n{number}@h{number}").parse().unwrap()
-}
+type Room = Constant<NodeId>;
 
 async fn start_alone(simulation: &Simulation, overlay: &str, number: usize) -> Outcome<Node> {
     let toml = format!("name = '{}'\nlisten = ['0.0.0.0:9000']\n{overlay}", name(number));
@@ -54,7 +31,7 @@ async fn start_alone(simulation: &Simulation, overlay: &str, number: usize) -> O
 async fn start(simulation: &Simulation, overlay: &str, number: usize) -> Outcome<Node> {
     let node = start_alone(simulation, overlay, number).await?;
     if number > 0 {
-        node.join(Contact::at("h0:9000".parse()?)).await?;
+        node.join(contact(0)).await?;
     }
     Ok(node)
 }
@@ -73,7 +50,7 @@ async fn start_all(simulation: &Simulation, overlay: &str, count: usize) -> Outc
 async fn host(node: &Node) -> Outcome<Keyed<Room>> {
     let leases = node.leases(LeaseOptions::new(&[name(0)]).length(6 * SECOND)).await?;
     let id = node.id();
-    Ok(Keyed::start(&leases, KeyedOptions::new("rooms")?.idle(60 * MINUTE), move |_| Room(id))
+    Ok(Keyed::start(&leases, KeyedOptions::new("rooms")?.idle(60 * MINUTE), move |_| Constant(id))
         .await?)
 }
 
@@ -191,8 +168,7 @@ fn servers_behind_nodes_without_one_do_not_expire() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let config =
             Config { manager: ManagerConfig::Static(StaticConfig::default()), ..Config::default() };
-        let line =
-            LocalCluster::builder(5).config(config).driver(simulation.driver()).start().await?;
+        let line = start_unjoined(&simulation, 5, config).await?;
         for number in 1..5 {
             line.node(number).join(line.contact(number - 1)).await?;
             line.node(number - 1).join(line.contact(number)).await?;
@@ -301,7 +277,7 @@ fn a_read_at_the_moment_of_the_first_session_is_complete() {
         let node = start_alone(&simulation, MESH, 1).await?;
         let users = node.group("users").await?;
         assert_eq!(users.count().await?, 0);
-        node.discover(vec![Contact::at("h0:9000".parse()?)]).detach();
+        node.discover(vec![contact(0)]).detach();
         let read = tokio::spawn(async move {
             let has_peer = |view: &View| view.routes().peers().next().is_some();
             node.wait_until(MINUTE, has_peer).await.unwrap();

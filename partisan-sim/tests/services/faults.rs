@@ -1,7 +1,6 @@
 //! Faults that are drawn from the seed, and shrunk.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -9,12 +8,12 @@ use partisan_sim::run::fault::FaultClass;
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
 use partisan_tokio::{Contact, Node, NodeId, Settings};
 
-use crate::{MINUTE, cluster, pass};
+use crate::support::{MINUTE, Outcome, cluster, pass};
 
 /// The nodes that run now.
 type Nodes = Arc<Mutex<BTreeMap<NodeId, Node>>>;
 
-async fn member(settings: Settings, nodes: Nodes) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn member(settings: Settings, nodes: Nodes) -> Outcome {
     let node = Node::start(settings).await?;
     nodes.lock().unwrap().insert(node.id(), node.clone());
     if node.name().as_str() != "a@one" && node.members().len() == 1 {
@@ -47,7 +46,7 @@ fn a_cluster_recovers_from_crashes_and_broken_networks() {
                 node.wait_until(5 * MINUTE, is_there).await?;
             }
         }
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     };
     Sweep::new(0..10).run(recovers);
     // Each seed runs twice, with four machines.
@@ -62,11 +61,7 @@ fn a_failure_is_shrunk_to_the_fault_that_causes_it() {
         let note = ended.clone();
         let _watch = cluster.node(0).on_down(None, move |_| note.store(true, Relaxed));
         simulation.trouble(MINUTE, &[FaultClass::Partition, FaultClass::Slow]).await;
-        if ended.load(Relaxed) {
-            Err("a session has ended".into())
-        } else {
-            Ok::<_, Box<dyn Error>>(())
-        }
+        if ended.load(Relaxed) { Err("a session has ended".into()) } else { Outcome::Ok(()) }
     };
     let found = Sweep::new(0..100).first_failure(never_parted).unwrap();
     assert_eq!(found.kind, FailureKind::Error);

@@ -1,6 +1,5 @@
 //! Receivers that pause: their senders wait, and go on afterwards without a loss.
 
-use std::error::Error;
 use std::time::Duration;
 
 use partisan_proto::types::planted::Bug;
@@ -9,13 +8,13 @@ use partisan_sim::tier;
 use partisan_tokio::{DriverConfig, LocalCluster, SendOptions};
 use tokio::time::timeout;
 
-use crate::{MINUTE, pass};
+use crate::support::{MINUTE, Outcome, pass};
 
 const MESSAGES: u64 = 100;
 
 /// Two nodes send to a small inbox, whose receiver pauses for a time that the seed decides: shorter
 /// or longer than the patience of a connection.
-async fn a_receiver_pauses(simulation: Simulation) -> Result<(), Box<dyn Error>> {
+async fn a_receiver_pauses(simulation: Simulation) -> Outcome {
     let driver = DriverConfig { mailbox_messages: 4, ..simulation.driver() };
     let cluster = LocalCluster::builder(3).driver(driver).start().await?;
     cluster.join_all(MINUTE).await?;

@@ -1,6 +1,5 @@
 //! A runtime whose run queue is long, so that every hop between two tasks takes time.
 
-use std::error::Error;
 use std::future::poll_fn;
 use std::mem;
 use std::task::Poll;
@@ -9,29 +8,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use partisan_sim::services::{Simulation, Sweep};
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, SpawnOptions};
 
-use crate::{MINUTE, cluster};
+use crate::support::{Constant, MINUTE, Outcome, cluster};
 
 /// How long one pass through the run queue takes.
 const LAG: Duration = Duration::from_millis(40);
-
-/// Answers with its fencing token.
-#[derive(Debug)]
-struct Witness(u64);
-
-impl Protocol for Witness {
-    type Call = ();
-    type Reply = u64;
-    type Cast = Never;
-}
-
-impl AsyncServer for Witness {
-    async fn handle_call(&mut self, (): (), _: &AsyncContext) -> u64 {
-        self.0
-    }
-}
 
 /// Goes to the back of the run queue. Unlike `yield_now`, this does not let the queue run empty.
 async fn requeue() {
@@ -48,14 +30,15 @@ async fn requeue() {
 
 #[test]
 fn renewals_do_not_wait_for_one_hop_per_shard() {
-    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Result<(), Box<dyn Error>> {
+    Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
         let [voter, host] = cluster.nodes() else { unreachable!() };
         let options = LeaseOptions::new(&[voter.name()]);
         voter.leases(options.clone()).await?;
         let leases = host.leases(options).await?;
+        // Each server answers with its fencing token.
         let keys =
-            Keyed::start(&leases, KeyedOptions::new("keys")?, |it| Witness(it.fence)).await?;
+            Keyed::start(&leases, KeyedOptions::new("keys")?, |it| Constant(it.fence)).await?;
         let call = async |key: u32| keys.call_with(&key.to_string(), &(), MINUTE).await;
         let before = try_join_all((0..300).map(call)).await?;
 

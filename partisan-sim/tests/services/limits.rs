@@ -7,11 +7,10 @@ use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use partisan_tokio::{
-    Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeEvent, ProcessId, SpawnOptions,
-    Topic,
+    Keyed, KeyedOptions, LeaseOptions, Node, NodeEvent, ProcessId, SpawnOptions, Topic,
 };
 
-use crate::{MINUTE, pass};
+use crate::support::{MINUTE, pass, start_unjoined};
 
 /// The default of `KeyedOptions::max_servers`.
 const MAX_SERVERS: usize = 1 << 17;
@@ -47,8 +46,7 @@ async fn run(
     config: Config,
     servers: usize,
 ) -> (usize, Vec<&'static str>) {
-    let cluster =
-        LocalCluster::builder(1).config(config).driver(simulation.driver()).start().await.unwrap();
+    let cluster = start_unjoined(simulation, 1, config).await.unwrap();
     let node = cluster.node(0).clone();
     let mut events = node.events();
     let gateway = node.attach(SpawnOptions::default()).await.unwrap();

@@ -1,15 +1,14 @@
 //! Programs that lose at a crash what they did not sync.
 
-use std::error::Error;
 use std::time::Duration;
 
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
 use partisan_tokio::{CallOptions, Contact, Node, NodeName, Settings};
 
-use crate::{MINUTE, pass};
+use crate::support::{MINUTE, Outcome, pass};
 
 /// Keeps numbers in a log, and answers when they are there.
-async fn store(settings: Settings, syncs: bool) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn store(settings: Settings, syncs: bool) -> Outcome {
     let disk = settings.disk();
     if disk.read("log").await.is_err() {
         disk.write("log", "").await?;
@@ -35,7 +34,7 @@ async fn store(settings: Settings, syncs: bool) -> Result<(), Box<dyn Error + Se
     Ok(())
 }
 
-async fn numbers_survive(simulation: Simulation, syncs: bool) -> Result<(), Box<dyn Error>> {
+async fn numbers_survive(simulation: Simulation, syncs: bool) -> Outcome {
     simulation.start("store@one", move |settings| store(settings, syncs));
     let client = Settings::new(NodeName::new("client@two")?).driver(simulation.driver());
     let client = Node::start(client).await?;

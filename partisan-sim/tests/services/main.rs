@@ -30,7 +30,7 @@
 //! The workload does not reach the limits on the number of leases and of places in groups; other tests do.
 //!
 //! `production` runs thousands of keys on one slow database, and `wide` runs up to 60 nodes on links with
-//! high latency. Both describe themselves.
+//! high latency. Both describe themselves. All three workloads record their promises with `ledger`.
 //!
 //! `whole_api` calls every method of `Node` from several tasks at once, and demands that two runs of each
 //! seed send the same bytes at the same times.
@@ -44,6 +44,7 @@ mod flow;
 mod keyed;
 mod lag;
 mod lanes;
+mod ledger;
 mod limits;
 mod machines;
 #[path = "../../src/bin/partisan-sim/memory.rs"]
@@ -61,35 +62,8 @@ mod service_faults;
 mod shutdown;
 mod slow_parties;
 mod steps;
+mod support;
 mod suspend;
 mod voters;
 mod whole_api;
 mod wide;
-
-use std::error::Error;
-use std::ops::Range;
-use std::time::Duration;
-
-use partisan_sim::services::Simulation;
-use partisan_tokio::LocalCluster;
-use tokio::time::{Instant, sleep_until};
-
-const MINUTE: Duration = Duration::from_secs(60);
-
-async fn pass(span: Duration) {
-    sleep_until(Instant::now() + span).await;
-}
-
-/// The range in a variable of the environment, such as `0..100`.
-fn range(variable: &str, default: Range<u64>) -> Range<u64> {
-    let Ok(text) = std::env::var(variable) else { return default };
-    let parse = |(start, end): (&str, &str)| Some(start.parse().ok()?..end.parse().ok()?);
-    let range = text.split_once("..").and_then(parse).filter(|range| !range.is_empty());
-    range.unwrap_or_else(|| panic!("{variable} is `{text}`: set it to a range such as `3..9`"))
-}
-
-async fn cluster(simulation: &Simulation, nodes: usize) -> Result<LocalCluster, Box<dyn Error>> {
-    let cluster = LocalCluster::builder(nodes).driver(simulation.driver()).start().await?;
-    cluster.join_all(MINUTE).await?;
-    Ok(cluster)
-}

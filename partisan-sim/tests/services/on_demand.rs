@@ -1,44 +1,25 @@
 //! Sessions on demand under the tokio driver, whose senders and calls pass no event loop.
 
-use std::error::Error;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use partisan_proto::CommandError;
-use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
-    CallOptions, Config, Input, Keyed, KeyedError, KeyedOptions, LeaseOptions, LocalCluster, Node,
-    NodeId, SendError, SendOptions, SpawnOptions, TopicEvent,
+    CallOptions, Input, Keyed, KeyedError, KeyedOptions, LeaseOptions, LocalCluster, Node, NodeId,
+    SendError, SendOptions, SpawnOptions, TopicEvent,
 };
 
-use crate::pass;
+use crate::support::{Constant, Outcome, join_as_tree, partial_view, pass, start_unjoined};
 
 const IDLE: Duration = Duration::from_millis(100);
 const NODES: usize = 8;
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
-
-/// HyParView with three neighbors for each node.
-fn config(idle: Duration) -> Config {
-    let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
-    let on_demand = OnDemandConfig { idle, ..OnDemandConfig::enabled() };
-    Config { manager, on_demand, ..Config::default() }
-}
-
 async fn overlay(simulation: &Simulation, idle: Duration) -> Outcome<LocalCluster> {
-    let cluster = LocalCluster::builder(NODES)
-        .config(config(idle))
-        .driver(simulation.driver())
-        .start()
-        .await?;
-    for node in 1..NODES {
-        cluster.node(node).join(cluster.contact(node / 2)).await?;
-        pass(IDLE).await;
-    }
+    let cluster = start_unjoined(simulation, NODES, partial_view(idle)).await?;
+    join_as_tree(&cluster, NODES, IDLE).await?;
     pass(Duration::from_secs(8)).await;
     Ok(cluster)
 }
@@ -136,23 +117,8 @@ fn the_first_publication_of_a_node_reaches_nodes_that_are_no_neighbors() {
     });
 }
 
-#[derive(Debug)]
-struct Room(NodeId);
-
-impl Protocol for Room {
-    type Call = ();
-    type Reply = NodeId;
-    type Cast = Never;
-}
-
-impl AsyncServer for Room {
-    async fn handle_call(&mut self, (): (), _: &AsyncContext) -> NodeId {
-        self.0
-    }
-}
-
 /// The node of the server of each key, on which all callers must agree.
-async fn owners(callers: &[Keyed<Room>]) -> Outcome<Vec<NodeId>> {
+async fn owners(callers: &[Keyed<Constant<NodeId>>]) -> Outcome<Vec<NodeId>> {
     let mut owners = Vec::new();
     for key in 0..40 {
         let owner = callers[0].call(&key.to_string(), &()).await?;
@@ -169,8 +135,8 @@ fn a_host_that_stops_in_order_breaks_no_call_of_a_node_that_is_no_neighbor() {
         let (client, host) = strangers(&cluster);
         let (voters, options) = (LeaseOptions::new(&[client.name()]), KeyedOptions::new("rooms")?);
         let (_voter, id) = (client.leases(voters.clone()).await?, host.id());
-        Keyed::start(&host.leases(voters).await?, options.clone(), move |_| Room(id)).await?;
-        let rooms = Keyed::<Room>::client(client, options).await?;
+        Keyed::start(&host.leases(voters).await?, options.clone(), move |_| Constant(id)).await?;
+        let rooms = Keyed::<Constant<NodeId>>::client(client, options).await?;
         pass(Duration::from_secs(20)).await;
         let call = async |pause| {
             pass(Duration::from_micros(pause)).await;
@@ -190,10 +156,9 @@ fn a_host_that_stops_in_order_breaks_no_call_of_a_node_that_is_no_neighbor() {
 #[test]
 fn sessions_with_a_voter_take_no_room_whenever_they_began() {
     Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
-        let mut config = config(IDLE);
+        let mut config = partial_view(IDLE);
         config.on_demand.max_sessions = 1;
-        let cluster = LocalCluster::builder(NODES).config(config).driver(simulation.driver());
-        let cluster = cluster.start().await?;
+        let cluster = start_unjoined(&simulation, NODES, config).await?;
         for node in cluster.nodes() {
             node.leases(LeaseOptions::new(&[cluster.node(0).name()])).await?;
         }
@@ -220,7 +185,7 @@ fn keyed_servers_spread_over_all_hosts_and_outlast_a_crash() {
         let mut callers = Vec::new();
         for node in &cluster.nodes()[..NODES - 1] {
             let (leases, id) = (node.leases(LeaseOptions::new(&voters)).await?, node.id());
-            callers.push(Keyed::start(&leases, options.clone(), move |_| Room(id)).await?);
+            callers.push(Keyed::start(&leases, options.clone(), move |_| Constant(id)).await?);
         }
         pass(Duration::from_secs(20)).await;
         callers.insert(0, Keyed::client(cluster.node(NODES - 1), options).await?);
@@ -247,7 +212,7 @@ fn hosts_of_keyed_servers_grow_no_broadcast_trees_of_their_own() {
         let voters = LeaseOptions::new(&[cluster.node(0).name()]);
         for node in cluster.nodes() {
             let (leases, id) = (node.leases(voters.clone()).await?, node.id());
-            Keyed::start(&leases, KeyedOptions::new("rooms")?, move |_| Room(id)).await?;
+            Keyed::start(&leases, KeyedOptions::new("rooms")?, move |_| Constant(id)).await?;
         }
         let heartbeats = |node: &Node| node.counters().protocol.broadcast.heartbeats;
         pass(Duration::from_secs(15)).await;

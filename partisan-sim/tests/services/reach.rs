@@ -1,14 +1,13 @@
 //! Topics and sessions on demand without any fault: at high latency, and at the bound on sessions.
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::iter;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use partisan_proto::ChannelId;
-use partisan_proto::config::{HyParViewConfig, ManagerConfig, OnDemandConfig, StaticConfig};
+use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_proto::processes::topics::{TopicCall, TopicName, TopicServer};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
@@ -18,23 +17,21 @@ use partisan_tokio::{
 };
 use tokio::task::unconstrained;
 
-use crate::{MINUTE, pass};
+use crate::support::{MINUTE, Outcome, SECOND, join_as_tree, partial_view, pass, start_unjoined};
 
-const SECOND: Duration = Duration::from_secs(1);
 const LAN: Duration = Duration::from_millis(1);
 const WAN: Duration = Duration::from_millis(150);
 const NODES: usize = 12;
-
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 fn sweep() -> Sweep {
     Sweep::new(tier::pick(0..1, 0..2)).once()
 }
 
-fn partial_view(max_sessions: usize) -> Config {
-    let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
-    let on_demand = OnDemandConfig { max_sessions, idle: 10 * MINUTE, ..OnDemandConfig::enabled() };
-    Config { manager, on_demand, ..Config::default() }
+/// A partial view with at most so many sessions on demand, which do not end while a test runs.
+fn bounded_view(max_sessions: usize) -> Config {
+    let mut config = partial_view(10 * MINUTE);
+    config.on_demand.max_sessions = max_sessions;
+    config
 }
 
 /// Joins so many nodes, and starts one more that stays alone.
@@ -45,12 +42,8 @@ async fn start(
     latency: Duration,
 ) -> Outcome<LocalCluster> {
     _ = simulation.network().clone().latency(latency * 9 / 10, latency);
-    let cluster =
-        LocalCluster::builder(nodes + 1).config(config).driver(simulation.driver()).start().await?;
-    for node in 1..nodes {
-        cluster.node(node).join(cluster.contact(node / 2)).await?;
-        pass(SECOND / 10).await;
-    }
+    let cluster = start_unjoined(simulation, nodes + 1, config).await?;
+    join_as_tree(&cluster, nodes, SECOND / 10).await?;
     pass(15 * SECOND).await;
     Ok(cluster)
 }
@@ -94,7 +87,7 @@ async fn send_to_all(from: &Node, nodes: &[Node]) -> Outcome {
 #[test]
 fn a_publisher_without_sessions_loses_nothing_at_high_latency() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = start(&simulation, NODES, partial_view(NODES), WAN).await?;
+        let cluster = start(&simulation, NODES, bounded_view(NODES), WAN).await?;
         let mut subscribers = subscribe(&cluster.nodes()[..NODES], "news").await?;
         publish(cluster.node(5), "news", 30).await?;
         assert_received(&mut subscribers, 30).await;
@@ -105,7 +98,7 @@ fn a_publisher_without_sessions_loses_nothing_at_high_latency() {
 #[test]
 fn a_subscription_at_high_latency_gets_no_gap() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = start(&simulation, NODES, partial_view(NODES), WAN).await?;
+        let cluster = start(&simulation, NODES, bounded_view(NODES), WAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         try_join_all(nodes.iter().map(|node| publish(node, "news", 1))).await?;
         pass(10 * SECOND).await;
@@ -118,7 +111,7 @@ fn a_subscription_at_high_latency_gets_no_gap() {
 
 #[test]
 fn a_job_that_has_just_become_ready_reaches_all_subscribers() {
-    for config in [Config::default(), partial_view(NODES)] {
+    for config in [Config::default(), bounded_view(NODES)] {
         sweep().run(async |simulation: Simulation| -> Outcome {
             let cluster = start(&simulation, 7, config.clone(), WAN).await?;
             // The job's contact runs no topic server, so it cannot name the subscribers.
@@ -139,7 +132,7 @@ fn a_job_that_has_just_become_ready_reaches_all_subscribers() {
 #[test]
 fn only_sessions_with_voters_are_exempt_from_the_bound() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = start(&simulation, NODES, partial_view(2), LAN).await?;
+        let cluster = start(&simulation, NODES, bounded_view(2), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         for node in nodes {
             node.leases(LeaseOptions::new(&[nodes[0].name()])).await?;
@@ -155,7 +148,7 @@ fn only_sessions_with_voters_are_exempt_from_the_bound() {
 #[test]
 fn a_publisher_at_the_bound_relays_and_leaves_room_for_other_senders() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = start(&simulation, NODES, partial_view(4), LAN).await?;
+        let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         let mut subscribers = subscribe(nodes, "news").await?;
         publish(&nodes[5], "news", 60).await?;
@@ -170,7 +163,7 @@ fn a_publisher_at_the_bound_relays_and_leaves_room_for_other_senders() {
 #[test]
 fn a_publisher_that_uses_the_topic_server_relays_at_the_bound_too() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = start(&simulation, NODES, partial_view(4), LAN).await?;
+        let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         let mut subscribers = subscribe(nodes, "news").await?;
         let server = nodes[5].server::<TopicServer>(TopicServer::on(nodes[5].id()));
@@ -188,7 +181,7 @@ fn a_publisher_that_uses_the_topic_server_relays_at_the_bound_too() {
 #[test]
 fn a_subscriber_at_the_bound_evicts_no_session_for_a_publisher() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = start(&simulation, NODES, partial_view(4), LAN).await?;
+        let cluster = start(&simulation, NODES, bounded_view(4), LAN).await?;
         let nodes = &cluster.nodes()[..NODES];
         let mut subscribers = subscribe(&nodes[5..6], "news").await?;
         for (number, node) in nodes.iter().enumerate() {
@@ -204,10 +197,9 @@ fn a_subscriber_at_the_bound_evicts_no_session_for_a_publisher() {
 /// A static ring of six nodes, in which node 0 must relay its publications to node 3.
 async fn ring(simulation: &Simulation) -> Outcome<LocalCluster> {
     _ = simulation.network().clone().latency(WAN * 9 / 10, WAN);
-    let mut config = partial_view(1);
+    let mut config = bounded_view(1);
     config.manager = ManagerConfig::Static(StaticConfig::default());
-    let cluster =
-        LocalCluster::builder(6).config(config).driver(simulation.driver()).start().await?;
+    let cluster = start_unjoined(simulation, 6, config).await?;
     for node in 0..6 {
         cluster.node(node).join(cluster.contact((node + 1) % 6)).await?;
         cluster.node(node).join(cluster.contact((node + 5) % 6)).await?;
@@ -234,7 +226,7 @@ fn no_publication_is_lost_when_its_first_relay_shuts_down() {
 
 #[test]
 fn a_new_subscriber_gets_no_gap_for_a_publisher_that_has_left_before() {
-    for config in [Config::default(), partial_view(NODES)] {
+    for config in [Config::default(), bounded_view(NODES)] {
         sweep().run(async |simulation: Simulation| -> Outcome {
             let cluster = start(&simulation, 7, config.clone(), LAN).await?;
             let _earlier = subscribe(&cluster.nodes()[..6], "news").await?;
@@ -256,7 +248,7 @@ fn an_idle_session_is_pinged_rarely_until_a_monitor_needs_it() {
         // This overlay does not change, so its own pings are constant.
         let config = Config {
             manager: ManagerConfig::Static(StaticConfig::default()),
-            ..partial_view(NODES)
+            ..bounded_view(NODES)
         };
         let cluster = start(&simulation, 8, config, LAN).await?;
         let nodes = &cluster.nodes()[..8];

@@ -1,25 +1,18 @@
 //! The report and the picture of a failed seed.
 
-use std::error::Error;
 use std::fmt;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use partisan_proto::config::{Compression, Secret};
 use partisan_proto::{ChannelName, ChannelOptions, Channels, Config};
 use partisan_sim::services::{Failure, Simulation, Sweep};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
 use partisan_tokio::{
-    CallOptions, Keyed, KeyedOptions, LeaseOptions, LocalCluster, NetworkEvent, RequestError,
-    SendOptions,
+    CallOptions, Keyed, KeyedOptions, LeaseOptions, NetworkEvent, RequestError, SendOptions,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{MINUTE, cluster, pass};
-
-const SECOND: Duration = Duration::from_secs(1);
-
-type Outcome = Result<(), Box<dyn Error>>;
+use crate::support::{Outcome, SECOND, cluster, cluster_with, pass};
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Say(String);
@@ -183,9 +176,7 @@ fn compressed_messages_of_a_cluster_with_a_secret_are_told_and_long_ones_are_cut
         let channels = Channels::new([(ChannelName::new("packed")?, packed)])?;
         let secret = Some(Secret("a secret of simulated nodes".into()));
         let config = Config { channels, secret, ..Config::default() };
-        let cluster = LocalCluster::builder(2).config(config).driver(simulation.driver());
-        let cluster = cluster.start().await?;
-        cluster.join_all(MINUTE).await?;
+        let cluster = cluster_with(&simulation, 2, config).await?;
         // An observer of the test does not replace that of the report.
         simulation.network().observe(|_, event| {
             assert!(!matches!(event, NetworkEvent::Sent { data, .. } if data.len() > 2_000));

@@ -1,14 +1,13 @@
 //! Sweeps of async tests.
 
 use std::collections::HashSet;
-use std::error::Error;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_sim::services::{FailureKind, Simulation, Sweep};
 use partisan_tokio::{CallOptions, Node, RequestError, SendOptions, SpawnOptions, WhenFull};
 
-use crate::{MINUTE, cluster, pass};
+use crate::support::{MINUTE, Outcome, cluster, pass};
 
 /// Loses an update if two callers cross.
 async fn add_one(node: &Node, keeper: &Node) -> Result<(), RequestError> {
@@ -16,7 +15,7 @@ async fn add_one(node: &Node, keeper: &Node) -> Result<(), RequestError> {
     node.rpc(keeper.id(), "write", &(count + 1), CallOptions::default()).await
 }
 
-async fn no_update_is_lost(simulation: Simulation) -> Result<(), Box<dyn Error>> {
+async fn no_update_is_lost(simulation: Simulation) -> Outcome {
     let cluster = cluster(&simulation, 3).await?;
     let (keeper, count) = (cluster.node(0), Arc::new(Mutex::new(0_u32)));
     let (read, written) = (count.clone(), count.clone());
@@ -83,7 +82,7 @@ fn a_program_whose_runs_differ_is_told_from_when_on() {
             here.send(&there, &number, &SendOptions::default()).await?;
         }
         pass(MINUTE).await;
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     };
     let found = Sweep::new(0..1).first_failure(differs).unwrap();
     assert_eq!(found.kind, FailureKind::Difference);
@@ -100,7 +99,7 @@ fn a_difference_hides_no_failure_of_its_own_seed_or_a_later_one() {
         let numbers: Vec<u64> = (0..100).collect::<HashSet<_>>().into_iter().collect();
         cluster.node(0).send(cluster.node(1).id(), &numbers, &SendOptions::default()).await?;
         pass(Duration::from_secs(1)).await;
-        if simulation.seed() == 2 { Err("wrong".into()) } else { Ok::<_, Box<dyn Error>>(()) }
+        if simulation.seed() == 2 { Err("wrong".into()) } else { Outcome::Ok(()) }
     };
     let found = Sweep::new(0..4).first_failure(differs).unwrap();
     assert_eq!((found.seed, found.kind), (2, FailureKind::Error));
@@ -110,7 +109,7 @@ fn a_difference_hides_no_failure_of_its_own_seed_or_a_later_one() {
 }
 
 /// Many tasks wait for messages or answers when their node ends. Each then sends a message.
-async fn tell_of_the_end(simulation: Simulation, calls: bool) -> Result<(), Box<dyn Error>> {
+async fn tell_of_the_end(simulation: Simulation, calls: bool) -> Outcome {
     let cluster = cluster(&simulation, 3).await?;
     let never = |()| std::future::pending::<Result<(), ()>>();
     cluster.node(1).register_function("never", never)?;
@@ -153,7 +152,7 @@ fn a_failed_sweep_says_how_to_repeat_the_run() {
 #[test]
 fn a_run_with_a_large_backlog_is_repeatable() {
     const MESSAGES: usize = 1_000;
-    Sweep::new(0..1).run(async |simulation: Simulation| -> Result<(), Box<dyn Error>> {
+    Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
         let mailbox = SpawnOptions::default().mailbox(2, 1 << 20);
         let topic = cluster.node(1).topic::<String>("bulk").await?;

@@ -7,9 +7,7 @@ use partisan_sim::services::{Rush, ServiceFault, Simulation, Sweep};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::{cluster, pass};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::support::{Outcome, SECOND, cluster, pass};
 
 /// A service that answers ten requests in a second, in the order of their arrival.
 fn queue(does_abandoned_work: bool) -> Rush {
@@ -59,7 +57,7 @@ fn the_frames_of_a_rush_are_counted() {
         });
         let report = simulation.rush(&rush, 2, SECOND).await;
         assert!((395..450).contains(&report.frames), "a request and an answer each: {report}");
-        Ok::<_, Box<dyn std::error::Error>>(())
+        Outcome::Ok(())
     });
 }
 

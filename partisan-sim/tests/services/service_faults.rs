@@ -1,9 +1,7 @@
 //! Pauses, orderly stops, clocks that jump, bulk data and receivers that do not read.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
 
 use partisan_sim::services::{ServiceFault, Simulation, Sweep};
 use partisan_tokio::{
@@ -11,9 +9,7 @@ use partisan_tokio::{
     SendOptions, Settings, SpawnOptions,
 };
 
-use crate::{MINUTE, cluster, pass};
-
-const SECOND: Duration = Duration::from_secs(1);
+use crate::support::{MINUTE, Outcome, SECOND, cluster, pass, set_clock_back};
 
 async fn count(ticks: Arc<AtomicU32>) {
     loop {
@@ -23,10 +19,7 @@ async fn count(ticks: Arc<AtomicU32>) {
 }
 
 /// Counts in a task of the application, a named process, another process and a function.
-async fn counters(
-    simulation: &Simulation,
-    node: &Node,
-) -> Result<[Arc<AtomicU32>; 4], Box<dyn Error>> {
+async fn counters(simulation: &Simulation, node: &Node) -> Outcome<[Arc<AtomicU32>; 4]> {
     let all: [Arc<AtomicU32>; 4] = Default::default();
     let [task, named, unnamed, function] = all.clone();
     tokio::spawn(simulation.network().pausable(node.id(), count(task)));
@@ -73,11 +66,11 @@ fn a_pause_holds_a_whole_node_or_its_receivers() {
         network.pause(node.id());
         network.kill(node.id());
         node.stopped().await;
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     });
 }
 
-async fn member(settings: Settings) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn member(settings: Settings) -> Outcome {
     let node = Node::start(Settings { state_dir: None, ..settings }).await?;
     node.discover(vec![Contact::at("one:9000".parse()?), Contact::at("two:9000".parse()?)])
         .detach();
@@ -123,7 +116,7 @@ fn a_node_without_state_takes_its_incarnation_from_the_wall_clock() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
         let ([a, b], network) = (machines(&simulation).await, simulation.network());
         let before = network.node(a).ok_or("down")?.instance().incarnation;
-        network.set_wall_clock(a, network.wall_clock(a) - MINUTE);
+        set_clock_back(&simulation, a, MINUTE);
         simulation.stop(a).await;
         simulation.stop(b).await;
         simulation.restart(a);
@@ -145,13 +138,13 @@ fn bulk_data_delays_the_default_channel_while_it_lasts() {
             let sent = simulation.elapsed();
             node.send(to[0], &(), &SendOptions::default()).await?;
             inbox.recv().await;
-            Ok::<_, Box<dyn Error>>(simulation.elapsed() - sent)
+            Outcome::Ok(simulation.elapsed() - sent)
         };
         let (during, ()) =
             tokio::join!(delay(SECOND), simulation.flood(node.id(), &to, 256_000, 5 * SECOND));
         assert!(during? > 2 * SECOND);
         assert!(delay(5 * SECOND).await? < SECOND / 10);
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     });
 }
 

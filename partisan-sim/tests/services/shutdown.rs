@@ -13,9 +13,8 @@ use partisan_tokio::{ExitReason, Failure, Node};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::{MINUTE, cluster, pass};
+use crate::support::{MINUTE, SECOND, cluster, pass};
 
-const SECOND: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Works for the time that a call names, and then calls its store if it has one.

@@ -4,31 +4,13 @@ use std::time::Duration;
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
 use partisan_tokio::{
     Activation, Keyed, KeyedOptions, Lease, LeaseError, LeaseOptions, Leases, LocalCluster, Node,
-    NodeId,
 };
 
-use crate::{MINUTE, cluster, pass};
+use crate::support::{Constant, MINUTE, cluster, pass, set_clock_back};
 
 const LENGTH: Duration = Duration::from_secs(10);
-
-/// Answers with its host and its fencing token.
-#[derive(Debug)]
-struct Witness(Activation);
-
-impl Protocol for Witness {
-    type Call = ();
-    type Reply = (NodeId, u64);
-    type Cast = ();
-}
-
-impl AsyncServer for Witness {
-    async fn handle_call(&mut self, (): (), cx: &AsyncContext) -> Self::Reply {
-        (cx.me().node, self.0.fence)
-    }
-}
 
 fn sweep() -> Sweep {
     Sweep::new(0..tier::pick(1, 5)).once()
@@ -55,9 +37,11 @@ fn a_server_never_answers_after_its_successor_has_run_during_a_suspend() {
     sweep().run(async |simulation: Simulation| {
         let (cluster, leases) = three_voters(&simulation).await;
         let mut hosts = Vec::new();
-        for leases in &leases {
+        for (node, leases) in cluster.nodes().iter().zip(&leases) {
+            let host = node.id();
+            let create = move |it: Activation| Constant((host, it.fence));
             hosts.push(
-                Keyed::start(leases, KeyedOptions::new("witness").unwrap(), Witness).await.unwrap(),
+                Keyed::start(leases, KeyedOptions::new("witness").unwrap(), create).await.unwrap(),
             );
         }
         pass(LENGTH / 2).await;
@@ -111,7 +95,7 @@ fn a_short_suspend_or_a_backward_jump_only_waits_for_a_renewal() {
             assert!(!lease.is_valid());
             lease.check().await.unwrap();
         }
-        network.set_wall_clock(node, network.wall_clock(node) - 60 * MINUTE);
+        set_clock_back(&simulation, node, 60 * MINUTE);
         assert!(!lease.is_valid());
         lease.check().await
     });

@@ -4,11 +4,9 @@
 //! Each task reports every outcome to a witness, so the order in which tasks wake is in the traffic
 //! that the sweep compares. A house rule demands a call of each public method of `Node` here.
 
-use std::error::Error;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::config::{HandlerOptions, HyParViewConfig, StoreConfig};
@@ -29,11 +27,8 @@ use partisan_tokio::*;
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-use crate::{MINUTE, pass};
+use crate::support::{MINUTE, Outcome, SECOND, pass};
 
-type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
-
-const SECOND: Duration = Duration::from_secs(1);
 const MACHINES: [&str; 3] = ["a@one", "b@two", "c@three"];
 
 /// One of the tasks of a node.
@@ -362,7 +357,7 @@ async fn services(task: &Task) -> Outcome {
             let topic = node.pubsub().topic::<u8>("all").await?;
             let mut subscriber = timeout(SECOND, topic.subscribe()).await??;
             timeout(SECOND, topic.publish(&7)).await??;
-            Ok::<_, Box<dyn Error + Send + Sync>>((timeout(SECOND, subscriber.recv()).await, node.topic_counts()))
+            Outcome::Ok((timeout(SECOND, subscriber.recv()).await, node.topic_counts()))
         }.await;
         (node.overview().await.mailboxes.processes, node.overview_on(task.peer, SECOND).await.err());
         node.register_in_cluster("one", me.id()).await;

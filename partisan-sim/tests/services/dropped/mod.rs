@@ -1,6 +1,5 @@
 //! Futures that their callers drop, and what a caller may rely on after a `Down`.
 
-use std::error::Error;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,19 +10,16 @@ use partisan_tokio::{LeaseOptions, Leases, LocalCluster, Node, Process, SpawnOpt
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use crate::{MINUTE, cluster, pass};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, pass};
 
-const SECOND: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(4);
-
-type Outcome = Result<(), Box<dyn Error>>;
 
 async fn attach(node: &Node) -> Process {
     node.attach(SpawnOptions::default()).await.unwrap()
 }
 
 /// Two nodes. Returns the leases of the second, whose votes come from the first.
-async fn with_leases(simulation: &Simulation) -> Result<(LocalCluster, Leases), Box<dyn Error>> {
+async fn with_leases(simulation: &Simulation) -> Outcome<(LocalCluster, Leases)> {
     let cluster = cluster(simulation, 2).await?;
     let options = LeaseOptions::new(&[cluster.node(0).name()]).length(LEASE);
     cluster.node(0).leases(options.clone()).await?;

@@ -7,11 +7,10 @@ use partisan_tokio::{CallOptions, KeyedOptions, LeaseOptions, NodeId};
 use tokio::time::Instant;
 
 use super::leases::CANDIDATES;
-use super::ledger::{Ledger, Phase};
-use super::member::contact;
 use super::plan::CONTACTS;
-use super::{Outcome, SECOND, keys, settle};
-use crate::{MINUTE, pass};
+use super::run::{Phase, Run};
+use super::{keys, settle};
+use crate::support::{MINUTE, Outcome, SECOND, contact, pass};
 
 #[derive(Debug, Default)]
 pub(super) struct Record {
@@ -38,7 +37,7 @@ enum Way {
 
 /// The operator of one run.
 pub(super) struct Operator<'a> {
-    ledger: &'a Ledger,
+    run: &'a Run,
     random: Stream,
     way: Way,
     /// The machines that use leases, in the order of a rollout.
@@ -47,7 +46,7 @@ pub(super) struct Operator<'a> {
 }
 
 impl<'a> Operator<'a> {
-    pub(super) fn draw(ledger: &'a Ledger, mut random: Stream) -> Self {
+    pub(super) fn draw(run: &'a Run, mut random: Stream) -> Self {
         const WAYS: [Way; 5] = [
             Way::Calm,
             Way::FirstUnderFaults,
@@ -55,17 +54,17 @@ impl<'a> Operator<'a> {
             Way::InOneRollout,
             Way::Stray,
         ];
-        let way = WAYS.get(random.below(8)).filter(|_| ledger.plan.reaches_all());
+        let way = WAYS.get(random.below(8)).filter(|_| run.plan.reaches_all());
         let mut shuffled = |count| {
             let mut left: Vec<usize> = (0..count).collect();
             Vec::from_iter((0..count).map(|_| left.remove(random.below(left.len()))))
         };
-        let count = ledger.plan.names.len().min(CANDIDATES);
+        let count = run.plan.names.len().min(CANDIDATES);
         let (machines, mut voters) = (shuffled(count), shuffled(count));
         voters.truncate(3 + random.below(count - 2));
-        let voters: Vec<_> = voters.iter().map(|it| ledger.plan.names[*it].clone()).collect();
+        let voters: Vec<_> = voters.iter().map(|it| run.plan.names[*it].clone()).collect();
         let new = LeaseOptions::new(&voters).length(SECOND * (2 + 2 * random.below(2) as u32));
-        Self { ledger, random, way: way.copied().unwrap_or(Way::Unchanged), machines, new }
+        Self { run, random, way: way.copied().unwrap_or(Way::Unchanged), machines, new }
     }
 
     /// Whether all nodes restart for a change anyway.
@@ -74,10 +73,10 @@ impl<'a> Operator<'a> {
     }
 
     pub(super) async fn before_faults(&mut self) -> Outcome {
-        if !self.ledger.plan.reaches_all() {
+        if !self.run.plan.reaches_all() {
             return Ok(());
         }
-        self.ledger.enter(Phase::Change);
+        self.run.enter(Phase::Change);
         self.move_work().await;
         match self.way {
             Way::Calm => {
@@ -90,13 +89,13 @@ impl<'a> Operator<'a> {
                 self.await_health().await?;
             }
             Way::InOneRollout => {
-                self.ledger.enter(Phase::Unsettled);
+                self.run.enter(Phase::Unsettled);
                 // Such nodes do not get ready, so this operator does not wait for that.
                 for &number in &self.machines {
                     self.begin_restart(number, &self.new).await;
                     pass(6 * SECOND).await;
                 }
-                settle(self.ledger, SECOND).await?;
+                settle(self.run, SECOND).await?;
                 self.await_health().await?;
             }
             Way::Unchanged | Way::FirstUnderFaults | Way::Stray => {}
@@ -107,11 +106,11 @@ impl<'a> Operator<'a> {
 
     pub(super) async fn during_faults(&mut self) {
         match self.way {
-            _ if !self.ledger.plan.reaches_all() => {}
+            _ if !self.run.plan.reaches_all() => {}
             Way::FirstUnderFaults => self.roll(&self.both()).await,
             Way::SecondUnderFaults => self.roll(&self.new).await,
             Way::Stray => {
-                let (number, right) = (self.machines[0], self.ledger.plan.lease_options());
+                let (number, right) = (self.machines[0], self.run.plan.lease_options());
                 self.begin_restart(number, &self.new).await;
                 pass(20 * SECOND).await;
                 self.begin_restart(number, &right).await;
@@ -125,7 +124,7 @@ impl<'a> Operator<'a> {
 
     pub(super) async fn after_faults(&self) -> Outcome {
         if self.way == Way::FirstUnderFaults {
-            settle(self.ledger, SECOND).await?;
+            settle(self.run, SECOND).await?;
             self.await_health().await?;
             self.roll(&self.new).await;
         }
@@ -133,32 +132,32 @@ impl<'a> Operator<'a> {
     }
 
     fn both(&self) -> LeaseOptions {
-        self.new.clone().previous(self.ledger.plan.lease_options())
+        self.new.clone().previous(self.run.plan.lease_options())
     }
 
     fn id(&self, number: usize) -> NodeId {
-        self.ledger.plan.names[number].id()
+        self.run.plan.names[number].id()
     }
 
     /// Restarts a machine, and does not wait until it is ready.
     async fn begin_restart(&self, number: usize, options: &LeaseOptions) {
-        self.ledger.records().changes.options.insert(number, options.clone());
-        self.ledger.simulation.stop(self.id(number)).await;
-        self.ledger.simulation.restart(self.id(number));
+        self.run.records().changes.options.insert(number, options.clone());
+        self.run.simulation.stop(self.id(number)).await;
+        self.run.simulation.restart(self.id(number));
     }
 
     async fn roll(&self, options: &LeaseOptions) {
         for &number in &self.machines {
-            self.ledger.records().changes.options.insert(number, options.clone());
-            self.ledger.simulation.restart_in_order(self.id(number)).await;
+            self.run.records().changes.options.insert(number, options.clone());
+            self.run.simulation.restart_in_order(self.id(number)).await;
         }
     }
 
     /// Waits for the length of a lease, and then until all nodes are healthy.
     async fn await_health(&self) -> Outcome {
-        pass(self.ledger.plan.lease_length.max(4 * SECOND)).await;
+        pass(self.run.plan.lease_length.max(4 * SECOND)).await;
         let deadline = Instant::now() + MINUTE;
-        for node in self.ledger.nodes() {
+        for node in self.run.nodes() {
             while let Err(error) = node.health().await {
                 if Instant::now() > deadline {
                     return Err(format!("{} is not healthy: {error}", node.name()).into());
@@ -171,8 +170,8 @@ impl<'a> Operator<'a> {
 
     /// Drains a host for a while, or lets it leave and join again, or does nothing.
     async fn move_work(&mut self) {
-        let (ledger, number) = (self.ledger, self.machines[self.random.below(self.machines.len())]);
-        let Some(node) = ledger.simulation.network().node(self.id(number)) else { return };
+        let (run, number) = (self.run, self.machines[self.random.below(self.machines.len())]);
+        let Some(node) = run.simulation.network().node(self.id(number)) else { return };
         let began = Instant::now();
         let outcome = match self.random.below(3) {
             0 => {
@@ -184,24 +183,22 @@ impl<'a> Operator<'a> {
                 (drained == Ok(true) && undrained.is_ok(), format!("{drained:?}, {undrained:?}"))
             }
             1 => {
-                ledger.records().changes.absent = Some(node.id());
+                run.records().changes.absent = Some(node.id());
                 let left = node.leave().await;
-                if ledger.phase() == Phase::Unsettled {
-                    ledger.records().messages.on_left(node.id());
+                if run.phase() == Phase::Unsettled {
+                    run.records().messages.on_left(node.id());
                 }
                 pass(2 * SECOND).await;
                 let other = contact((number + 1) % CONTACTS);
                 let joined = node.sync_join(other, MINUTE).await;
                 pass(SECOND).await;
-                ledger.records().changes.absent = None;
+                run.records().changes.absent = None;
                 (left.is_ok() && joined.is_ok(), format!("{left:?}, {joined:?}"))
             }
             _ => return,
         };
-        if ledger.has_lasted(&[Phase::Change], began) {
-            ledger.check("changes: a host is drained, or leaves and returns", outcome.0, || {
-                outcome.1
-            });
+        if run.has_lasted(&[Phase::Change], began) {
+            run.check("changes: a host is drained, or leaves and returns", outcome.0, || outcome.1);
         }
     }
 }

@@ -14,9 +14,9 @@ use partisan_tokio::{
 };
 use tokio::time::Instant;
 
-use super::ledger::{Ledger, Phase};
 use super::member::Member;
-use super::{Outcome, SECOND};
+use super::run::{Phase, Run};
+use crate::support::{Outcome, SECOND};
 
 pub(super) const KINDS: [&str; 2] = ["accounts", "tickets"];
 const KEYS: usize = 4;
@@ -31,7 +31,7 @@ const CALM: [Phase; 4] = [Phase::Upgrade, Phase::Change, Phase::Rush, Phase::Hea
 #[derive(Debug, Default)]
 pub(super) struct Record {
     /// The newest server of each kind and key.
-    servers: BTreeMap<(&'static str, String), Run>,
+    servers: BTreeMap<(&'static str, String), Server>,
     starts: u64,
     requests: u64,
     executed: BTreeSet<u64>,
@@ -42,7 +42,7 @@ pub(super) struct Record {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Run {
+struct Server {
     number: u64,
     fence: u64,
     /// When the server last confirmed an update that it has not saved.
@@ -52,7 +52,7 @@ struct Run {
 /// What both kinds of servers share.
 #[derive(Debug)]
 struct Witness {
-    ledger: Arc<Ledger>,
+    run: Arc<Run>,
     key: (&'static str, String),
     fence: u64,
     number: u64,
@@ -60,38 +60,39 @@ struct Witness {
 
 impl Witness {
     fn new(member: &Member, kind: &'static str, Activation { key, fence, .. }: Activation) -> Self {
-        Self { ledger: member.ledger.clone(), key: (kind, key), fence, number: 0 }
+        Self { run: member.run.clone(), key: (kind, key), fence, number: 0 }
     }
 
     fn start(&mut self) {
-        let Self { ledger, key, fence, .. } = self;
-        let record = &mut ledger.records().keys;
+        let Self { run, key, fence, .. } = self;
+        let record = &mut run.records().keys;
         record.starts += 1;
         self.number = record.starts;
-        let run = Run { number: self.number, fence: *fence, unsaved: None };
-        let Some(before) = record.servers.insert(key.clone(), run) else { return };
-        if ledger.keeps_numbers() {
-            ledger.check("keys: fencing numbers grow", before.fence < *fence, || {
+        let server = Server { number: self.number, fence: *fence, unsaved: None };
+        let Some(before) = record.servers.insert(key.clone(), server) else { return };
+        if run.keeps_numbers() {
+            run.check("keys: fencing numbers grow", before.fence < *fence, || {
                 format!("{key:?} starts with {fence} after {}", before.fence)
             });
         }
-        let is_lost = before.unsaved.is_some_and(|at| ledger.has_lasted(&CALM, at));
-        ledger.check("keys: a hand-over loses no update", !is_lost, || format!("{key:?}"));
+        let is_lost = before.unsaved.is_some_and(|at| run.has_lasted(&CALM, at));
+        run.check("keys: a hand-over loses no update", !is_lost, || format!("{key:?}"));
     }
 
     fn step(&self, unsaved: Option<Instant>) {
-        let record = &mut self.ledger.records().keys;
-        let run = record.servers.get_mut(&self.key).filter(|run| run.number == self.number);
-        let is_newest = run.map(|run| run.unsaved = unsaved).is_some();
-        self.ledger.check("keys: one server", is_newest, || format!("{:?}", self.key));
+        let record = &mut self.run.records().keys;
+        let server =
+            record.servers.get_mut(&self.key).filter(|server| server.number == self.number);
+        let is_newest = server.map(|server| server.unsaved = unsaved).is_some();
+        self.run.check("keys: one server", is_newest, || format!("{:?}", self.key));
     }
 
     fn execute(&self, request: u64) {
-        let record = &mut self.ledger.records().keys;
+        let record = &mut self.run.records().keys;
         let (is_first, is_refused) =
             (record.executed.insert(request), record.refused.contains(&request));
-        self.ledger.check("keys: a request runs at most once", is_first, || request.to_string());
-        self.ledger.check("keys: `may_have_run` is right", !is_refused, || request.to_string());
+        self.run.check("keys: a request runs at most once", is_first, || request.to_string());
+        self.run.check("keys: `may_have_run` is right", !is_refused, || request.to_string());
     }
 }
 
@@ -177,28 +178,28 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
     let ticket = move |it| ServerProcess::new(Ticket(Witness::new(&second, KINDS[1], it), vec![]));
     let accounts = Keyed::<Account>::start(leases, options(KINDS[0])?, account).await?;
     let tickets = Keyed::<Ticket>::start(leases, options(KINDS[1])?, ticket).await?;
-    let (ledger, hot) = (member.ledger.clone(), accounts.clone());
+    let (run, hot) = (member.run.clone(), accounts.clone());
     let rush =
         Rush::new(&format!("the hot key from {}", member.node.name()), HOT_CAPACITY, move || {
-            let (ledger, hot) = (ledger.clone(), hot.clone());
-            async move { request(&ledger, &hot, HOT_KEY).await }
+            let (run, hot) = (run.clone(), hot.clone());
+            async move { request(&run, &hot, HOT_KEY).await }
         });
-    member.ledger.simulation.add_rush(rush.clone());
-    member.ledger.records().keys.rushes.insert(member.node.id(), rush);
+    member.run.simulation.add_rush(rush.clone());
+    member.run.records().keys.rushes.insert(member.node.id(), rush);
     member.spawn(|member| call(member, accounts, KINDS[0])).await?;
     member.spawn(|member| call(member, tickets, KINDS[1])).await?;
     Ok(())
 }
 
 async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed<P>, kind: &str) {
-    let (ledger, mut random) = (&member.ledger, member.random(kind));
+    let (run, mut random) = (&member.run, member.random(kind));
     while member.rest(&mut random, 700).await {
         // A load balancer would send a request to no other node.
         let (began, was_served) = (Instant::now(), member.is_serving().await);
         let key = format!("key {}", random.below(KEYS));
-        let outcome = request(ledger, &keyed, &key).await;
-        if was_served && member.is_serving().await && ledger.has_lasted(&CALM, began) {
-            ledger.check("keys: no call fails while nothing fails", outcome.is_ok(), || {
+        let outcome = request(run, &keyed, &key).await;
+        if was_served && member.is_serving().await && run.has_lasted(&CALM, began) {
+            run.check("keys: no call fails while nothing fails", outcome.is_ok(), || {
                 format!("{kind}/{key} from {}: {outcome:?}", member.node.name())
             });
         }
@@ -207,23 +208,23 @@ async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed
 
 /// Makes one call with a new number.
 async fn request<P: Protocol<Call = u64, Reply = u64>>(
-    ledger: &Ledger,
+    run: &Run,
     keyed: &Keyed<P>,
     key: &str,
 ) -> Result<(), KeyedError> {
     let request = {
-        let record = &mut ledger.records().keys;
+        let record = &mut run.records().keys;
         record.requests += 1;
         record.requests
     };
     let outcome = keyed.call(key, &request).await;
     if outcome.as_ref().is_err_and(|error| !error.may_have_run()) {
-        let record = &mut ledger.records().keys;
+        let record = &mut run.records().keys;
         record.refused.insert(request);
         let has_run = record.executed.contains(&request);
-        ledger.check("keys: `may_have_run` is right", !has_run, || format!("{outcome:?}"));
+        run.check("keys: `may_have_run` is right", !has_run, || format!("{outcome:?}"));
     }
     let answer = outcome?;
-    ledger.check("keys: the answer is their own", answer == request, || format!("{answer}"));
+    run.check("keys: the answer is their own", answer == request, || format!("{answer}"));
     Ok(())
 }

@@ -9,10 +9,10 @@ use partisan_tokio::{
 };
 use tokio::time::{Instant, timeout};
 
-use super::ledger::{Ledger, Phase};
-use super::member::{Member, idle};
-use super::{Outcome, SECOND, keys};
-use crate::pass;
+use super::keys;
+use super::member::Member;
+use super::run::{Phase, Run};
+use crate::support::{Outcome, SECOND, idle, pass};
 
 const NAMES: [&str; 2] = ["writer", "janitor"];
 /// The first nodes have candidates.
@@ -37,8 +37,8 @@ impl Record {
 
 pub(super) async fn begin(member: &Member) -> Outcome {
     if member.number < CANDIDATES {
-        let leases = member.node.leases(member.ledger.lease_options(member.number)).await?;
-        if member.ledger.plan.reaches_all() {
+        let leases = member.node.leases(member.run.lease_options(member.number)).await?;
+        if member.run.plan.reaches_all() {
             keys::begin(member, &leases).await?;
         }
         for name in NAMES {
@@ -51,10 +51,10 @@ pub(super) async fn begin(member: &Member) -> Outcome {
 
 /// Keeps one candidate running.
 async fn nominate(member: Member, leases: Leases, name: &'static str) {
-    while member.ledger.phase() != Phase::Over {
+    while member.run.phase() != Phase::Over {
         let leases = leases.clone();
-        let run = move |member, process| compete(member, process, leases, name);
-        let Ok(candidate) = member.spawn_with(SpawnOptions::default(), run).await else { return };
+        let body = move |member, process| compete(member, process, leases, name);
+        let Ok(candidate) = member.spawn_with(SpawnOptions::default(), body).await else { return };
         let Ok(mut monitor) = member.node.monitor(candidate).await else { return };
         monitor.down().await;
         pass(SECOND).await;
@@ -62,7 +62,7 @@ async fn nominate(member: Member, leases: Leases, name: &'static str) {
 }
 
 async fn compete(member: Member, mut process: Process, leases: Leases, name: &'static str) {
-    let (ledger, me) = (&member.ledger, process.id());
+    let (run, me) = (&member.run, process.id());
     let mut random = member.random(&format!("{name} {}", me.serial.0));
     let mut lease = loop {
         if !member.rest(&mut random, 1000).await {
@@ -75,7 +75,7 @@ async fn compete(member: Member, mut process: Process, leases: Leases, name: &'s
         let asked = Instant::now();
         match leases.hold(name, me).await {
             Ok(lease) => break lease,
-            Err(LeaseError::Taken(holder)) => check_taken(ledger, holder, asked),
+            Err(LeaseError::Taken(holder)) => check_taken(run, holder, asked),
             Err(_) => {}
         }
     };
@@ -96,12 +96,12 @@ async fn compete(member: Member, mut process: Process, leases: Leases, name: &'s
     };
 }
 
-fn check_taken(ledger: &Ledger, holder: ProcessId, asked: Instant) {
-    let Some(ended) = ledger.records().leases.ends.get(&holder).copied() else { return };
-    if ledger.plan.reaches_all() && ledger.has_lasted(&[Phase::Upgrade, Phase::Healed], ended) {
+fn check_taken(run: &Run, holder: ProcessId, asked: Instant) {
+    let Some(ended) = run.records().leases.ends.get(&holder).copied() else { return };
+    if run.plan.reaches_all() && run.has_lasted(&[Phase::Upgrade, Phase::Healed], ended) {
         let since = asked.saturating_duration_since(ended);
-        ledger.check("leases: free when the holder has ended", since < SECOND, || {
-            format!("taken by a process of {} that ended {since:?} ago", ledger.name(holder.node))
+        run.check("leases: free when the holder has ended", since < SECOND, || {
+            format!("taken by a process of {} that ended {since:?} ago", run.name(holder.node))
         });
     }
 }
@@ -113,21 +113,21 @@ async fn work(
     (name, lease): (&'static str, &mut Lease),
     (span, grace): (Duration, Duration),
 ) -> bool {
-    let (ledger, mut until) = (&member.ledger, Instant::now() + span);
+    let (run, mut until) = (&member.run, Instant::now() + span);
     while Instant::now() < until {
         match timeout(STEP, process.receive()).await {
             Ok(None) => return false,
             Ok(Some(Input::Signal(Signal::Exit { .. }))) => {
                 until = until.min(Instant::now() + grace);
                 let is_ready = !member.is_absent() && member.node.ready().await.is_ok();
-                ledger.check("stop: the node is not ready", !is_ready, || {
+                run.check("stop: the node is not ready", !is_ready, || {
                     member.node.name().to_string()
                 });
             }
             Ok(Some(_)) => {}
             // No kill can precede the first step after a pause.
             Err(_) => match lease.check().await {
-                Ok(()) => step(ledger, name, process.id()),
+                Ok(()) => step(run, name, process.id()),
                 Err(_) => return false,
             },
         }
@@ -135,20 +135,16 @@ async fn work(
     true
 }
 
-fn step(ledger: &Ledger, name: &'static str, me: ProcessId) {
-    let record = &mut ledger.records().leases;
+fn step(run: &Run, name: &'static str, me: ProcessId) {
+    let record = &mut run.records().leases;
     record.last_steps.insert(name, Instant::now());
     let holders = record.holders.entry(name).or_default();
     if !holders.contains(&me) {
         holders.push(me);
     }
     let last = holders[holders.len() - 1];
-    ledger.check("leases: one holder", last == me, || {
-        format!(
-            "{} works with `{name}` after {} got it",
-            ledger.name(me.node),
-            ledger.name(last.node)
-        )
+    run.check("leases: one holder", last == me, || {
+        format!("{} works with `{name}` after {} got it", run.name(me.node), run.name(last.node))
     });
 }
 
@@ -163,10 +159,10 @@ struct Tenure {
 
 impl Drop for Tenure {
     fn drop(&mut self) {
-        let ledger = &self.member.ledger;
-        ledger.records().leases.ends.insert(self.me, Instant::now());
-        let promise = match ledger.phase() {
-            _ if !ledger.plan.reaches_all() => return,
+        let run = &self.member.run;
+        run.records().leases.ends.insert(self.me, Instant::now());
+        let promise = match run.phase() {
+            _ if !run.plan.reaches_all() => return,
             Phase::Upgrade | Phase::Change if !self.member.is_running() => {
                 "stop: a holder gets its grace"
             }
@@ -176,26 +172,25 @@ impl Drop for Tenure {
             Phase::Healed => "leases: a holder lives while nothing fails",
             Phase::Unsettled | Phase::Over => return,
         };
-        ledger.check(promise, self.is_done, || {
-            format!("killed on {} after {:?}", ledger.name(self.me.node), self.began.elapsed())
+        run.check(promise, self.is_done, || {
+            format!("killed on {} after {:?}", run.name(self.me.node), self.began.elapsed())
         });
     }
 }
 
 /// Checks that each lease was in use since this time.
-pub(super) fn check_in_use(ledger: &Ledger, since: Instant) {
+pub(super) fn check_in_use(run: &Run, since: Instant) {
     for name in NAMES {
-        let last = ledger.records().leases.last_steps.get(name).copied();
-        ledger
-            .check("leases: a free lease can be had", last >= Some(since), || format!("`{name}`"));
+        let last = run.records().leases.last_steps.get(name).copied();
+        run.check("leases: a free lease can be had", last >= Some(since), || format!("`{name}`"));
     }
 }
 
 /// Several nodes ask for a free lease at the same time.
-pub(super) async fn race(ledger: &Ledger) -> Outcome {
+pub(super) async fn race(run: &Run) -> Outcome {
     let mut candidates = Vec::new();
-    for node in ledger.nodes().into_iter().take(CANDIDATES) {
-        candidates.push((node.leases(ledger.lease_options(0)).await?, idle(&node).await?, node));
+    for node in run.nodes().into_iter().take(CANDIDATES) {
+        candidates.push((node.leases(run.lease_options(0)).await?, node.spawn(idle).await?, node));
     }
     for round in 0..3 {
         let name = format!("race-{round}");
@@ -203,12 +198,11 @@ pub(super) async fn race(ledger: &Ledger) -> Outcome {
         let outcomes: Vec<_> = join_all(asking).await.into_iter().map(Result::err).collect();
         let won = outcomes.iter().zip(&candidates).filter(|(error, _)| error.is_none());
         let winners: Vec<_> = won.map(|(_, (_, process, _))| *process).collect();
-        ledger.check("leases: one candidate wins", winners.len() == 1, || format!("{outcomes:?}"));
+        run.check("leases: one candidate wins", winners.len() == 1, || format!("{outcomes:?}"));
         for error in &outcomes {
             if let Some(LeaseError::Taken(holder)) = error {
                 let is_real = winners.contains(holder);
-                ledger
-                    .check("leases: `Taken` names the holder", is_real, || format!("{outcomes:?}"));
+                run.check("leases: `Taken` names the holder", is_real, || format!("{outcomes:?}"));
             }
         }
     }

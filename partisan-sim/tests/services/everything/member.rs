@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_sim::draw::{Label, Stream};
-use partisan_tokio::{Contact, Node, NodeId, Process, ProcessId, Settings, SpawnOptions};
+use partisan_tokio::{Node, NodeId, Process, ProcessId, Settings, SpawnOptions};
 
-use super::ledger::{Ledger, Phase};
 use super::plan::CONTACTS;
-use super::{Outcome, leases, messages, names, rushes, servers, streams};
-use crate::pass;
+use super::run::{Phase, Run};
+use super::{leases, messages, names, rushes, servers, streams};
+use crate::support::{Outcome, contact, pass};
 
 /// One start of the program.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) node: Node,
-    pub(super) ledger: Arc<Ledger>,
+    pub(super) run: Arc<Run>,
     /// The number of its machine.
     pub(super) number: usize,
     /// No other start in the run has this number.
@@ -27,30 +27,28 @@ struct Audit(Member);
 
 impl Drop for Audit {
     fn drop(&mut self) {
-        audit(&self.0.ledger, &self.0.node);
+        audit(&self.0.run, &self.0.node);
     }
 }
 
 /// Checks that a node has accused none of its peers, which are all honest.
-pub(super) fn audit(ledger: &Ledger, node: &Node) {
+pub(super) fn audit(run: &Run, node: &Node) {
     let (counters, name) = (node.counters().protocol, node.name());
-    ledger.check("cluster: nobody misbehaves", counters.misbehaved == 0, || {
+    run.check("cluster: nobody misbehaves", counters.misbehaved == 0, || {
         format!("{name} counts one")
     });
     let forged = counters.broadcast.forged;
-    ledger.check("cluster: no broadcast is forged", forged == 0, || {
-        format!("{name} counts {forged}")
-    });
+    run.check("cluster: no broadcast is forged", forged == 0, || format!("{name} counts {forged}"));
 }
 
-pub(super) async fn program(ledger: Arc<Ledger>, number: usize, settings: Settings) -> Outcome {
-    let node = Node::start(ledger.plan.apply(number, settings)).await?;
+pub(super) async fn program(run: Arc<Run>, number: usize, settings: Settings) -> Outcome {
+    let node = Node::start(run.plan.apply(number, settings)).await?;
     let start = {
-        let mut records = ledger.records();
+        let mut records = run.records();
         records.starts += 1;
         records.starts
     };
-    let member = Member { node, ledger, number, start };
+    let member = Member { node, run, number, start };
     let _audit = Audit(member.clone());
     match member.begin().await {
         Err(error) if member.is_running() => return Err(error),
@@ -73,12 +71,12 @@ impl Member {
 
     /// Whether the machine is up, and its node is not stopping.
     pub(super) fn is_running(&self) -> bool {
-        self.ledger.simulation.is_running(self.node.id())
+        self.run.simulation.is_running(self.node.id())
     }
 
     /// Whether the operator has let the node leave.
     pub(super) fn is_absent(&self) -> bool {
-        self.ledger.records().changes.absent == Some(self.node.id())
+        self.run.records().changes.absent == Some(self.node.id())
     }
 
     /// Whether the node is ready, and in its cluster.
@@ -91,11 +89,11 @@ impl Member {
         &self,
         part: impl FnOnce(Self) -> T + Send + 'static,
     ) -> Outcome<ProcessId> {
-        let run = |member, process| async move {
+        let body = |member, process| async move {
             let _process = process;
             part(member).await;
         };
-        self.spawn_with(SpawnOptions::default(), run).await
+        self.spawn_with(SpawnOptions::default(), body).await
     }
 
     pub(super) async fn spawn_with<T: Future<Output = ()> + Send + 'static>(
@@ -112,36 +110,27 @@ impl Member {
         let subject = part.bytes().fold(u64::from(self.start), |sum, byte| {
             sum.wrapping_mul(1_000_003).wrapping_add(byte.into())
         });
-        Stream::new(self.ledger.simulation.seed(), Label::Application, subject)
+        Stream::new(self.run.simulation.seed(), Label::Application, subject)
     }
 
     /// Waits for about this many milliseconds. Returns whether the work goes on.
     pub(super) async fn rest(&self, random: &mut Stream, millis: u64) -> bool {
         pass(random.span(Duration::ZERO, Duration::from_millis(2 * millis))).await;
-        self.ledger.phase() != Phase::Over
+        self.run.phase() != Phase::Over
     }
 
     /// Any other node.
     pub(super) fn other(&self, random: &mut Stream) -> NodeId {
-        let names = &self.ledger.plan.names;
+        let names = &self.run.plan.names;
         names[(self.number + 1 + random.below(names.len() - 1)) % names.len()].id()
     }
 
     /// A node that should be reachable: any other, or a neighbor where there are only relays.
     pub(super) fn peer(&self, random: &mut Stream) -> NodeId {
         let peers = self.node.peers();
-        match self.ledger.plan.reaches_all() || peers.is_empty() {
+        match self.run.plan.reaches_all() || peers.is_empty() {
             true => self.other(random),
             false => peers[random.below(peers.len())],
         }
     }
-}
-
-pub(super) fn contact(number: usize) -> Contact {
-    Contact::at(format!("h{number}:9000").parse().unwrap())
-}
-
-/// A process that does nothing until it is ended.
-pub(super) async fn idle(node: &Node) -> Outcome<ProcessId> {
-    Ok(node.spawn(|mut process| async move { while process.receive().await.is_some() {} }).await?)
 }

@@ -11,10 +11,9 @@ use partisan_tokio::{
 };
 use tokio::time::Instant;
 
-use super::ledger::{Ledger, Phase};
 use super::member::Member;
-use super::{Outcome, SECOND};
-use crate::pass;
+use super::run::{Phase, Run};
+use crate::support::{Outcome, SECOND, pass};
 
 /// The receiver of acknowledged messages.
 const ORDERS: &str = "orders";
@@ -77,7 +76,7 @@ impl Record {
 
 pub(super) async fn begin(member: &Member) -> Outcome {
     let (node, broadcasts) = (&member.node, member.node.broadcasts("default", Overflow::Wait)?);
-    member.ledger.records().messages.subscribers.insert(node.id(), (member.start, Instant::now()));
+    member.run.records().messages.subscribers.insert(node.id(), (member.start, Instant::now()));
     member.spawn(|member| hear(member, broadcasts)).await?;
     member.spawn(announce).await?;
     member.spawn(send_orders).await?;
@@ -112,10 +111,10 @@ async fn send_orders(member: Member) {
 }
 
 async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId) {
-    let (node, ledger, from, sent) =
-        (&member.node, &member.ledger, member.node.instance(), Instant::now());
+    let (node, run, from, sent) =
+        (&member.node, &member.run, member.node.instance(), Instant::now());
     let number = {
-        let record = &mut ledger.records().messages;
+        let record = &mut run.records().messages;
         let (number, mut past) = (record.orders.len(), Clock::new());
         if kind == Kind::Causal {
             let clock = record.clocks.entry(from).or_default();
@@ -131,24 +130,24 @@ async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId)
         destination: Destination::name(ORDERS).unwrap(),
         ordered: kind == Kind::Ordered,
         label: (kind == Kind::Causal).then(|| node.label("room").unwrap()),
-        relay: kind != Kind::Causal && !ledger.plan.reaches_all(),
+        relay: kind != Kind::Causal && !run.plan.reaches_all(),
         ..SendReliable::new(to, postcard::to_allocvec(&number).unwrap())
     };
-    let must_arrive = ledger.phase() == Phase::Healed && (ledger.plan.reaches_all() || order.relay);
-    let (delivery, ledger) = (node.begin_reliable(order).await, ledger.clone());
+    let must_arrive = run.phase() == Phase::Healed && (run.plan.reaches_all() || order.relay);
+    let (delivery, run) = (node.begin_reliable(order).await, run.clone());
     tokio::spawn(async move {
         let outcome = async { delivery?.await }.await;
         // Only while nothing fails does a receiver read at once.
-        let wait = if ledger.has_lasted(&[Phase::Upgrade], sent) { SECOND } else { 60 * SECOND };
-        ledger.records().messages.orders[number].read_by =
+        let wait = if run.has_lasted(&[Phase::Upgrade], sent) { SECOND } else { 60 * SECOND };
+        run.records().messages.orders[number].read_by =
             outcome.is_ok().then(|| Instant::now() + wait);
         if must_arrive {
             let promise = match kind {
                 Kind::Causal => "causal: delivery recovers",
                 _ => "acknowledged: arrives while nothing fails",
             };
-            let ends = [from.node, to].map(|node| ledger.name(node));
-            ledger.check(promise, outcome.is_ok(), || format!("{kind:?} {ends:?}: {outcome:?}"));
+            let ends = [from.node, to].map(|node| run.name(node));
+            run.check(promise, outcome.is_ok(), || format!("{kind:?} {ends:?}: {outcome:?}"));
         }
     });
 }
@@ -158,7 +157,7 @@ struct Receiver(Member);
 
 impl Drop for Receiver {
     fn drop(&mut self) {
-        self.0.ledger.records().messages.ends.push((self.0.node.id(), Instant::now()));
+        self.0.run.records().messages.ends.push((self.0.node.id(), Instant::now()));
     }
 }
 
@@ -176,10 +175,10 @@ fn take_orders(member: Member, mut process: Process) -> impl Future<Output = ()>
 }
 
 fn on_order(member: &Member, number: usize) {
-    let (ledger, record) = (&member.ledger, &mut member.ledger.records().messages);
+    let (run, record) = (&member.run, &mut member.run.records().messages);
     let order = &mut record.orders[number];
     let is_first = !order.receivers.contains(&member.start);
-    ledger.check("acknowledged: once for each start", is_first, || describe(ledger, order));
+    run.check("acknowledged: once for each start", is_first, || describe(run, order));
     order.receivers.push(member.start);
     match order.kind {
         Kind::Acknowledged => {}
@@ -199,9 +198,9 @@ fn on_order(member: &Member, number: usize) {
     }
 }
 
-fn describe(ledger: &Ledger, order: &Order) -> String {
-    let (from, to) = (ledger.name(order.from.node), ledger.name(order.to));
-    let at = ledger.simulation.elapsed() - order.sent.elapsed();
+fn describe(run: &Run, order: &Order) -> String {
+    let (from, to) = (run.name(order.from.node), run.name(order.to));
+    let at = run.simulation.elapsed() - order.sent.elapsed();
     let outcome = if order.read_by.is_some() { "acknowledged" } else { "not acknowledged" };
     format!("{:?} from {from} to {to}, sent at {at:?}, {outcome}", order.kind)
 }
@@ -215,7 +214,7 @@ async fn send_levels(member: Member, channel: ChannelId) {
         let (to, options) = (member.peer(&mut random), options.destination("level").unwrap());
         let sent = member.node.send(to, &(member.start, level), &options).await;
         let is_refused = matches!(sent, Err(SendError::Command(CommandError::NotSupported(_))));
-        member.ledger.check("monotonic: `send` is supported", !is_refused, || format!("{sent:?}"));
+        member.run.check("monotonic: `send` is supported", !is_refused, || format!("{sent:?}"));
     }
 }
 
@@ -224,7 +223,7 @@ async fn read_levels(member: Member, mut mailbox: Mailbox) {
     while let Some(message) = mailbox.recv().await {
         let (sender, level) = message.decode::<(u32, u32)>().unwrap();
         let last = levels.insert(sender, level);
-        member.ledger.check("monotonic: never goes back", last <= Some(level), || {
+        member.run.check("monotonic: never goes back", last <= Some(level), || {
             format!("{level} after {last:?}")
         });
     }
@@ -232,65 +231,65 @@ async fn read_levels(member: Member, mut mailbox: Mailbox) {
 
 async fn announce(member: Member) {
     let mut random = member.random("broadcasts");
-    while member.rest(&mut random, 1000 * member.ledger.plan.names.len() as u64).await {
-        broadcast(&member.ledger, &member.node, member.start, 4).await;
+    while member.rest(&mut random, 1000 * member.run.plan.names.len() as u64).await {
+        broadcast(&member.run, &member.node, member.start, 4).await;
     }
 }
 
-async fn broadcast(ledger: &Ledger, node: &Node, origin: u32, length: usize) {
+async fn broadcast(run: &Run, node: &Node, origin: u32, length: usize) {
     let number = {
-        let news = &mut ledger.records().messages.news;
+        let news = &mut run.records().messages.news;
         news.push(News { origin, sent: None, receivers: BTreeSet::new() });
         news.len() - 1
     };
     let mut payload = vec![0; length];
     payload[..4].copy_from_slice(&(number as u32).to_le_bytes());
     let sent = node.broadcast_bytes("default", Bytes::new(), payload.into()).await;
-    ledger.records().messages.news[number].sent = sent.is_ok().then(Instant::now);
+    run.records().messages.news[number].sent = sent.is_ok().then(Instant::now);
     let is_full = sent.as_ref().is_err_and(SendError::is_full);
-    ledger.check("broadcasts: wait for room", !is_full, || format!("{}: {sent:?}", node.name()));
+    run.check("broadcasts: wait for room", !is_full, || format!("{}: {sent:?}", node.name()));
 }
 
 async fn hear(member: Member, mut broadcasts: Broadcasts) {
     while let Some(broadcast) = broadcasts.recv().await {
         let Broadcast::Message(message) = broadcast else { continue };
         let number = u32::from_le_bytes(message.payload()[..4].try_into().unwrap()) as usize;
-        let is_first = member.ledger.records().messages.news[number].receivers.insert(member.start);
-        let name = member.ledger.name(member.node.id());
+        let is_first = member.run.records().messages.news[number].receivers.insert(member.start);
+        let name = member.run.name(member.node.id());
         member
-            .ledger
+            .run
             .check("broadcasts: once for each start", is_first, || format!("{number} on {name}"));
     }
 }
 
 /// Many tasks of one node broadcast at once.
-pub(super) async fn crowd(ledger: &Ledger, node: &Node) {
-    let (origin, _) = ledger.records().messages.subscribers[&node.id()];
+pub(super) async fn crowd(run: &Run, node: &Node) {
+    let (origin, _) = run.records().messages.subscribers[&node.id()];
     let task = async |_| {
         for _ in 0..4 {
-            broadcast(ledger, node, origin, 8 << 10).await;
+            broadcast(run, node, origin, 8 << 10).await;
         }
     };
     join_all((0..16).map(task)).await;
 }
 
 /// Checks what has arrived, after all messages had the time.
-pub(super) fn check_arrivals(ledger: &Ledger) {
-    let (nodes, record) = (ledger.nodes(), &ledger.records().messages);
+pub(super) fn check_arrivals(run: &Run) {
+    let (nodes, record) = (run.nodes(), &run.records().messages);
     for order in &record.orders {
         if order.kind != Kind::Acknowledged && !order.receivers.is_empty() {
             let promise = match order.kind {
                 Kind::Causal => "causal: after its past",
                 _ => "ordered: in the order of sending",
             };
-            ledger.check(promise, !order.is_overtaken, || describe(ledger, order));
+            run.check(promise, !order.is_overtaken, || describe(run, order));
         }
         let Some(read_by) = order.read_by else { continue };
         let ended = |(node, at): &(NodeId, Instant)| {
             *node == order.to && (order.sent..=read_by).contains(at)
         };
         let is_explained = !order.receivers.is_empty() || record.ends.iter().any(ended);
-        ledger.check("acknowledged: means received", is_explained, || describe(ledger, order));
+        run.check("acknowledged: means received", is_explained, || describe(run, order));
     }
     // A broadcast may be lost with its origin.
     let lives = |news: &&News| record.subscribers.values().any(|(start, _)| *start == news.origin);
@@ -303,17 +302,13 @@ pub(super) fn check_arrivals(ledger: &Ledger) {
             .filter(|news| news.sent > Some(since) && news.origin != start);
         let missing: Vec<_> = due.filter(|news| !news.receivers.contains(&start)).collect();
         let told = node.counters().protocol.broadcast.missed;
-        ledger.check(
-            "broadcasts: arrive, or the node is told",
-            missing.len() as u64 <= told,
-            || {
-                let ago = missing[0].sent.map(|sent| sent.elapsed());
-                format!(
-                    "{} misses {}, the first of {ago:?} ago; it was told of {told}",
-                    node.name(),
-                    missing.len()
-                )
-            },
-        );
+        run.check("broadcasts: arrive, or the node is told", missing.len() as u64 <= told, || {
+            let ago = missing[0].sent.map(|sent| sent.elapsed());
+            format!(
+                "{} misses {}, the first of {ago:?} ago; it was told of {told}",
+                node.name(),
+                missing.len()
+            )
+        });
     }
 }

@@ -7,10 +7,9 @@ use partisan_tokio::behaviour::supervisor::Strategy;
 use partisan_tokio::{ExitReason, Group, Node, ProcessId};
 use tokio::time::{Instant, timeout};
 
-use super::ledger::{Ledger, Phase};
-use super::member::{Member, idle};
-use super::{Outcome, SECOND};
-use crate::pass;
+use super::member::Member;
+use super::run::{Phase, Run};
+use crate::support::{Outcome, SECOND, idle, pass};
 
 const GROUP: &str = "workers";
 const SINGLETON: &str = "scheduler";
@@ -41,10 +40,10 @@ pub(super) async fn begin_singleton(member: &Member) -> Outcome {
 async fn replace_workers(member: &Member, group: &Group) -> Outcome {
     let mut random = member.random("workers");
     loop {
-        let worker = idle(&member.node).await?;
+        let worker = member.node.spawn(idle).await?;
         let has_joined = group.join(worker).await.is_ok();
-        member.ledger.records().names.workers.extend(has_joined.then_some(worker));
-        let millis = 2000 * member.ledger.plan.names.len() as u64;
+        member.run.records().names.workers.extend(has_joined.then_some(worker));
+        let millis = 2000 * member.run.plan.names.len() as u64;
         if !member.rest(&mut random, millis).await && has_joined {
             return Ok(());
         }
@@ -53,17 +52,17 @@ async fn replace_workers(member: &Member, group: &Group) -> Outcome {
 }
 
 async fn watch_workers(member: Member, group: Group) {
-    let (ledger, mut random) = (&member.ledger, member.random("monitors"));
+    let (run, mut random) = (&member.run, member.random("monitors"));
     while member.rest(&mut random, 2000).await {
         let Ok(workers) = group.processes().await else { continue };
         let is_sorted = workers.is_sorted_by_key(|worker| worker.node != member.node.id());
-        ledger.check("groups: own processes come first", is_sorted, || format!("{workers:?}"));
+        run.check("groups: own processes come first", is_sorted, || format!("{workers:?}"));
         let Some(&worker) = workers.get(random.below(workers.len().max(1))) else { continue };
         let Ok(mut monitor) = member.node.monitor(worker).await else { return };
         if let Ok(down) = timeout(3 * SECOND, monitor.down()).await
             && down.reason != ExitReason::NoConnection
         {
-            ledger.check("monitors: only an end is told", !ledger.is_alive(worker), || {
+            run.check("monitors: only an end is told", !run.is_alive(worker), || {
                 format!("{down:?}")
             });
         }
@@ -72,22 +71,22 @@ async fn watch_workers(member: Member, group: Group) {
 
 /// Starts the singleton whenever the node is ready and knows of none.
 async fn keep_singleton(member: &Member) -> Outcome {
-    let (node, ledger, mut random) = (&member.node, &member.ledger, member.random("singleton"));
+    let (node, run, mut random) = (&member.node, &member.run, member.random("singleton"));
     while node.ready().await.is_err() {
         pass(SECOND / 10).await;
     }
     loop {
         let asked = Instant::now();
         if node.whereis_in_cluster(SINGLETON).await == Ok(None) {
-            let process = match ledger.plan.has_supervised_singleton {
+            let process = match run.plan.has_supervised_singleton {
                 true => {
                     node.start_supervisor(Supervisor::new(Strategy::OneForOne)).await?.process()
                 }
-                false => Some(idle(node).await?),
+                false => Some(node.spawn(idle).await?),
             };
             let process = process.ok_or("a server that was started has a process")?;
             if node.register_in_cluster(SINGLETON, process).await.is_ok() {
-                ledger.records().names.singletons.push((process, Instant::now()));
+                run.records().names.singletons.push((process, Instant::now()));
                 check_unrivaled(member, asked).await;
             } else {
                 node.exit(process, ExitReason::Kill).await?;
@@ -101,47 +100,47 @@ async fn keep_singleton(member: &Member) -> Outcome {
 
 /// A node got the name. Checks that no other had it for seconds, in a cluster that is not divided.
 async fn check_unrivaled(member: &Member, asked: Instant) {
-    let (ledger, simulation) = (&member.ledger, &member.ledger.simulation);
-    let mut older = ledger.records().names.singletons.clone();
+    let (run, simulation) = (&member.run, &member.run.simulation);
+    let mut older = run.records().names.singletons.clone();
     older.retain(|(process, since)| {
         *since + 3 * SECOND < asked && simulation.is_running(process.node)
     });
-    if !ledger.has_lasted(&[Phase::Upgrade, Phase::Healed], asked) {
+    if !run.has_lasted(&[Phase::Upgrade, Phase::Healed], asked) {
         return;
     }
     let mut rival = None;
-    for (process, _) in older.into_iter().filter(|(process, _)| ledger.is_alive(*process)) {
+    for (process, _) in older.into_iter().filter(|(process, _)| run.is_alive(*process)) {
         if let Some(home) = simulation.network().node(process.node)
             && home.whereis_in_cluster(SINGLETON).await == Ok(Some(process))
         {
-            rival = Some(ledger.name(process.node));
+            rival = Some(run.name(process.node));
         }
     }
-    ledger.check("names: a newcomer knows the singleton", rival.is_none(), || {
+    run.check("names: a newcomer knows the singleton", rival.is_none(), || {
         format!("{} got the name that {rival:?} has", member.node.name())
     });
 }
 
 /// Checks that all nodes soon know the same processes, and the right ones.
-pub(super) async fn check_agreement(ledger: &Ledger) -> Outcome {
-    let (nodes, deadline) = (ledger.nodes(), Instant::now() + 30 * SECOND);
-    let (mut groups, mut names) = (wrong_group(ledger, &nodes).await?, known_names(&nodes).await?);
+pub(super) async fn check_agreement(run: &Run) -> Outcome {
+    let (nodes, deadline) = (run.nodes(), Instant::now() + 30 * SECOND);
+    let (mut groups, mut names) = (wrong_group(run, &nodes).await?, known_names(&nodes).await?);
     while (groups.is_some() || names.len() > 1) && Instant::now() < deadline {
         pass(SECOND).await;
-        (groups, names) = (wrong_group(ledger, &nodes).await?, known_names(&nodes).await?);
+        (groups, names) = (wrong_group(run, &nodes).await?, known_names(&nodes).await?);
     }
-    ledger.check("groups: all nodes know the live processes", groups.is_none(), || {
+    run.check("groups: all nodes know the live processes", groups.is_none(), || {
         format!("{groups:?}")
     });
     let is_one =
-        names.len() == 1 && names.iter().all(|name| name.is_some_and(|it| ledger.is_alive(it)));
-    ledger.check("names: all nodes know one holder", is_one, || format!("{names:?}"));
-    let mut running = ledger.records().names.singletons.clone();
-    running.retain(|(process, _)| ledger.is_alive(*process));
-    ledger.check("names: the loser ends", running.len() <= 1, || {
+        names.len() == 1 && names.iter().all(|name| name.is_some_and(|it| run.is_alive(it)));
+    run.check("names: all nodes know one holder", is_one, || format!("{names:?}"));
+    let mut running = run.records().names.singletons.clone();
+    running.retain(|(process, _)| run.is_alive(*process));
+    run.check("names: the loser ends", running.len() <= 1, || {
         let describe = |(process, since): &(ProcessId, Instant)| {
-            let at = ledger.simulation.elapsed() - since.elapsed();
-            format!("{process} on {} since {at:?}", ledger.name(process.node))
+            let at = run.simulation.elapsed() - since.elapsed();
+            format!("{process} on {} since {at:?}", run.name(process.node))
         };
         format!(
             "{:?} run; {names:?} has the name",
@@ -160,9 +159,9 @@ async fn known_names(nodes: &[Node]) -> Outcome<BTreeSet<Option<ProcessId>>> {
 }
 
 /// Describes a node whose group is not that of the live workers.
-async fn wrong_group(ledger: &Ledger, nodes: &[Node]) -> Outcome<Option<String>> {
-    let workers = ledger.records().names.workers.clone();
-    let live: BTreeSet<_> = workers.into_iter().filter(|worker| ledger.is_alive(*worker)).collect();
+async fn wrong_group(run: &Run, nodes: &[Node]) -> Outcome<Option<String>> {
+    let workers = run.records().names.workers.clone();
+    let live: BTreeSet<_> = workers.into_iter().filter(|worker| run.is_alive(*worker)).collect();
     for node in nodes {
         let known: BTreeSet<_> = node.group(GROUP).await?.processes().await?.into_iter().collect();
         if let Some(wrong) = known.symmetric_difference(&live).next() {
@@ -170,7 +169,7 @@ async fn wrong_group(ledger: &Ledger, nodes: &[Node]) -> Outcome<Option<String>>
             return Ok(Some(format!(
                 "{} {state} process of {}",
                 node.name(),
-                ledger.name(wrong.node)
+                run.name(wrong.node)
             )));
         }
     }

@@ -11,6 +11,7 @@ use partisan_sim::draw::{Label, Stream};
 use partisan_tokio::{Config, LeaseOptions, NodeId, NodeName, Settings};
 
 use super::rushes::Scene;
+use crate::support::name;
 
 /// How long an acknowledged message is repeated. Short, so that ordinary faults outlast it.
 pub(super) const EXPIRY: Duration = Duration::from_secs(10);
@@ -68,7 +69,6 @@ impl Plan {
     pub(super) fn draw(seed: u64, sizes: &Range<u64>, overlay: Overlay) -> Self {
         let mut random = Stream::new(seed, Label::Size, 0);
         let size = sizes.start as usize + random.below((sizes.end - sizes.start) as usize);
-        let name = |number| NodeName::new(&format!("n{number}@h{number}")).unwrap();
         let mut text = format!(
             "name = 'any'
              config.delivery = {{ labels = ['room'], expire_after = '{EXPIRY:?}', causal_patience = '{:?}' }}

@@ -2,25 +2,25 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use partisan_sim::draw::Stream;
 use partisan_sim::services::{Rush, RushReport};
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
+use partisan_tokio::behaviour::AsyncServerProcess;
 use partisan_tokio::{
-    CallOptions, NetworkEvent, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable,
-    StartOptions, TopicEvent,
+    CallOptions, Node, NodeId, Overflow, ProcessName, SendOptions, SendReliable, StartOptions,
+    TopicEvent,
 };
 use tokio::time::{Instant, timeout};
 
-use super::ledger::{Ledger, Phase};
-use super::member::{Member, idle};
-use super::{Outcome, SECOND, neighborhood, settle};
+use super::member::Member;
+use super::run::{Phase, Run};
+use super::{neighborhood, settle};
 use crate::memory::PROBE;
-use crate::pass;
+use crate::support::{Clerk, Outcome, SECOND, count_bytes, idle, pass};
 
 /// How many calls a clerk answers in a second.
 const CLERK_CAPACITY: u32 = 25;
@@ -42,22 +42,6 @@ const FRAMES_OF_A_REQUEST: u64 = 3;
 /// For how long the frames of the other work are counted before a rush.
 const CALM: Duration = Duration::from_secs(5);
 
-/// Takes its time for each call.
-#[derive(Debug)]
-struct Clerk;
-
-impl Protocol for Clerk {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl AsyncServer for Clerk {
-    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
-        cx.sleep(SECOND / CLERK_CAPACITY).await;
-    }
-}
-
 fn clerk() -> ProcessName {
     ProcessName::new("clerk").unwrap()
 }
@@ -65,13 +49,14 @@ fn clerk() -> ProcessName {
 pub(super) async fn begin(member: &Member) -> Outcome {
     let node = &member.node;
     let options = StartOptions::default().name(clerk());
-    node.start_behaviour(options, AsyncServerProcess::of_async(Clerk)).await?;
+    node.start_behaviour(options, AsyncServerProcess::of_async(Clerk(SECOND / CLERK_CAPACITY)))
+        .await?;
     // Takes a text, and answers with one of the given length.
     node.register_function("text", async |(_, length): (String, usize)| {
         Ok::<_, ()>("x".repeat(length))
     })?;
     let other = member.other(&mut member.random("rushes"));
-    member.ledger.simulation.add_rush(of_clerk(node, other));
+    member.run.simulation.add_rush(of_clerk(node, other));
     Ok(())
 }
 
@@ -113,62 +98,61 @@ impl Scene {
     }
 }
 
-pub(super) async fn play(ledger: &Ledger, random: &mut Stream) -> Outcome {
-    let (node, peers) = neighborhood(ledger, random)?;
+pub(super) async fn play(run: &Run, random: &mut Stream) -> Outcome {
+    let (node, peers) = neighborhood(run, random)?;
     let (peer, is_large) = (&peers[0], random.one_in(2));
-    if ledger.plan.scene.is_rush_of_calls() {
-        let before = ledger.simulation.frames();
+    if run.plan.scene.is_rush_of_calls() {
+        let before = run.simulation.frames();
         pass(CALM).await;
-        ledger.records().calm_frames = ledger.simulation.frames() - before;
+        run.records().calm_frames = run.simulation.frames() - before;
     }
-    match ledger.plan.scene {
+    match run.plan.scene {
         Scene::Server => {
-            let rush =
-                of_clerk(&node, if ledger.plan.reaches_all() { peer.id() } else { node.id() });
-            slow_server(ledger, &rush, if is_large { 50 } else { 3 }, CLERK_TIMEOUT).await;
+            let rush = of_clerk(&node, if run.plan.reaches_all() { peer.id() } else { node.id() });
+            slow_server(run, &rush, if is_large { 50 } else { 3 }, CLERK_TIMEOUT).await;
         }
         Scene::Key => {
             // Not every node of a large cluster runs keyed servers.
-            let rushes = ledger.records().keys.rushes.clone();
+            let rushes = run.records().keys.rushes.clone();
             let rush =
                 rushes.get(&node.id()).or_else(|| rushes.values().next()).ok_or("no keys")?;
-            slow_server(ledger, rush, if is_large { 20 } else { 3 }, TIMEOUT).await;
+            slow_server(run, rush, if is_large { 20 } else { 3 }, TIMEOUT).await;
         }
         Scene::Link(load) => {
-            slow_link(ledger, (&node, peer), load, if is_large { 6 } else { 2 }).await?;
+            slow_link(run, (&node, peer), load, if is_large { 6 } else { 2 }).await?;
         }
-        Scene::Subscriber => lost_subscriber(ledger, &node, &peers, random.one_in(2)).await?,
+        Scene::Subscriber => lost_subscriber(run, &node, &peers, random.one_in(2)).await?,
         Scene::Nothing => {}
     }
     Ok(())
 }
 
-async fn slow_server(ledger: &Ledger, rush: &Rush, times: u32, timeout: Duration) {
-    ledger.enter(Phase::Rush);
-    let report = measure(ledger, rush, times, (timeout, 3 * timeout.max(2 * SECOND))).await;
-    ledger.check("rush: a server does useful work", report.useful >= 0.8, || {
+async fn slow_server(run: &Run, rush: &Rush, times: u32, timeout: Duration) {
+    run.enter(Phase::Rush);
+    let report = measure(run, rush, times, (timeout, 3 * timeout.max(2 * SECOND))).await;
+    run.check("rush: a server does useful work", report.useful >= 0.8, || {
         format!("{rush:?} x {times}: {report}")
     });
 }
 
 /// Runs a rush, and checks its costs and its end.
 async fn measure(
-    ledger: &Ledger,
+    run: &Run,
     rush: &Rush,
     times: u32,
     (timeout, span): (Duration, Duration),
 ) -> RushReport {
     (PROBE.reset)();
     let before = (PROBE.in_use)();
-    let report = ledger.simulation.rush(rush, times, span).await;
+    let report = run.simulation.rush(rush, times, span).await;
     let (grown, text) = ((PROBE.peak)() - before, || format!("{rush:?} x {times}: {report}"));
-    ledger.check("rush: memory is bounded", grown <= MEMORY, || format!("{grown} B; {}", text()));
+    run.check("rush: memory is bounded", grown <= MEMORY, || format!("{grown} B; {}", text()));
     let has_recovered = report.recovery.is_some_and(|recovery| recovery <= timeout);
-    ledger.check("rush: all calls work one timeout after it", has_recovered, text);
+    run.check("rush: all calls work one timeout after it", has_recovered, text);
     // The other work is drawn at random, and may send a quarter more.
-    let others = ledger.records().calm_frames * span.as_secs() / CALM.as_secs();
+    let others = run.records().calm_frames * span.as_secs() / CALM.as_secs();
     let is_cheap = report.frames <= FRAMES_OF_A_REQUEST * report.requests + others * 5 / 4;
-    ledger.check("rush: few frames for each request", is_cheap, || {
+    run.check("rush: few frames for each request", is_cheap, || {
         format!("{others} without it; {}", text())
     });
     report
@@ -183,8 +167,8 @@ pub(super) enum Load {
 }
 
 /// The link from one node to another is too slow for one kind of traffic. All other kinds use it too.
-async fn slow_link(ledger: &Ledger, (from, to): (&Node, &Node), load: Load, times: u32) -> Outcome {
-    let (network, span) = (ledger.simulation.network(), 3 * TIMEOUT);
+async fn slow_link(run: &Run, (from, to): (&Node, &Node), load: Load, times: u32) -> Outcome {
+    let (network, span) = (run.simulation.network(), 3 * TIMEOUT);
     let (caller, server, request) = match load {
         Load::Answers => (to.clone(), from.id(), (String::new(), LONG)),
         _ => (from.clone(), to.id(), ("x".repeat(LONG), 0)),
@@ -199,15 +183,15 @@ async fn slow_link(ledger: &Ledger, (from, to): (&Node, &Node), load: Load, time
         if matches!(load, Load::Publications) {
             return publish_all_the_time(from, to, span).await;
         }
-        let report = measure(ledger, &rush, times, (TIMEOUT, span)).await;
-        ledger.check("rush: a link does useful work", report.useful >= 0.5, || {
+        let report = measure(run, &rush, times, (TIMEOUT, span)).await;
+        run.check("rush: a link does useful work", report.useful >= 0.5, || {
             format!("{rush:?} x {times}: {report}")
         });
         Ok(())
     };
-    ledger.enter(Phase::Load);
+    run.enter(Phase::Load);
     network.slow(from.id(), to.id(), Some(SPEED as u64));
-    let outcome = tokio::try_join!(biased; fill, take_turns(ledger, from, to, load));
+    let outcome = tokio::try_join!(biased; fill, take_turns(run, from, to, load));
     network.slow(from.id(), to.id(), None);
     network.hasten();
     // Keyed calls that have waited behind the load end.
@@ -233,11 +217,11 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
 }
 
 /// Sends one small thing of each kind over a full link.
-async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outcome {
+async fn take_turns(run: &Run, from: &Node, to: &Node, load: Load) -> Outcome {
     let (mut plain, mut inbox) = (to.register("turn")?, to.inbox()?);
     let mut heard = to.broadcasts("turn", Overflow::DropOldest)?;
     let mut readers = to.topic::<u8>("turn").await?.subscribe().await?;
-    let (topic, member) = (from.topic::<u8>("turn").await?, idle(from).await?);
+    let (topic, member) = (from.topic::<u8>("turn").await?, from.spawn(idle).await?);
     let (here, there) = (from.group("turn").await?, to.group("turn").await?);
     pass(PREPARATION + 3 * SECOND).await;
     let message = async {
@@ -286,12 +270,12 @@ async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outc
         ("rush: a subscription gets its turn", subscription.boxed_local()),
         ("rush: a join gets its turn", join.boxed_local()),
     ];
-    let patience = longest_wait(ledger, load);
+    let patience = longest_wait(run, load);
     let time = async |(promise, work)| {
         let began = Instant::now();
         let outcome = timeout(6 * TIMEOUT, work).await;
         let (is_done, took) = (matches!(outcome, Ok(Ok(()))), began.elapsed());
-        ledger.check(promise, is_done && took <= patience, || {
+        run.check(promise, is_done && took <= patience, || {
             format!("beside {load:?}: {outcome:?} after {took:?} of {patience:?}")
         });
     };
@@ -301,21 +285,21 @@ async fn take_turns(ledger: &Ledger, from: &Node, to: &Node, load: Load) -> Outc
 
 /// Twice the time of all that is queued, and a second for the other work. Calls wait before that queue, for
 /// their timeout at most, and what must not overtake them waits behind them.
-fn longest_wait(ledger: &Ledger, load: Load) -> Duration {
-    let queued = (ledger.plan.lane_queue_bytes + UNDER_WAY) as f64 / SPEED as f64;
+fn longest_wait(run: &Run, load: Load) -> Duration {
+    let queued = (run.plan.lane_queue_bytes + UNDER_WAY) as f64 / SPEED as f64;
     let calls = if matches!(load, Load::Publications) { Duration::ZERO } else { TIMEOUT };
     Duration::from_secs_f64(2.0 * queued) + SECOND + calls
 }
 
 /// A node with a subscriber is frozen or killed, while a publisher serves it and a healthy one.
-async fn lost_subscriber(ledger: &Ledger, node: &Node, peers: &[Node], is_killed: bool) -> Outcome {
+async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool) -> Outcome {
     const PUBLICATIONS: u32 = 600;
     let [healthy, lost, ..] = peers else { return Ok(()) };
-    let (simulation, text) = (&ledger.simulation, "x".repeat(5_000));
+    let (simulation, text) = (&run.simulation, "x".repeat(5_000));
     let mut reader = healthy.topic::<String>("prices").await?.subscribe().await?;
     let _unread = lost.topic::<String>("prices").await?.subscribe().await?;
-    let (topic, bytes) = (node.topic::<String>("prices").await?, count_bytes(ledger));
-    ledger.enter(Phase::Unsettled);
+    let (topic, bytes) = (node.topic::<String>("prices").await?, count_bytes(simulation.network()));
+    run.enter(Phase::Unsettled);
     match is_killed {
         true => simulation.kill(lost.id()),
         false => simulation.network().pause(lost.id()),
@@ -343,29 +327,15 @@ async fn lost_subscriber(ledger: &Ledger, node: &Node, peers: &[Node], is_killed
     };
     let ((), (), subscribed) = tokio::try_join!(biased; publish, read, subscribe)?;
     let (longest, copies) = (longest.get(), bytes.load(Relaxed) / text.len());
-    ledger.check("topics: a lost node holds up no other", longest < SECOND, || {
-        format!("{longest:?}")
-    });
-    ledger.check("topics: a lost node holds up no subscription", subscribed < SECOND, || {
+    run.check("topics: a lost node holds up no other", longest < SECOND, || format!("{longest:?}"));
+    run.check("topics: a lost node holds up no subscription", subscribed < SECOND, || {
         format!("{subscribed:?}")
     });
     let is_cheap = copies <= 2 * PUBLICATIONS as usize;
-    ledger.check("topics: one copy for each node", is_cheap, || format!("{copies} copies"));
+    run.check("topics: one copy for each node", is_cheap, || format!("{copies} copies"));
     match is_killed {
         true => simulation.restart(lost.id()),
         false => simulation.network().resume(lost.id()),
     }
-    settle(ledger, ledger.plan.lease_length + 3 * SECOND).await
-}
-
-/// Counts the bytes that all nodes send from now on.
-fn count_bytes(ledger: &Ledger) -> Arc<AtomicUsize> {
-    let bytes = Arc::<AtomicUsize>::default();
-    let counted = bytes.clone();
-    ledger.simulation.network().observe(move |_, event| {
-        if let NetworkEvent::Sent { data, .. } = event {
-            counted.fetch_add(data.len(), Relaxed);
-        }
-    });
-    bytes
+    settle(run, run.plan.lease_length + 3 * SECOND).await
 }

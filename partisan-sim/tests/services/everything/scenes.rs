@@ -15,11 +15,10 @@ use partisan_tokio::{
 };
 use tokio::time::timeout;
 
-use super::ledger::Ledger;
-use super::member::idle;
 use super::plan::MAX_SERVED;
-use super::{Outcome, SECOND, streams};
-use crate::pass;
+use super::run::Run;
+use super::streams;
+use crate::support::{Outcome, SECOND, idle, pass};
 
 /// Counts down by casts to itself, all at once.
 #[derive(Debug)]
@@ -48,7 +47,7 @@ impl GenServer for Counter {
 }
 
 /// A server sends itself more than its mailbox takes.
-pub(super) async fn casts_to_itself(ledger: &Ledger, node: &Node) -> Outcome {
+pub(super) async fn casts_to_itself(run: &Run, node: &Node) -> Outcome {
     let count = Arc::new(AtomicU32::new(0));
     let options = StartOptions::default().mailbox(4, 1 << 20);
     node.start_behaviour(options, ServerProcess::new(Counter(count.clone())))
@@ -57,8 +56,7 @@ pub(super) async fn casts_to_itself(ledger: &Ledger, node: &Node) -> Outcome {
         .await;
     pass(SECOND).await;
     let count = count.load(Relaxed);
-    ledger
-        .check("actors: sends to themselves never wait", count == 51, || format!("{count} of 51"));
+    run.check("actors: sends to themselves never wait", count == 51, || format!("{count} of 51"));
     Ok(())
 }
 
@@ -92,7 +90,7 @@ impl AsyncServer for Slow {
 }
 
 /// An async server gets many casts while it waits, and then makes many calls at once.
-pub(super) async fn busy_async_server(ledger: &Ledger, node: &Node, peer: &Node) -> Outcome {
+pub(super) async fn busy_async_server(run: &Run, node: &Node, peer: &Node) -> Outcome {
     let other = peer.start_server(Counter(Arc::default())).await?.reference().clone();
     let count = Arc::new(AtomicU32::new(0));
     let server = node.start_async_server(Slow { count: count.clone(), other }).await?;
@@ -101,18 +99,18 @@ pub(super) async fn busy_async_server(ledger: &Ledger, node: &Node, peer: &Node)
     }
     pass(2 * SECOND).await;
     let count = count.load(Relaxed);
-    ledger.check("async servers: no cast is dropped", count == 1100, || format!("{count} of 1100"));
+    run.check("async servers: no cast is dropped", count == 1100, || format!("{count} of 1100"));
     // HyParView may have replaced the neighbor meanwhile, and calls need a session.
-    if ledger.plan.reaches_all() || node.neighbors().iter().any(|other| other.node == peer.id()) {
+    if run.plan.reaches_all() || node.neighbors().iter().any(|other| other.node == peer.id()) {
         let answered = server.call(&40).await;
         let promise = "async servers: many calls at once";
-        ledger.check(promise, answered == Ok(40), || format!("{answered:?}"));
+        run.check(promise, answered == Ok(40), || format!("{answered:?}"));
     }
     Ok(())
 }
 
 /// One peer has more calls open than a node serves. Another one calls meanwhile.
-pub(super) async fn greedy_peer(ledger: &Ledger, server: &Node, greedy: &Node, modest: &Node) {
+pub(super) async fn greedy_peer(run: &Run, server: &Node, greedy: &Node, modest: &Node) {
     let call = async |from: &Node, millis: u64| -> Result<u64, RequestError> {
         from.rpc(server.id(), "echo", &(0_u64, millis), CallOptions::default()).await
     };
@@ -122,35 +120,36 @@ pub(super) async fn greedy_peer(ledger: &Ledger, server: &Node, greedy: &Node, m
     };
     let (_, answer) =
         tokio::join!(join_all((0..MAX_SERVED + 8).map(|_| call(greedy, 1000))), later);
-    ledger.check("calls: each peer has its own limit", answer.is_ok(), || format!("{answer:?}"));
+    run.check("calls: each peer has its own limit", answer.is_ok(), || format!("{answer:?}"));
 }
 
 /// A node sets a monitor, sends messages behind it, confirms a stream, and stops at once.
-pub(super) async fn farewell(ledger: &Ledger, leaver: &Node, peer: &Node) -> Outcome {
+pub(super) async fn farewell(run: &Run, leaver: &Node, peer: &Node) -> Outcome {
     let (name, mut mailbox) = (ProcessName::new("last-file")?, peer.register("farewell")?);
     let mut listener = leaver.listen_for_streams(name.clone()).await?;
-    let (process, watched) = (leaver.attach(SpawnOptions::default()).await?, idle(peer).await?);
+    let (process, watched) =
+        (leaver.attach(SpawnOptions::default()).await?, peer.spawn(idle).await?);
     let channel = leaver.channel("second").ok_or("no channel")?;
     let options = SendOptions::default().channel(channel).key(1).destination("farewell")?;
     let leave = async {
         let stream = timeout(10 * SECOND, listener.accept()).await?.ok_or("no stream")?;
-        let stream = streams::read(ledger, stream).await?;
+        let stream = streams::read(run, stream).await?;
         process.monitor_on(watched, Lane { channel, key: Some(1) }).await;
         for number in 0..20_u8 {
             leaver.send(peer.id(), &number, &options).await?;
         }
         stream.confirm()?;
-        ledger.simulation.stop(leaver.id()).await;
+        run.simulation.stop(leaver.id()).await;
         Outcome::Ok(())
     };
-    let stream = streams::send(ledger, peer, (leaver.id(), name), 1000, CallOptions::default());
+    let stream = streams::send(run, peer, (leaver.id(), name), 1000, CallOptions::default());
     let (left, sent) = tokio::join!(leave, stream);
     left?;
-    ledger.check("stop: confirmations of streams leave", sent.is_ok(), || format!("{sent:?}"));
+    run.check("stop: confirmations of streams leave", sent.is_ok(), || format!("{sent:?}"));
     let mut count = 0;
     while let Ok(Some(_)) = timeout(Duration::from_millis(500), mailbox.recv()).await {
         count += 1;
     }
-    ledger.check("stop: everything queued leaves", count == 20, || format!("{count} of 20"));
+    run.check("stop: everything queued leaves", count == 20, || format!("{count} of 20"));
     Ok(())
 }

@@ -16,10 +16,10 @@ use partisan_tokio::{
 };
 use tokio::time::Instant;
 
-use super::ledger::{Ledger, Phase};
+use super::check_waited;
 use super::member::Member;
-use super::{Outcome, SECOND, check_waited};
-use crate::pass;
+use super::run::{Phase, Run};
+use crate::support::{Outcome, SECOND, pass};
 
 const TICK: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,10 +42,8 @@ pub(super) async fn begin(member: &Member) -> Outcome {
         pass(Duration::from_millis(millis)).await;
         Ok::<_, ()>(number)
     })?;
-    let store = AsyncServerProcess::of_async(Store {
-        ledger: member.ledger.clone(),
-        last: BTreeMap::new(),
-    });
+    let store =
+        AsyncServerProcess::of_async(Store { run: member.run.clone(), last: BTreeMap::new() });
     node.start_behaviour(StartOptions::default().name(name("store")), store).await?;
     member.spawn_with(SpawnOptions::default().name(name("sink")).mailbox(2, 1 << 20), sink).await?;
     node.start_server(Pump { member: member.clone(), count: 0, last: Instant::now() }).await?;
@@ -67,7 +65,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
 }
 
 async fn call(member: Member) {
-    let (ledger, mut random) = (&member.ledger, member.random("calls"));
+    let (run, mut random) = (&member.run, member.random("calls"));
     while member.rest(&mut random, 1000).await {
         let (to, request) =
             (member.peer(&mut random), (random.next_u64(), random.below(300) as u64));
@@ -78,21 +76,17 @@ async fn call(member: Member) {
             format!(
                 "{} to {}: {answer:?} after {:?}",
                 member.node.name(),
-                ledger.name(to),
+                run.name(to),
                 began.elapsed()
             )
         };
-        ledger.check(
-            "calls: the answer is their own",
-            answer.iter().all(|it| *it == request.0),
-            text,
-        );
-        check_waited(ledger, "calls: wait for room", answer.as_ref().err(), began + TIMEOUT);
-        if ledger.has_lasted(&AWAKE, began) {
-            ledger.check("calls: end by their timeout", began.elapsed() <= TIMEOUT + TICK, text);
+        run.check("calls: the answer is their own", answer.iter().all(|it| *it == request.0), text);
+        check_waited(run, "calls: wait for room", answer.as_ref().err(), began + TIMEOUT);
+        if run.has_lasted(&AWAKE, began) {
+            run.check("calls: end by their timeout", began.elapsed() <= TIMEOUT + TICK, text);
         }
-        if ledger.plan.reaches_all() && ledger.has_lasted(&[Phase::Rush, Phase::Healed], began) {
-            ledger.check("calls: are answered while nothing fails", answer.is_ok(), text);
+        if run.plan.reaches_all() && run.has_lasted(&[Phase::Rush, Phase::Healed], began) {
+            run.check("calls: are answered while nothing fails", answer.is_ok(), text);
         }
     }
 }
@@ -100,7 +94,7 @@ async fn call(member: Member) {
 /// Handles each cast after it has waited for something.
 #[derive(Debug)]
 struct Store {
-    ledger: Arc<Ledger>,
+    run: Arc<Run>,
     /// The last cast of each sender.
     last: BTreeMap<u32, usize>,
 }
@@ -121,23 +115,23 @@ impl AsyncServer for Store {
             _ => tokio::spawn(pass(TICK / 10)).await.unwrap(),
         }
         let last = self.last.insert(sender, number);
-        self.ledger.check("async servers: casts keep their order", last < Some(number), || {
+        self.run.check("async servers: casts keep their order", last < Some(number), || {
             format!("{number} after {last:?}")
         });
-        self.ledger.records().servers.is_due[number] = false;
+        self.run.records().servers.is_due[number] = false;
     }
 }
 
 async fn cast(member: Member) {
-    let (ledger, mut random) = (&member.ledger, member.random("casts"));
+    let (run, mut random) = (&member.run, member.random("casts"));
     while member.rest(&mut random, 3000).await {
         let to = if random.one_in(4) { member.node.id() } else { member.peer(&mut random) };
-        let must_arrive = ledger.phase() == Phase::Healed
-            && (ledger.plan.reaches_all() || to == member.node.id());
+        let must_arrive =
+            run.phase() == Phase::Healed && (run.plan.reaches_all() || to == member.node.id());
         // The later ones arrive while a handler waits.
         for _ in 0..=random.below(4) {
             let number = {
-                let is_due = &mut ledger.records().servers.is_due;
+                let is_due = &mut run.records().servers.is_due;
                 is_due.push(must_arrive);
                 is_due.len() - 1
             };
@@ -146,9 +140,9 @@ async fn cast(member: Member) {
     }
 }
 
-pub(super) fn check_casts(ledger: &Ledger) {
-    let due = ledger.records().servers.is_due.iter().filter(|is_due| **is_due).count();
-    ledger.check("async servers: a handler can await anything", due == 0, || {
+pub(super) fn check_casts(run: &Run) {
+    let due = run.records().servers.is_due.iter().filter(|is_due| **is_due).count();
+    run.check("async servers: a handler can await anything", due == 0, || {
         format!("{due} casts are not handled")
     });
 }
@@ -183,31 +177,31 @@ impl GenServer for Pump {
     }
 
     fn handle_timeout(&mut self, cx: &mut ActorContext<'_>) -> Next<Self> {
-        let (Member { ledger, number, start, node }, gap) = (&self.member, self.last.elapsed());
-        if ledger.has_lasted(&AWAKE, self.last) {
-            ledger.check("actors: get their timers", gap < 2 * TICK, || {
+        let (Member { run, number, start, node }, gap) = (&self.member, self.last.elapsed());
+        if run.has_lasted(&AWAKE, self.last) {
+            run.check("actors: get their timers", gap < 2 * TICK, || {
                 format!("none for {gap:?} on {}", node.name())
             });
         }
-        let must_follow = ledger.plan.reaches_all()
-            && ledger.has_lasted(&[Phase::Load, Phase::Healed], self.last);
+        let must_follow =
+            run.plan.reaches_all() && run.has_lasted(&[Phase::Load, Phase::Healed], self.last);
         (self.count, self.last) = (self.count + 1, Instant::now());
-        let to = ledger.plan.names[(number + 1) % ledger.plan.names.len()].id();
+        let to = run.plan.names[(number + 1) % run.plan.names.len()].id();
         let payload = postcard::to_allocvec(&(start, self.count, must_follow)).unwrap();
         cx.send(&Target::from((to, name("sink"))), payload.into());
-        if ledger.phase() == Phase::Over { Next::Wait } else { Next::Timeout(TICK) }
+        if run.phase() == Phase::Over { Next::Wait } else { Next::Timeout(TICK) }
     }
 }
 
 async fn sink(member: Member, mut process: Process) {
-    let (ledger, mut counts) = (&member.ledger, BTreeMap::new());
+    let (run, mut counts) = (&member.run, BTreeMap::new());
     while let Some(Input::Message(message)) = process.receive().await {
         let (pump, count, must_follow) = message.decode::<(u32, u32, bool)>().unwrap();
         let last = counts.insert(pump, count);
         let text = || format!("{count} after {last:?} on {}", member.node.name());
-        ledger.check("actors: output keeps its order", last < Some(count), text);
+        run.check("actors: output keeps its order", last < Some(count), text);
         if must_follow {
-            ledger.check("actors: no output is dropped", last == Some(count - 1), text);
+            run.check("actors: no output is dropped", last == Some(count - 1), text);
         }
     }
 }
@@ -238,11 +232,10 @@ impl GenServer for Database {
     }
 
     fn terminate(&mut self, _: &ExitReason, _: &mut ActorContext<'_>) {
-        let Member { ledger, node, .. } = &self.member;
-        if ledger.phase() == Phase::Upgrade {
+        let Member { run, node, .. } = &self.member;
+        if run.phase() == Phase::Upgrade {
             let is_saved = self.is_saved.load(Relaxed);
-            ledger
-                .check("stop: children end in reverse order", is_saved, || node.name().to_string());
+            run.check("stop: children end in reverse order", is_saved, || node.name().to_string());
         }
     }
 }
@@ -285,15 +278,15 @@ impl GenServer for Writer {
 }
 
 async fn crash_writer(member: Member) {
-    let (ledger, mut random) = (&member.ledger, member.random("crashes"));
+    let (run, mut random) = (&member.run, member.random("crashes"));
     let writer = member.node.server::<Writer>((member.node.id(), name("writer")));
     while member.rest(&mut random, 10_000).await {
         let (began, before) = (Instant::now(), member.node.whereis("writer"));
         writer.cast(&()).await;
         pass(TICK).await;
         let is_new = writer.call(&()).await.is_ok() && member.node.whereis("writer") != before;
-        if member.is_running() && ledger.has_lasted(&[Phase::Upgrade, Phase::Healed], began) {
-            ledger.check("supervisors: restart a child", is_new, || member.node.name().to_string());
+        if member.is_running() && run.has_lasted(&[Phase::Upgrade, Phase::Healed], began) {
+            run.check("supervisors: restart a child", is_new, || member.node.name().to_string());
         }
     }
 }

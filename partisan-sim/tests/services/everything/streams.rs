@@ -7,9 +7,10 @@ use partisan_tokio::{CallOptions, Node, NodeId, ProcessName, StreamListener, Str
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use super::ledger::{Ledger, Phase};
+use super::check_waited;
 use super::member::Member;
-use super::{Outcome, SECOND, check_waited};
+use super::run::{Phase, Run};
+use crate::support::{Outcome, SECOND};
 
 /// The longest stream.
 const LONGEST: usize = 400_000;
@@ -43,76 +44,69 @@ async fn accept(member: Member, mut listener: StreamListener) {
         // This fails when the node stops.
         let _ = member
             .spawn(|member| async move {
-                drop(read(&member.ledger, stream).await.map(StreamReader::confirm))
+                drop(read(&member.run, stream).await.map(StreamReader::confirm))
             })
             .await;
     }
 }
 
 /// Reads a stream to its end. The caller confirms it.
-pub(super) async fn read(ledger: &Ledger, mut stream: StreamReader) -> Outcome<StreamReader> {
+pub(super) async fn read(run: &Run, mut stream: StreamReader) -> Outcome<StreamReader> {
     let ((number, length), mut read) = (stream.header::<(usize, usize)>()?, Vec::new());
     while let Some(piece) = stream.next().await? {
         read.extend_from_slice(&piece);
     }
     let is_whole = read == content(number, length);
-    ledger.check("streams: an end means all was read", is_whole, || {
+    run.check("streams: an end means all was read", is_whole, || {
         format!("{} of {length} bytes", read.len())
     });
-    ledger.records().streams.confirmed[number] = true;
+    run.records().streams.confirmed[number] = true;
     Ok(stream)
 }
 
 async fn send_some(member: Member) {
-    let (ledger, mut random) = (&member.ledger, member.random("streams"));
+    let (run, mut random) = (&member.run, member.random("streams"));
     while member.rest(&mut random, 6000).await {
         let channel = member.node.channel(["default", "second"][random.below(2)]).unwrap();
         let (to, began) = ((member.peer(&mut random), listener_name()), Instant::now());
         let options = CallOptions::default().channel(channel);
-        let sent = send(ledger, &member.node, to, random.below(100_000), options).await;
-        if ledger.plan.reaches_all() && ledger.has_lasted(&[Phase::Healed], began) {
-            ledger
-                .check("streams: arrive while nothing fails", sent.is_ok(), || format!("{sent:?}"));
+        let sent = send(run, &member.node, to, random.below(100_000), options).await;
+        if run.plan.reaches_all() && run.has_lasted(&[Phase::Healed], began) {
+            run.check("streams: arrive while nothing fails", sent.is_ok(), || format!("{sent:?}"));
         }
     }
 }
 
 pub(super) async fn send(
-    ledger: &Ledger,
+    run: &Run,
     node: &Node,
     to: (NodeId, ProcessName),
     length: usize,
     options: CallOptions,
 ) -> Outcome {
     let number = {
-        let confirmed = &mut ledger.records().streams.confirmed;
+        let confirmed = &mut run.records().streams.confirmed;
         confirmed.push(false);
         confirmed.len() - 1
     };
     let began = Instant::now();
     let opened = node.open_stream(to, &(number, length), options.timeout(5 * SECOND)).await;
-    check_waited(
-        ledger,
-        "streams: opening waits for room",
-        opened.as_ref().err(),
-        began + 5 * SECOND,
-    );
+    check_waited(run, "streams: opening waits for room", opened.as_ref().err(), began + 5 * SECOND);
     let mut stream = opened?;
     stream.write_all(content(number, length)).await?;
     stream.finish().await?;
-    let is_confirmed = ledger.records().streams.confirmed[number];
-    ledger.check("streams: `finish` means confirmed", is_confirmed, || format!("stream {number}"));
+    let is_confirmed = run.records().streams.confirmed[number];
+    run.check("streams: `finish` means confirmed", is_confirmed, || format!("stream {number}"));
     Ok(())
 }
 
 /// Several workers copy long files on one channel.
-pub(super) async fn pool(ledger: &Ledger, from: &Node, to: NodeId) {
+pub(super) async fn pool(run: &Run, from: &Node, to: NodeId) {
     let options = CallOptions::default().channel(from.channel("second").unwrap());
     let worker = async |_| {
         for _ in 0..2 {
-            let sent = send(ledger, from, (to, listener_name()), LONGEST, options).await;
-            ledger
-                .check("streams: arrive while nothing fails", sent.is_ok(), || format!("{sent:?}"));
+            let sent = send(run, from, (to, listener_name()), LONGEST, options).await;
+            run.check("streams: arrive while nothing fails", sent.is_ok(), || format!("{sent:?}"));
         }
     };
     join_all((0..4).map(worker)).await;

@@ -12,17 +12,12 @@ use tokio::join;
 use tokio::time::Instant;
 
 use super::lab::{Clerk, Job, Lab, NEVER_STARTS, Plan, neighbors};
-use super::rooms::name;
-use super::{SECOND, sweep};
-use crate::{MINUTE, pass};
+use super::sweep;
+use crate::support::{MINUTE, SECOND, ms, name, pass};
 
 const QUICK: Job = Job::Work(Duration::ZERO);
 const HANG: Job = Job::Work(Duration::from_secs(86_400));
 const KILLED: KeyedError = KeyedError::Failed(Failure::Exited(ExitReason::Killed));
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
 
 /// Runs a test on so many hosts.
 fn with_lab(hosts: usize, plan: Plan, test: impl AsyncFn(&Lab) + Sync) {

@@ -1,7 +1,6 @@
 //! Hosts whose servers do what each call says, and the book of what they did.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -12,13 +11,12 @@ use partisan_tokio::behaviour::{
     Next, Protocol, ServerProcess, ServerRef,
 };
 use partisan_tokio::{
-    Activation, Contact, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId,
-    Settings, StopCause,
+    Activation, ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
+    StopCause,
 };
 use serde::{Deserialize, Serialize};
 
-use super::rooms::name;
-use crate::{MINUTE, pass};
+use crate::support::{MINUTE, Outcome, contact, name, pass};
 
 /// The server of this key never finishes its start.
 pub(super) const NEVER_STARTS: &str = "never starts";
@@ -135,13 +133,9 @@ impl Lab {
         drop(machines);
     }
 
-    async fn run(
-        self,
-        number: usize,
-        settings: Settings,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn run(self, number: usize, settings: Settings) -> Outcome {
         let node = Node::start(settings).await?;
-        node.discover(vec![Contact::at("h0:9000".parse()?)]).detach();
+        node.discover(vec![contact(0)]).detach();
         let leases = node.leases(LeaseOptions::new(&[name(0)]).length(self.plan.lease)).await?;
         let [workers, clerks] =
             ["workers", "clerks"].map(|kind| KeyedOptions::new(kind).map(self.plan.options));

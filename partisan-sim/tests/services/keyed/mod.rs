@@ -12,10 +12,9 @@ use partisan_sim::tier;
 use partisan_tokio::KeyedError;
 use tokio::time::Instant;
 
-use self::rooms::{LEASE, Ledger, MACHINES, Plan, SINGLETON, name};
-use crate::pass;
+use self::rooms::{LEASE, MACHINES, Plan, SINGLETON, Service};
+use crate::support::{SECOND, name, pass, set_clock_back};
 
-const SECOND: Duration = Duration::from_secs(1);
 const CALM: Plan = Plan {
     has_disks: true,
     keys: 8,
@@ -28,12 +27,13 @@ fn sweep(long: u64) -> Sweep {
     Sweep::new(0..tier::pick(1, long)).once()
 }
 
-/// Checks that all calls since the last look were answered, each within this time.
-fn check_answered(ledger: &Ledger, within: Duration) -> Result<(), String> {
-    let record = ledger.lock();
+/// Checks safety, and that all calls since `forget_outcomes` were answered, each within a second.
+fn check_answered(service: &Service) -> Result<(), String> {
+    service.check()?;
+    let record = service.lock();
     match (record.errors.first(), record.longest) {
         (Some(error), _) => Err(format!("a call failed: {error}")),
-        (None, longest) if longest > within => Err(format!("a call took {longest:?}")),
+        (None, longest) if longest > SECOND => Err(format!("a call took {longest:?}")),
         _ if record.answers == 0 => Err("no call was answered".into()),
         _ => Ok(()),
     }
@@ -42,26 +42,26 @@ fn check_answered(ledger: &Ledger, within: Duration) -> Result<(), String> {
 #[test]
 fn no_key_is_active_twice_and_fencing_numbers_grow_under_all_faults() {
     sweep(5).run(async |simulation: Simulation| {
-        let ledger = Ledger::start(&simulation, CALM).await;
+        let service = Service::start(&simulation, CALM).await;
         simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL).await;
         pass(20 * SECOND).await;
-        ledger.forget_outcomes();
+        service.forget_outcomes();
         pass(3 * SECOND).await;
-        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
+        check_answered(&service)
     });
 }
 
 #[test]
 fn no_key_is_active_twice_and_fencing_numbers_grow_when_machines_are_suspended() {
     sweep(8).run(async |simulation: Simulation| {
-        let ledger = Ledger::start(&simulation, CALM).await;
+        let service = Service::start(&simulation, CALM).await;
         for _ in 0..tier::pick(1, 3) {
             simulation.trouble_with(20 * SECOND, &[], &[ServiceFault::Suspend]).await;
         }
         pass(20 * SECOND).await;
-        ledger.forget_outcomes();
+        service.forget_outcomes();
         pass(3 * SECOND).await;
-        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
+        check_answered(&service)
     });
 }
 
@@ -71,15 +71,14 @@ fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
     sweep(2).run(async |simulation: Simulation| {
         let has_disks = !simulation.seed().is_multiple_of(2);
         let plan = Plan { has_disks, pause: Duration::from_millis(10), ..CALM };
-        let ledger = Ledger::start(&simulation, plan).await;
+        let service = Service::start(&simulation, plan).await;
         for number in 0..MACHINES {
             // Clocks that go back must not matter.
-            let (network, node) = (simulation.network(), name(number).id());
-            network.set_wall_clock(node, network.wall_clock(node) - 60 * SECOND);
+            set_clock_back(&simulation, name(number).id(), 60 * SECOND);
         }
         simulation.restart_in_turn().await;
         pass(SECOND).await;
-        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
+        check_answered(&service)
     });
 }
 
@@ -87,12 +86,12 @@ fn a_rolling_restart_fails_no_request_and_pauses_none_for_a_second() {
 #[test]
 fn a_hand_over_does_not_wait_for_the_requests_that_a_server_has_not_begun() {
     sweep(2).run(async |simulation: Simulation| {
-        let ledger = Ledger::start(&simulation, Plan { keys: 1, ..CALM }).await;
+        let service = Service::start(&simulation, Plan { keys: 1, ..CALM }).await;
         pass(SECOND).await;
-        let (_, owner, _) = ledger.lock().newest["room 0"];
+        let (_, owner, _) = service.lock().newest["room 0"];
         let caller = (0..MACHINES).find(|number| name(*number).id() != owner).unwrap();
-        let rooms = ledger.lock().handles[&caller].clone();
-        let calls = join_all((0..1_600).map(|_| ledger.call(&rooms, "room 0", 20 * SECOND)));
+        let rooms = service.lock().handles[&caller].clone();
+        let calls = join_all((0..1_600).map(|_| service.call(&rooms, "room 0", 20 * SECOND)));
         let stop = async {
             pass(SECOND / 10).await;
             let began = Instant::now();
@@ -101,54 +100,53 @@ fn a_hand_over_does_not_wait_for_the_requests_that_a_server_has_not_begun() {
         };
         let (outcomes, began) = tokio::join!(calls, stop);
         outcomes.into_iter().collect::<Result<(), _>>().map_err(|error| error.to_string())?;
-        let pause = ledger.lock().newest["room 0"].2.duration_since(began);
+        let pause = service.lock().newest["room 0"].2.duration_since(began);
         assert!(pause < SECOND, "{pause:?}");
-        ledger.check()
+        service.check()
     });
 }
 
 #[test]
 fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
     sweep(2).run(async |simulation: Simulation| {
-        let ledger = Ledger::start(&simulation, CALM).await;
+        let service = Service::start(&simulation, CALM).await;
         pass(2 * SECOND + SECOND / 10 * (simulation.seed() % 8) as u32).await;
-        let (_, victim, _) = ledger.lock().newest[SINGLETON];
+        let (_, victim, _) = service.lock().newest[SINGLETON];
         let survivor = (0..MACHINES).find(|number| name(*number).id() != victim).unwrap();
-        let (rooms, killed) = (ledger.lock().handles[&survivor].clone(), Instant::now());
+        let (rooms, killed) = (service.lock().handles[&survivor].clone(), Instant::now());
         simulation.kill(victim);
         // Until the node sees that the connection has broken, a request may be lost in it.
         pass(SECOND / 10).await;
         let keys: Vec<_> = (0..CALM.keys).map(|number| format!("room {number}")).collect();
-        let calls = keys.iter().map(|key| ledger.call(&rooms, key, LEASE + SECOND * 9 / 10));
+        let calls = keys.iter().map(|key| service.call(&rooms, key, LEASE + SECOND * 9 / 10));
         join_all(calls)
             .await
             .into_iter()
             .collect::<Result<(), _>>()
             .map_err(|it| it.to_string())?;
         pass((killed + LEASE + SECOND).duration_since(Instant::now())).await;
-        assert_ne!(ledger.lock().newest[SINGLETON].1, victim, "the singleton runs again");
-        ledger.check()
+        assert_ne!(service.lock().newest[SINGLETON].1, victim, "the singleton runs again");
+        service.check()
     });
 }
 
 #[test]
 fn without_a_majority_calls_say_so_and_numbers_outlast_a_loss_of_power_on_all_voters() {
     sweep(1).run(async |simulation: Simulation| {
-        let ledger = Ledger::start(&simulation, CALM).await;
+        let service = Service::start(&simulation, CALM).await;
         pass(2 * SECOND).await;
         for number in 0..3 {
-            let (network, node) = (simulation.network(), name(number).id());
-            network.set_wall_clock(node, network.wall_clock(node) - 3600 * SECOND);
-            simulation.crash(node);
+            set_clock_back(&simulation, name(number).id(), 3600 * SECOND);
+            simulation.crash(name(number).id());
         }
         pass(20 * SECOND).await;
-        let rooms = ledger.lock().handles[&4].clone();
-        assert_eq!(ledger.call(&rooms, "room 0", SECOND).await, Err(KeyedError::NoMajority));
+        let rooms = service.lock().handles[&4].clone();
+        assert_eq!(service.call(&rooms, "room 0", SECOND).await, Err(KeyedError::NoMajority));
         assert_eq!((rooms.counts().shards(), rooms.counts().servers()), (0, 0));
         (0..3).for_each(|number| simulation.restart(name(number).id()));
         pass(10 * SECOND).await;
-        ledger.forget_outcomes();
+        service.forget_outcomes();
         pass(2 * SECOND).await;
-        ledger.check().and_then(|()| check_answered(&ledger, SECOND))
+        check_answered(&service)
     });
 }

@@ -1,19 +1,17 @@
 //! A service of keyed servers on five machines, and the record of what its servers did.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
 use partisan_tokio::{
-    Activation, Contact, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId, NodeName,
-    Settings,
+    Activation, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
 };
 use tokio::time::Instant;
 
-use crate::pass;
+use crate::support::{Outcome, contact, name, pass};
 
 pub(super) const LEASE: Duration = Duration::from_secs(3);
 /// Each fourth call takes this long, so that moves meet handlers that wait.
@@ -49,12 +47,12 @@ pub(super) struct Record {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ledger(Arc<Mutex<Record>>);
+pub(super) struct Service(Arc<Mutex<Record>>);
 
 #[derive(Debug)]
 pub(super) struct Room {
     activation: Activation,
-    ledger: Ledger,
+    service: Service,
 }
 
 impl Protocol for Room {
@@ -65,7 +63,7 @@ impl Protocol for Room {
 
 impl AsyncServer for Room {
     async fn started(&mut self, cx: &AsyncContext) {
-        let (Activation { key, fence, .. }, mut record) = (&self.activation, self.ledger.lock());
+        let (Activation { key, fence, .. }, mut record) = (&self.activation, self.service.lock());
         let before = record.newest.insert(key.clone(), (*fence, cx.me().node, Instant::now()));
         if before.is_some_and(|(before, ..)| before >= *fence) {
             record.broken.push(format!("`{key}` starts with {fence} after {before:?}"));
@@ -74,8 +72,8 @@ impl AsyncServer for Room {
 
     async fn handle_call(&mut self, request: u64, cx: &AsyncContext) -> u64 {
         self.step();
-        if !self.ledger.lock().executed.insert(request) {
-            self.ledger.lock().broken.push(format!("request {request} runs twice"));
+        if !self.service.lock().executed.insert(request) {
+            self.service.lock().broken.push(format!("request {request} runs twice"));
         }
         if request.is_multiple_of(4) {
             cx.sleep(SLOW_CALL).await;
@@ -87,30 +85,30 @@ impl AsyncServer for Room {
 
 impl Room {
     fn step(&self) {
-        let (Activation { key, fence, .. }, mut record) = (&self.activation, self.ledger.lock());
+        let (Activation { key, fence, .. }, mut record) = (&self.activation, self.service.lock());
         if record.newest[key].0 != *fence {
             record.broken.push(format!("`{key}` works with {fence} after its successor began"));
         }
     }
 }
 
-impl Ledger {
+impl Service {
     pub(super) fn lock(&self) -> MutexGuard<'_, Record> {
         self.0.lock().unwrap()
     }
 
     /// Starts all machines, and waits until their voters vote.
     pub(super) async fn start(simulation: &Simulation, plan: Plan) -> Self {
-        let ledger = Self::default();
+        let service = Self::default();
         for number in 0..MACHINES {
-            let (ledger, world) = (ledger.clone(), simulation.clone());
+            let (service, world) = (service.clone(), simulation.clone());
             let run =
-                move |settings| program(ledger.clone(), world.clone(), plan, number, settings);
+                move |settings| program(service.clone(), world.clone(), plan, number, settings);
             simulation.start(name(number).as_str(), run);
         }
         pass(LEASE + Duration::from_secs(1)).await;
-        ledger.forget_outcomes();
-        ledger
+        service.forget_outcomes();
+        service
     }
 
     pub(super) fn forget_outcomes(&self) {
@@ -148,36 +146,31 @@ impl Ledger {
     }
 }
 
-pub(super) fn name(number: usize) -> NodeName {
-    NodeName::new(&format!("n{number}@h{number}")).unwrap()
-}
-
 async fn program(
-    ledger: Ledger,
+    service: Service,
     simulation: Simulation,
     plan: Plan,
     number: usize,
     mut settings: Settings,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
+) -> Outcome {
     settings.state_dir.take_if(|_| !plan.has_disks);
     let node = Node::start(settings).await?;
-    let contact = |number| Contact::at(format!("h{number}:9000").parse().unwrap());
     node.discover((0..MACHINES).map(contact).collect::<Vec<_>>()).detach();
     let voters = LeaseOptions::new(&[0, 1, 2].map(name)).length(LEASE);
     let options = KeyedOptions::new("rooms")?.idle(Duration::from_secs(2)).keep(SINGLETON)?;
-    let of_rooms = ledger.clone();
+    let of_rooms = service.clone();
     let create = move |activation| {
-        AsyncServerProcess::of_async(Room { activation, ledger: of_rooms.clone() })
+        AsyncServerProcess::of_async(Room { activation, service: of_rooms.clone() })
     };
     // Both fail only if the node is stopped meanwhile.
     let Ok(leases) = node.leases(voters).await else { return Ok(()) };
     let Ok(rooms) = Keyed::start(&leases, options, create).await else { return Ok(()) };
-    ledger.lock().handles.insert(number, rooms.clone());
+    service.lock().handles.insert(number, rooms.clone());
     for turn in (simulation.seed()..).take_while(|_| simulation.is_running(node.id())) {
         pass(plan.pause).await;
         let (key, began) = (format!("room {}", turn % plan.keys), Instant::now());
-        let outcome = ledger.call(&rooms, &key, plan.timeout).await;
-        let mut record = ledger.lock();
+        let outcome = service.call(&rooms, &key, plan.timeout).await;
+        let mut record = service.lock();
         match outcome {
             Ok(()) => record.answers += 1,
             // A real service ends its own requests before it stops its node.

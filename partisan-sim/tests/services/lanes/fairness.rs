@@ -9,7 +9,6 @@ use partisan_proto::config::{ManagerConfig, StaticConfig};
 use partisan_proto::processes::{self, Actor, ActorContext};
 use partisan_proto::wire::Destination;
 use partisan_sim::services::Simulation;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
 use partisan_tokio::{
     Config, DriverConfig, Input, Keyed, KeyedOptions, LeaseOptions, LocalCluster, Node, Overflow,
     ProcessId, ProcessName, SendOptions, SendReliable, SpawnOptions,
@@ -17,8 +16,8 @@ use partisan_tokio::{
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
-use super::{Outcome, QUEUE, pair, run};
-use crate::{MINUTE, pass};
+use super::{QUEUE, pair, run};
+use crate::support::{Constant, MINUTE, Outcome, pass};
 
 /// The speed of the link, in bytes a second.
 const SPEED: u64 = 1_000_000;
@@ -51,19 +50,6 @@ impl Actor for Flood {
     fn handle(&mut self, cx: &mut ActorContext<'_>, _: processes::Input) {
         self.start(cx);
     }
-}
-
-#[derive(Debug)]
-struct Echo;
-
-impl Protocol for Echo {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl AsyncServer for Echo {
-    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
 }
 
 /// Takes all messages. Answers an empty request with a long answer, and any other with an empty one.
@@ -252,10 +238,8 @@ fn a_key_finds_its_owner_beside_any_number_of_waiting_calls() {
                 KeyedOptions::new("echo")?,
             );
             let host = owner.leases(voters).await?;
-            let _host =
-                Keyed::start(&host, options.clone(), |_| AsyncServerProcess::of_async(Echo))
-                    .await?;
-            let keys = Keyed::<Echo>::client(client, options).await?;
+            let _host = Keyed::start(&host, options.clone(), |_| Constant(())).await?;
+            let keys = Keyed::<Constant<()>>::client(client, options).await?;
             pass(5 * PATIENCE).await;
             keys.call_with("first", &(), MINUTE).await?;
             simulation.network().slow(a.id(), b.id(), Some(SPEED));

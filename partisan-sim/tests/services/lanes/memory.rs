@@ -6,8 +6,8 @@ use partisan_tokio::{Overflow, ProcessName, SendOptions, SendReliable, SpawnOpti
 use tokio::io::AsyncWriteExt;
 
 use super::{pair, run};
-use crate::MINUTE;
 use crate::memory::PROBE;
+use crate::support::MINUTE;
 
 /// The buffers of a pair of nodes, and some room for short messages.
 const MEMORY_MAX: usize = 3 << 20;

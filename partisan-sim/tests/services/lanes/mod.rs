@@ -6,15 +6,11 @@ mod memory;
 mod spinning;
 mod waiting;
 
-use std::error::Error;
-
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{DriverConfig, LocalCluster, Node};
 
-use crate::MINUTE;
-
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+use crate::support::{MINUTE, Outcome};
 
 /// The limit of the queue of a lane, in bytes.
 const QUEUE: usize = 64 << 10;

@@ -10,8 +10,8 @@ use partisan_tokio::{
 };
 use tokio::io::AsyncWriteExt;
 
-use super::{Outcome, pair, run};
-use crate::MINUTE;
+use super::{pair, run};
+use crate::support::{MINUTE, Outcome};
 
 /// Whether a loop over `operation` gives way within 5,000 rounds.
 async fn yields(mut operation: impl AsyncFnMut()) -> bool {

@@ -7,14 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use partisan_proto::HandlerName;
-use partisan_tokio::{Config, LocalCluster, Node, Overflow, ProcessId, SendOptions, SpawnOptions};
+use partisan_tokio::{Config, Node, Overflow, ProcessId, SendOptions, SpawnOptions};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::{Outcome, QUEUE, pair, run};
-use crate::{MINUTE, pass};
+use super::{QUEUE, pair, run};
+use crate::support::{MINUTE, Outcome, SECOND, cluster_with, pass};
 
-const SECOND: Duration = Duration::from_secs(1);
 const SENDERS: usize = 100;
 
 /// Sends one message in a task of its own, which returns how often it was polled.
@@ -112,9 +111,7 @@ fn broadcasts_keep_their_pace_with_two_handlers_in_turn() {
         let mut config = Config::default();
         config.broadcast.cache.messages = 4096;
         config.broadcast.handlers.insert(HandlerName::new("other")?, Default::default());
-        let cluster = LocalCluster::builder(2).config(config).driver(simulation.driver());
-        let cluster = cluster.start().await?;
-        cluster.join_all(MINUTE).await?;
+        let cluster = cluster_with(&simulation, 2, config).await?;
         let (a, b) = (cluster.node(0), cluster.node(1));
         let mut heard = b.broadcasts("other", Overflow::Wait)?;
         a.broadcast("default", &()).await?;

@@ -8,13 +8,12 @@ use futures_util::future::join_all;
 use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Protocol};
-use partisan_tokio::{Failure, Keyed, KeyedError, KeyedOptions, LeaseOptions};
+use partisan_tokio::{Keyed, KeyedError, KeyedOptions, LeaseOptions};
 use tokio::time::Instant;
 
-use super::{Load, MILLISECOND, Outcome, dropped_after, sweep};
-use crate::{cluster, pass};
+use super::{Load, Outcome, dropped_after, sweep};
+use crate::support::{MILLISECOND, SECOND, cluster, pass};
 
-const SECOND: Duration = Duration::from_secs(1);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The calls that the hot key can answer in a second.
 const CAPACITY: u32 = 50;
@@ -80,14 +79,7 @@ impl Client {
         *calls += 1;
         let key = if nested == 0 { "hot".into() } else { (*calls % 1_000).to_string() };
         let keys = self.keys.clone();
-        async move {
-            match keys.call_with(&key, &nested, timeout).await.unwrap_or_else(Err) {
-                Ok(()) => Outcome::Answered,
-                Err(KeyedError::Failed(Failure::Overloaded)) => Outcome::Refused,
-                Err(KeyedError::Timeout) => Outcome::TimedOut,
-                Err(error) => panic!("{error}"),
-            }
-        }
+        async move { keys.call_with(&key, &nested, timeout).await.unwrap_or_else(Err).into() }
     }
 }
 

@@ -1,39 +1,21 @@
 //! What the expiry of calls must not touch.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::behaviour::{
-    ActorContext, AsyncContext, AsyncServer, Event, GenStatem, Initial, Protocol, Transition,
-};
+use partisan_tokio::behaviour::{ActorContext, Event, GenStatem, Initial, Protocol, Transition};
 use partisan_tokio::{ExitReason, TopicEvent};
 
-use super::{Load, MILLISECOND, TIMEOUT, sweep};
-use crate::{cluster, pass};
-
-#[derive(Debug)]
-struct Clerk;
-
-impl Protocol for Clerk {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl AsyncServer for Clerk {
-    async fn handle_call(&mut self, (): (), cx: &AsyncContext) {
-        cx.sleep(50 * MILLISECOND).await;
-    }
-}
+use super::{Load, TIMEOUT, sweep};
+use crate::support::{Clerk, MILLISECOND, Outcome, cluster, pass};
 
 #[test]
 fn an_overloaded_server_takes_a_request_to_stop() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
         for node in [cluster.node(0), cluster.node(1)] {
-            let server = cluster.node(0).start_async_server(Clerk).await?;
+            let server = cluster.node(0).start_async_server(Clerk(50 * MILLISECOND)).await?;
             let (server, caller) = (node.server::<Clerk>(server.reference().clone()), server);
             let call = move || {
                 let caller = caller.clone();
@@ -46,7 +28,7 @@ fn an_overloaded_server_takes_a_request_to_stop() {
             pass(2 * TIMEOUT).await;
             assert!(server.call(&()).await.is_err());
         }
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     });
 }
 
@@ -97,7 +79,7 @@ fn a_postponed_call_that_was_answered_comes_again() {
         machine.cast(&()).await;
         pass(TIMEOUT).await;
         assert_eq!(count.load(Relaxed), 2);
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     });
 }
 
@@ -111,6 +93,6 @@ fn an_expired_call_to_a_subscriber_ends_no_subscription() {
         let publish = async { (pass(TIMEOUT).await, topic.publish(&7).await).1 };
         let (event, published) = tokio::join!(biased; subscriber.recv(), publish);
         assert_eq!((event, published), (Some(TopicEvent::Message(7)), Ok(())));
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     });
 }

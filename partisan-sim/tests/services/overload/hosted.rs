@@ -14,7 +14,8 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Contact, Signal};
 use partisan_tokio::RequestError;
 
-use super::{MILLISECOND, TIMEOUT, Tally};
+use super::{TIMEOUT, Tally};
+use crate::support::MILLISECOND;
 
 /// Needs 10 ms for each call. As a state machine it postpones the other calls meanwhile.
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@ use partisan_proto::processes::call::ServerKind;
 use partisan_sim::services::Simulation;
 use partisan_tokio::{CallOptions, Input, Node, Process, SpawnOptions};
 
-use super::{MILLISECOND, TIMEOUT, sweep};
-use crate::{cluster, pass};
+use super::{TIMEOUT, sweep};
+use crate::support::{MILLISECOND, cluster, pass};
 
 /// Leaves three requests in a mailbox whose callers have gone, and one whose caller waits.
 async fn leave_requests(caller: &Node, server: &Process) -> impl Sized + use<> {

@@ -11,17 +11,15 @@ use partisan_sim::services::Simulation;
 use partisan_sim::{Scenario, tier};
 use partisan_tokio::{CallOptions, Failure, LocalCluster};
 
-use super::{Load, MILLISECOND, Outcome, TIMEOUT, dropped_after, sweep};
-use crate::{MINUTE, pass};
+use super::{Load, Outcome, TIMEOUT, dropped_after, sweep};
+use crate::support::{MILLISECOND, MINUTE, cluster_with, pass};
 
 const CAPACITY: u32 = 50;
 static LONG: [u8; 10_000] = [7; 10_000];
 
 /// Node 1 has a function whose answer is long if its argument is empty.
 async fn slow_link(simulation: &Simulation, config: Config) -> LocalCluster {
-    let builder = LocalCluster::builder(2).config(config).driver(simulation.driver());
-    let cluster = builder.start().await.unwrap();
-    cluster.join_all(MINUTE).await.unwrap();
+    let cluster = cluster_with(simulation, 2, config).await.unwrap();
     let answer =
         async |asked: Bytes| Ok(Bytes::from_static(if asked.is_empty() { &LONG } else { b"" }));
     cluster.node(1).register_function_bytes("f", answer).unwrap();

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
-use partisan_tokio::{CallError, Failure, RequestError};
+use partisan_tokio::{CallError, Failure, KeyedError, RequestError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
-const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// How calls have ended.
 #[derive(Clone, Copy, Debug, Default)]
@@ -109,6 +108,17 @@ impl<T> From<Result<T, RequestError>> for Outcome {
             Ok(_) => Self::Answered,
             Err(RequestError::Call(CallError::Failed(Failure::Overloaded))) => Self::Refused,
             Err(RequestError::Call(CallError::Timeout)) => Self::TimedOut,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+impl From<Result<(), KeyedError>> for Outcome {
+    fn from(result: Result<(), KeyedError>) -> Self {
+        match result {
+            Ok(()) => Self::Answered,
+            Err(KeyedError::Failed(Failure::Overloaded)) => Self::Refused,
+            Err(KeyedError::Timeout) => Self::TimedOut,
             Err(error) => panic!("{error}"),
         }
     }

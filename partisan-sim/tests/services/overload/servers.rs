@@ -9,13 +9,11 @@ use partisan_proto::processes::call::ServerKind;
 use partisan_sim::services::Simulation;
 use partisan_sim::tier;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
-use partisan_tokio::{
-    Failure, Input, Keyed, KeyedError, KeyedOptions, LeaseOptions, Node, ProcessId,
-};
+use partisan_tokio::{Input, Keyed, KeyedOptions, LeaseOptions, Node, ProcessId};
 use tokio::time::Instant;
 
-use super::{Load, MILLISECOND, Outcome, TIMEOUT, sweep};
-use crate::{cluster, pass};
+use super::{Load, Outcome, TIMEOUT, sweep};
+use crate::support::{MILLISECOND, cluster, pass};
 
 const CAPACITY: u32 = 100;
 
@@ -145,14 +143,7 @@ fn a_key_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
         front.call("hot", &()).await.unwrap();
         let call = move || {
             let front = front.clone();
-            async move {
-                match front.call_with("hot", &(), TIMEOUT).await {
-                    Ok(()) => Outcome::Answered,
-                    Err(KeyedError::Failed(Failure::Overloaded)) => Outcome::Refused,
-                    Err(KeyedError::Timeout) => Outcome::TimedOut,
-                    Err(error) => panic!("{error}"),
-                }
-            }
+            async move { front.call_with("hot", &(), TIMEOUT).await.into() }
         };
         slow.check_rushes(call).await;
         assert!(cluster.node(1).counters().protocol.calls.refused(ServerKind::Keyed) > 0);

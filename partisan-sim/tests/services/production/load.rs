@@ -10,8 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::service::{Request, Service, key, scatter};
-use super::{SECOND, ms};
-use crate::pass;
+use crate::support::{SECOND, ms, pass};
 
 /// How callers behave.
 #[derive(Clone, Copy, Debug)]

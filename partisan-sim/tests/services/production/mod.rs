@@ -28,26 +28,21 @@ use partisan_sim::tier;
 use tokio::join;
 
 use self::load::{Callers, Calls};
-use self::service::{Request, Service, Shape, name, scatter};
-use crate::{pass, range};
+use self::service::{Request, Service, Shape, scatter};
+use crate::ledger::{self, Ledger};
+use crate::support::{SECOND, ms, name, pass, range};
 
-const SECOND: Duration = Duration::from_secs(1);
-
-const fn ms(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
-
-/// One run, and the promises that it has broken so far.
+/// The service of one run, and what its seed has drawn.
 struct Run {
     service: Service,
     /// Whether the grace covers all final writes of a host, as the manual advises.
     is_grace_sized: bool,
     spike_callers: Callers,
-    violations: Vec<String>,
+    ledger: Ledger,
 }
 
 impl Run {
-    async fn start(simulation: &Simulation) -> Self {
+    async fn start(simulation: &Simulation, ledger: Ledger) -> Self {
         let mut draws = (0..).map(|number| scatter(simulation.seed() * 100 + number) as usize);
         let mut pick = |choices: &[u64]| choices[draws.next().unwrap() % choices.len()];
         let keys = if simulation.seed() % 5 == 4 { 10_000 } else { pick(&[500, 1_000, 3_000]) };
@@ -74,20 +69,12 @@ impl Run {
             ..Callers::DEFAULT
         };
         let service = Service::start(simulation, shape).await;
-        Self { service, is_grace_sized, spike_callers, violations: Vec::new() }
+        Self { service, is_grace_sized, spike_callers, ledger }
     }
 
-    fn check(&mut self, phase: &str, outcome: Result<(), String>) {
-        self.violations.extend(outcome.err().map(|error| format!("{phase}: {error}")));
-    }
-
-    fn demand(&mut self, phase: &str, holds: bool, violation: String) {
-        self.check(phase, holds.then_some(()).ok_or(violation));
-    }
-
-    fn check_writes(&mut self, phase: &str, excused: usize) {
+    fn check_writes(&self, promise: &'static str, excused: usize) {
         let lost = std::mem::take(&mut self.service.state().lost_writes);
-        self.demand(phase, lost <= excused, format!("{lost} final writes were lost"));
+        self.ledger.check(promise, lost <= excused, || format!("{lost} final writes were lost"));
     }
 
     /// Keeps up ordinary traffic, well below capacity, until `until` completes.
@@ -105,18 +92,20 @@ impl Run {
     }
 
     /// More callers than the database can serve retry until each account has got a deposit.
-    async fn cold_start(&mut self) {
-        let service = self.service.clone();
+    async fn cold_start(&self) {
+        let service = &self.service;
         let keys = service.shape.keys;
         let callers = Callers { retries: 100, ..Callers::DEFAULT };
         let concurrency = 6 * service.shape.capacity();
-        let calls = callers.call_each(&service, 0..keys, Request::Deposit, concurrency).await;
-        self.check("cold start", calls.check());
+        let calls = callers.call_each(service, 0..keys, Request::Deposit, concurrency).await;
+        self.ledger.check_ok("cold start: no call fails", calls.check());
         let starts = service.state().starts;
-        self.demand("cold start", starts == keys, format!("{starts} starts for {keys} keys"));
+        self.ledger.check("cold start: each key starts once", starts == keys, || {
+            format!("{starts} starts for {keys} keys")
+        });
     }
 
-    async fn spike(&mut self) {
+    async fn spike(&self) {
         let shape = &self.service.shape;
         let capacity = shape.capacity();
         let choose = |random| (random % shape.keys, Request::Query);
@@ -127,75 +116,72 @@ impl Run {
             self.traffic(pass(10 * SECOND)).await
         });
         let share = spike.goodput(0..20) / capacity as f64;
-        self.demand("spike", share >= 0.8, format!("{share:.2} of the capacity was answered"));
-        self.check("recovery", afterwards.after(Callers::DEFAULT.timeout).check());
+        self.ledger.check("spike: the service does useful work", share >= 0.8, || {
+            format!("{share:.2} of the capacity was answered")
+        });
+        let recovery = afterwards.after(Callers::DEFAULT.timeout).check();
+        self.ledger.check_ok("spike: calls succeed one timeout after it", recovery);
     }
 
-    async fn rebalance(&mut self) {
-        let service = self.service.clone();
+    async fn rebalance(&self) {
+        let service = &self.service;
         let reminder = Request::Remind(30 * SECOND);
-        let calls = Callers::DEFAULT.call_each(&service, 0..service.shape.keys / 10, reminder, 20);
-        self.check("timers", calls.await.check());
+        let calls = Callers::DEFAULT.call_each(service, 0..service.shape.keys / 10, reminder, 20);
+        self.ledger.check_ok("timers: are set", calls.await.check());
 
         let join = async {
             service.add(service.shape.hosts);
             pass(3 * SECOND).await;
             service.await_none(KeyedCounts::moving).await;
         };
-        self.check("join", self.traffic(join).await.check());
-        self.check_writes("join", 0);
+        self.ledger.check_ok("join: no call fails", self.traffic(join).await.check());
+        self.check_writes("join: no write is lost", 0);
 
-        self.check("drain", self.traffic(service.drain(2)).await.check());
-        self.check_writes("drain", 0);
+        self.ledger.check_ok("drain: no call fails", self.traffic(service.drain(2)).await.check());
+        self.check_writes("drain: no write is lost", 0);
 
         let shutdown = service.simulation.stop(name(1).id());
-        self.check("shutdown", self.traffic(shutdown).await.check());
-        let killed = service.counts(1).killed();
-        self.check_writes("shutdown", if self.is_grace_sized { 0 } else { killed });
+        self.ledger.check_ok("shutdown: no call fails", self.traffic(shutdown).await.check());
+        let excused = if self.is_grace_sized { 0 } else { service.counts(1).killed() };
+        self.check_writes("shutdown: no write is lost", excused);
     }
 
-    async fn go_idle(&mut self) {
-        let service = self.service.clone();
+    async fn go_idle(&self) {
+        let service = &self.service;
         service.await_none(KeyedCounts::servers).await;
-        self.check_writes("idleness", 0);
+        self.check_writes("idleness: no write is lost", 0);
         let state = service.state();
         let dropped = state.reminders.len();
-        self.demand("timers", dropped == 0, format!("{dropped} never fired"));
+        self.ledger.check("timers: all fire", dropped == 0, || format!("{dropped} never fired"));
         let is_wrong = |(key, deposits): &(&String, &u64)| {
             !state.unsaved.contains(*key) && state.balances.get(*key) != Some(deposits)
         };
         let wrong = state.confirmed.iter().filter(is_wrong).count();
-        self.demand("audit", wrong == 0, format!("{wrong} balances are wrong"));
+        self.ledger.check("audit: all balances are right", wrong == 0, || {
+            format!("{wrong} balances are wrong")
+        });
     }
 }
 
 #[test]
 fn a_service_of_real_size_keeps_its_promises() {
-    // Violations are collected, because the sweep would replay a failed run of this size for minutes.
-    let violations = std::sync::Mutex::new(Vec::new());
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 5..8));
-    let sweep = Sweep::new(seeds).once().deadline(7_200 * SECOND);
-    sweep.run(async |simulation: Simulation| {
-        let mut run = Run::start(&simulation).await;
+    ledger::sweep(Sweep::new(seeds).deadline(7_200 * SECOND), async |simulation, ledger| {
+        let run = Run::start(&simulation, ledger).await;
+        let Shape { hosts, keys, query, latency, .. } = *run.service.shape;
+        println!(
+            "seed {}: {hosts} hosts {latency:?} apart, {keys} keys, {} queries of {query:?} a second, \
+             sized grace: {}, {:?}",
+            simulation.seed(),
+            run.service.shape.capacity(),
+            run.is_grace_sized,
+            run.spike_callers,
+        );
         run.cold_start().await;
         run.spike().await;
         run.rebalance().await;
         run.go_idle().await;
         run.service.close();
-        let Shape { hosts, keys, query, latency, .. } = *run.service.shape;
-        let summary = format!(
-            "seed {}: {hosts} hosts {latency:?} apart, {keys} keys, {} queries of {query:?} a second, \
-             sized grace: {}, {:?}; violations: {:?}",
-            simulation.seed(),
-            run.service.shape.capacity(),
-            run.is_grace_sized,
-            run.spike_callers,
-            run.violations,
-        );
-        println!("{summary}");
-        violations.lock().unwrap().extend((!run.violations.is_empty()).then_some(summary));
-        Ok::<_, String>(())
+        Ok(())
     });
-    let violations = violations.into_inner().unwrap();
-    assert!(violations.is_empty(), "{}", violations.join("\n"));
 }

@@ -1,18 +1,17 @@
 //! One scene for each rule of admission control, and for each kind of work that it must leave alone.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use partisan_proto::processes::keyed::KeyedCounts;
-use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::services::Sweep;
 use partisan_sim::tier;
 use tokio::join;
 use tokio::time::Instant;
 
 use super::load::Callers;
-use super::service::{Request, Service, Shape, name, scatter};
-use super::{SECOND, ms};
-use crate::{MINUTE, pass};
+use super::service::{Request, Service, Shape, scatter};
+use crate::ledger;
+use crate::support::{MINUTE, SECOND, ms, name, pass};
 
 const CALLERS: Callers = Callers::DEFAULT;
 const PATIENT: Callers = Callers { timeout: MINUTE, ..CALLERS };
@@ -29,15 +28,13 @@ fn large(shape: &Shape, scene: impl AsyncFn(&Service) -> Outcome + Sync) {
 }
 
 fn small(shape: &Shape, scene: impl AsyncFn(&Service) -> Outcome + Sync) {
-    let failures = Mutex::new(Vec::new());
-    Sweep::new(0..1).once().run(async |simulation: Simulation| {
+    ledger::sweep(Sweep::new(0..1), async |simulation, ledger| {
         let service = Service::start(&simulation, shape.clone()).await;
         let outcome = scene(&service).await;
-        failures.lock().unwrap().extend(outcome.err().map(|error| (simulation.seed(), error)));
+        ledger.check_ok("the scene", outcome.map_err(|error| format!("{error}; {shape:?}")));
         service.close();
-        Outcome::Ok(())
+        Ok(())
     });
-    assert_eq!(failures.into_inner().unwrap(), [], "{shape:?}");
 }
 
 fn demand(holds: bool, violation: String) -> Outcome {

@@ -1,7 +1,6 @@
 //! The service under test: accounts that share one database.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -10,15 +9,13 @@ use partisan_proto::processes::keyed::KeyedCounts;
 use partisan_sim::services::Simulation;
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
-    Activation, Contact, ExitReason, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, NodeName,
-    Settings,
+    Activation, ExitReason, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::{SECOND, ms};
-use crate::pass;
+use crate::support::{Outcome, SECOND, contact, ms, name, pass};
 
 /// The machine that only calls. The first three hosts are the voters.
 const CLIENT: usize = 99;
@@ -178,14 +175,9 @@ impl Service {
         pass(query - jitter + ms(deviation)).await;
     }
 
-    async fn run(
-        self,
-        machine: usize,
-        settings: Settings,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn run(self, machine: usize, settings: Settings) -> Outcome {
         let node = Node::start(settings).await?;
-        let contacts = ["h0:9000", "h1:9000"].map(|it| Contact::at(it.parse().unwrap()));
-        node.discover(contacts.to_vec()).detach();
+        node.discover(vec![contact(0), contact(1)]).detach();
         let options = self.shape.options.clone();
         let accounts = if machine == CLIENT {
             Keyed::client(&node, options).await?
@@ -221,10 +213,7 @@ impl Protocol for Account {
 }
 
 impl AsyncServer for Account {
-    async fn before_start(
-        &mut self,
-        cx: &AsyncContext,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn before_start(&mut self, cx: &AsyncContext) -> Outcome {
         self.service.state().starts += 1;
         self.service.query().await;
         let state = self.service.state();
@@ -290,10 +279,6 @@ impl fmt::Debug for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.key)
     }
-}
-
-pub(super) fn name(machine: usize) -> NodeName {
-    NodeName::new(&format!("n{machine}@h{machine}")).unwrap()
 }
 
 pub(super) fn key(number: u64) -> String {

@@ -3,7 +3,6 @@
 mod one_thread;
 mod service;
 
-use std::error::Error;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -11,20 +10,14 @@ use partisan_proto::config::{HyParViewConfig, ManagerConfig};
 use partisan_proto::processes::keyed::SHARDS;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
-use partisan_tokio::{Config, KeyedError, LeaseError, LocalCluster, Process, SpawnOptions};
+use partisan_tokio::{Config, KeyedError, LeaseError, SpawnOptions};
 use tokio::time::Instant;
 
-use self::service::{KEYS, SECOND, Service, kind};
-use crate::{MINUTE, pass};
-
-type Outcome = Result<(), Box<dyn Error>>;
+use self::service::{KEYS, Service, kind};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, cluster_with, idle, pass};
 
 fn sweep() -> Sweep {
     Sweep::new(0..tier::pick(1, 5)).once().deadline(MINUTE)
-}
-
-async fn idle(mut process: Process) {
-    while process.receive().await.is_some() {}
 }
 
 #[test]
@@ -101,9 +94,7 @@ fn no_manager_keeps_a_node_that_has_retired() {
     for manager in [ManagerConfig::default(), HyParViewConfig::default().into()] {
         sweep().run(async |simulation: Simulation| -> Outcome {
             let config = Config { manager: manager.clone(), ..Config::default() };
-            let cluster = LocalCluster::builder(3).config(config).driver(simulation.driver());
-            let cluster = cluster.start().await?;
-            cluster.join_all(MINUTE).await?;
+            let cluster = cluster_with(&simulation, 3, config).await?;
             cluster.node(2).retire().await?;
             Ok(cluster.await_members(&[0, 1], SECOND).await?)
         });
@@ -113,7 +104,7 @@ fn no_manager_keeps_a_node_that_has_retired() {
 #[test]
 fn a_process_that_only_has_the_name_of_a_router_does_not_keep_a_node_from_stopping() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let cluster = crate::cluster(&simulation, 2).await?;
+        let cluster = cluster(&simulation, 2).await?;
         let options = SpawnOptions::default().name(kind().router_name().clone());
         cluster.node(1).spawn_with(options, idle).await?;
         cluster.node(1).retire().await?;

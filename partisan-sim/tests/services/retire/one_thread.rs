@@ -11,7 +11,8 @@ use partisan_proto::{Answer, Command, Contact, NodeName};
 use partisan_sim::world::{World, WorldOptions, node_name};
 use partisan_tokio::behaviour::AsyncServerProcess;
 
-use super::service::{LEASE, Room, SECOND, kind};
+use super::service::{LEASE, Room, kind};
+use crate::support::SECOND;
 
 /// The number of the node on which the one server has started last.
 #[derive(Clone, Default)]

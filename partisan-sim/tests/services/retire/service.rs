@@ -11,9 +11,8 @@ use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, P
 use partisan_tokio::{Keyed, KeyedError, KeyedOptions, LeaseOptions, Leases, LocalCluster, NodeId};
 use tokio::time::Instant;
 
-use crate::{cluster, pass};
+use crate::support::{SECOND, cluster, pass};
 
-pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const LEASE: Duration = Duration::from_secs(6);
 pub(super) const KEYS: usize = 24;
 

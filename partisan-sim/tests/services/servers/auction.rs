@@ -1,13 +1,14 @@
 //! A server as its author writes it: with a database that blocks, a deadline, and a call to another key.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Messages, Protocol, spawn_blocking};
 use partisan_tokio::{Activation, ExitReason, Keyed, KeyedError, StopCause, self_describing};
 use tokio::sync::Mutex;
+
+use crate::support::Outcome;
 
 self_describing! {
     #[derive(Debug)]
@@ -61,10 +62,7 @@ impl Protocol for Auction {
 }
 
 impl AsyncServer for Auction {
-    async fn before_start(
-        &mut self,
-        cx: &AsyncContext,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn before_start(&mut self, cx: &AsyncContext) -> Outcome {
         let (database, key) = (Arc::clone(&self.database), self.activation.key.clone());
         let load = move || match key.as_str() {
             "broken" => Err("the disk is full"),

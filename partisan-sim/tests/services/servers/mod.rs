@@ -4,7 +4,6 @@ mod auction;
 mod receivers;
 mod unit;
 
-use std::error::Error;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
@@ -16,12 +15,9 @@ use partisan_tokio::{
 };
 
 use self::auction::{Ask, Auction, Auctions, Database, Wallets, bid};
-use crate::{MINUTE, cluster, pass};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, pass, set_clock_back};
 
-const SECOND: Duration = Duration::from_secs(1);
 const IDLE: Duration = Duration::from_secs(6);
-
-type Outcome = Result<(), Box<dyn Error>>;
 
 /// Node 0 hosts the auctions. Node 1 calls them, and knows only their messages.
 struct House {
@@ -33,7 +29,7 @@ struct House {
 }
 
 impl House {
-    async fn start(simulation: &Simulation) -> Result<Self, Box<dyn Error>> {
+    async fn start(simulation: &Simulation) -> Outcome<Self> {
         let cluster = cluster(simulation, 2).await?;
         let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(3 * SECOND);
         let (leases, database) = (cluster.node(0).leases(voters).await?, Database::default());
@@ -63,7 +59,7 @@ fn a_timer_keeps_its_server_and_is_not_early_by_the_clock_of_its_machine() {
         network.set_wall_clock(node.id(), network.wall_clock(node.id()) + 600 * MINUTE);
         let closes_at = time_of_day(&simulation, node) + 20 * SECOND;
         house.client.call("vase", &Ask::Open { closes_at }).await??;
-        network.set_wall_clock(node.id(), network.wall_clock(node.id()) - 10 * SECOND);
+        set_clock_back(&simulation, node.id(), 10 * SECOND);
         pass(29 * SECOND).await;
         assert_eq!((house.closed_at("vase").await, house.host.counts().servers()), (None, 1));
         pass(IDLE).await;

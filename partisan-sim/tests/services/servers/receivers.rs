@@ -1,7 +1,5 @@
 //! Whatever receives is a `Stream`, and wakes its task.
 
-use std::error::Error;
-
 use futures_util::{Stream, StreamExt};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_tokio::process::{Input, NodeChange};
@@ -11,8 +9,7 @@ use partisan_tokio::{
 };
 use tokio::task::JoinHandle;
 
-use super::SECOND;
-use crate::{cluster, pass};
+use crate::support::{Outcome, SECOND, cluster, pass};
 
 /// Reads a stream to its end in a task that nothing else wakes.
 fn collect<T: Send + 'static>(
@@ -65,6 +62,6 @@ fn each_receiver_is_a_stream_that_ends_with_its_node() {
         assert!(matches!(nodes.await?[..], [NodeChange::Down { .. }]));
         assert_eq!(streams.await?[0].header::<String>()?, "header");
         assert!(matches!(events.await?[..], [NodeEvent::Notification(_), ..]));
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     });
 }

@@ -11,9 +11,8 @@ use partisan_tokio::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::SECOND;
 use super::auction::{Ask, Auction, Database, Wallets, bid};
-use crate::{MINUTE, pass};
+use crate::support::{MINUTE, SECOND, pass};
 
 fn auction(activation: Activation, database: &Database) -> Auction {
     let wallets = Wallets::fake(|user, amount| match user {

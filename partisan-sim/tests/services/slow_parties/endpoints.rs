@@ -18,7 +18,7 @@ use partisan_proto::processes::topics::{
 use partisan_proto::types::write_behind;
 use partisan_proto::{ChannelId, Command, Contact, ProcessId, ProcessName, Serial, Target};
 
-use super::SECOND;
+use crate::support::SECOND;
 
 /// The first bytes of a message between topic servers.
 const TOPIC_MARK: [u8; 8] = [0xFF, b't', b'n', 1, 0x9D, 0xC4, 0xE7, 0xB1];

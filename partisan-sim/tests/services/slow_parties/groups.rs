@@ -4,8 +4,8 @@ use partisan_tokio::{Group, Node, Process, SendOptions, SpawnOptions};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::{MILLISECOND, SECOND, growth_of_traffic, run};
-use crate::pass;
+use super::{growth_of_traffic, run};
+use crate::support::{MILLISECOND, SECOND, pass};
 
 async fn member(node: &Node, mailbox: usize) -> Process {
     let process = node.attach(SpawnOptions::default().mailbox(mailbox, 1 << 30)).await.unwrap();

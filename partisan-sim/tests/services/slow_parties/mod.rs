@@ -4,20 +4,12 @@ mod endpoints;
 mod groups;
 mod topics;
 
-use std::error::Error;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
-use partisan_tokio::{Config, DriverConfig, LocalCluster, NetworkEvent, SimulatedNetwork};
+use partisan_tokio::{Config, DriverConfig, LocalCluster, SimulatedNetwork};
 use tokio::runtime::Builder;
 
-use crate::{MINUTE, pass};
-
-const MILLISECOND: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-
-type Outcome = Result<(), Box<dyn Error>>;
+use crate::support::{MINUTE, Outcome, SECOND, count_bytes, join_as_tree, pass};
 
 /// Runs a test in virtual time, with a full mesh whose queues are small.
 fn run(nodes: usize, test: impl AsyncFnOnce(SimulatedNetwork, LocalCluster) -> Outcome) {
@@ -45,10 +37,7 @@ fn run_with(
         if is_mesh {
             cluster.join_all(MINUTE).await.unwrap();
         } else {
-            for node in 1..nodes {
-                cluster.node(node).join(cluster.contact(node / 2)).await.unwrap();
-                pass(SECOND).await;
-            }
+            join_as_tree(&cluster, nodes, SECOND).await.unwrap();
         }
         tokio::time::timeout(10 * MINUTE, test(network, cluster)).await.unwrap().unwrap();
     });
@@ -56,13 +45,7 @@ fn run_with(
 
 /// How many times the traffic of the worst second after `fault` exceeds that of a second before it.
 async fn growth_of_traffic(network: &SimulatedNetwork, fault: impl FnOnce()) -> usize {
-    let bytes = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&bytes);
-    network.observe(move |_, event| {
-        if let NetworkEvent::Sent { data, .. } = event {
-            counted.fetch_add(data.len(), Ordering::Relaxed);
-        }
-    });
+    let bytes = count_bytes(network);
     pass(SECOND).await;
     let (before, mut worst) = (bytes.swap(0, Ordering::Relaxed), 0);
     fault();

@@ -3,19 +3,16 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_proto::processes::topics::{
     MAX_WAITING, NODE_PATIENCE, TopicCall, TopicName, TopicReply, TopicServer,
 };
 use partisan_tokio::TopicEvent::{Gap, Message, Missed};
-use partisan_tokio::{
-    ChannelId, Config, Input, Node, SpawnOptions, Subscriber, TopicEvent, WhenFull,
-};
+use partisan_tokio::{ChannelId, Input, Node, SpawnOptions, Subscriber, TopicEvent, WhenFull};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::{MILLISECOND, SECOND, growth_of_traffic, run, run_with};
-use crate::{MINUTE, pass};
+use super::{growth_of_traffic, run, run_with};
+use crate::support::{MILLISECOND, MINUTE, SECOND, partial_view, pass};
 
 /// A number, and some bytes.
 type Publication = (u64, String);
@@ -137,9 +134,7 @@ fn publishers_wait_for_a_frozen_node_if_one_of_its_subscribers_chose_that() {
 #[test]
 fn publishers_wait_for_a_subscriber_on_a_node_that_is_no_neighbor() {
     for sender in [Sender::Task, Sender::Server] {
-        let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
-        let on_demand = OnDemandConfig { idle: 100 * MILLISECOND, ..OnDemandConfig::enabled() };
-        run_with(Config { manager, on_demand, ..Config::default() }, 10, async |_, cluster| {
+        run_with(partial_view(100 * MILLISECOND), 10, async |_, cluster| {
             for node in cluster.nodes() {
                 node.topic::<Publication>("t").await?;
             }

@@ -1,6 +1,5 @@
 //! The effects of one step of an actor, and its end. `tests/tests/it/drivers` compares the drivers.
 
-use std::error::Error;
 use std::fmt;
 use std::pin::pin;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use partisan_tokio::{ExitReason, SpawnOptions};
 use tokio::time::{Instant, timeout};
 
 use crate::memory::PROBE;
-use crate::{MINUTE, cluster, pass};
+use crate::support::{MINUTE, Outcome, cluster, pass};
 
 /// An actor that calls a closure for each input.
 struct OnInput<F>(F);
@@ -36,7 +35,7 @@ fn on_input(step: impl FnMut(&mut ActorContext<'_>) + Send) -> impl Actor {
     OnInput(step)
 }
 
-fn run(test: impl AsyncFn(Simulation) -> Result<(), Box<dyn Error>> + Sync) {
+fn run(test: impl AsyncFn(Simulation) -> Outcome + Sync) {
     Sweep::new(0..2).once().run(|simulation| test(simulation));
 }
 

@@ -2,17 +2,15 @@
 
 mod service;
 
-use std::error::Error;
 use std::time::Duration;
 
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{Contact, HealthError, LeaseError, LeaseOptions, LeaseStatus, SpawnOptions};
 
-use self::service::{LENGTH, Service, name, voters};
-use crate::{MINUTE, pass};
+use self::service::{LENGTH, Service, voters};
+use crate::support::{MINUTE, Outcome, SECOND, cluster, name, pass, set_clock_back};
 
-const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn sweep(long: u64) -> Sweep {
@@ -28,8 +26,7 @@ fn in_turn(service: &Service, machines: usize) -> Vec<usize> {
 /// Follows the manual. Each clock is set back, so that only the voters can carry the fencing numbers.
 async fn change(service: &Service, machines: &[usize], from: &LeaseOptions, to: &LeaseOptions) {
     for number in machines {
-        let (network, node) = (service.simulation.network(), name(*number).id());
-        network.set_wall_clock(node, network.wall_clock(node) - HOUR);
+        set_clock_back(&service.simulation, name(*number).id(), HOUR);
     }
     service.roll(machines, &to.clone().previous(from.clone())).await;
     pass(LENGTH).await;
@@ -87,7 +84,7 @@ fn a_voter_that_is_gone_for_good_is_replaced() {
 #[test]
 fn a_voter_that_was_away_frees_a_vote_that_was_given_back() {
     sweep(4).run(async |simulation: Simulation| {
-        let cluster = crate::cluster(&simulation, 3).await?;
+        let cluster = cluster(&simulation, 3).await?;
         let [holder, other, away] = [0, 1, 2].map(|number| cluster.node(number));
         let names = [holder.name(), other.name(), away.name()];
         let options = LeaseOptions::new(&names).length(MINUTE);
@@ -107,7 +104,7 @@ fn a_voter_that_was_away_frees_a_vote_that_was_given_back() {
         other.shutdown().await;
         let second = holder.attach(SpawnOptions::default()).await?;
         leases.hold("writer", second.id()).await?;
-        Ok::<_, Box<dyn Error>>(())
+        Outcome::Ok(())
     });
 }
 

@@ -1,19 +1,16 @@
 //! A service whose machines compete for one lease and call keys, with options that a test changes.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
 use partisan_tokio::{
-    Contact, Keyed, KeyedOptions, LeaseOptions, Leases, Node, NodeName, Process, ProcessId,
-    Settings,
+    Keyed, KeyedOptions, LeaseOptions, Leases, Node, Process, ProcessId, Settings,
 };
 use tokio::time::Instant;
 
-use crate::pass;
+use crate::support::{Constant, Outcome, contact, name, pass};
 
 pub(super) const LENGTH: Duration = Duration::from_secs(2);
 const STEP: Duration = Duration::from_millis(250);
@@ -36,19 +33,6 @@ pub(super) struct Record {
 pub(super) struct Service {
     pub(super) simulation: Simulation,
     record: Arc<Mutex<Record>>,
-}
-
-#[derive(Debug)]
-struct Room;
-
-impl Protocol for Room {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl AsyncServer for Room {
-    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
 }
 
 impl Service {
@@ -119,22 +103,16 @@ impl Service {
         }
     }
 
-    async fn program(
-        self,
-        number: usize,
-        settings: Settings,
-    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+    async fn program(self, number: usize, settings: Settings) -> Outcome {
         let node = Node::start(settings).await?;
         let (options, mut machines) = {
             let record = self.record();
             (record.options[&number].clone(), record.options.keys().copied().collect::<Vec<_>>())
         };
         let leases = node.leases(options).await?;
-        let create = |_| AsyncServerProcess::of_async(Room);
-        let rooms = Keyed::<Room>::start(&leases, KeyedOptions::new("rooms")?, create).await?;
+        let rooms = Keyed::start(&leases, KeyedOptions::new("rooms")?, |_| Constant(())).await?;
         machines.retain(|it| *it != number && self.simulation.is_running(name(*it).id()));
         if !machines.is_empty() {
-            let contact = |number| Contact::at(format!("h{number}:9000").parse().unwrap());
             node.discover(machines.into_iter().map(contact).collect::<Vec<_>>()).detach();
         }
         let service = self.clone();
@@ -181,10 +159,6 @@ impl Service {
             _ = lease.release().await;
         }
     }
-}
-
-pub(super) fn name(number: usize) -> NodeName {
-    NodeName::new(&format!("n{number}@h{number}")).unwrap()
 }
 
 pub(super) fn voters(numbers: &[usize]) -> LeaseOptions {

@@ -1,21 +1,20 @@
 //! The service under test: nodes that call keys, publish, subscribe and announce their presence.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use partisan_sim::services::Simulation;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
-    Contact, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, ProcessId, Settings, SpawnOptions,
+    Keyed, KeyedOptions, LeaseOptions, Node, NodeId, ProcessId, Settings, SpawnOptions,
 };
 use tokio::join;
 use tokio::time::{Instant, timeout};
 
-use super::ledger::Ledger;
-use super::plan::{Plan, VOTERS, name};
-use crate::{MINUTE, pass};
+use super::history::History;
+use super::plan::{Plan, VOTERS};
+use crate::ledger::Ledger;
+use crate::support::{Constant, MINUTE, Outcome, contact, name, pass};
 
 /// The topic to which all nodes subscribe.
 pub(super) const NEWS: &str = "news";
@@ -24,13 +23,12 @@ pub(super) const TEAMS: [&str; 5] = ["red", "green", "blue", "black", "white"];
 const PRESENCE: &str = "online";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
-
-/// The machines and their ledger. Clones share them.
+/// The machines and their history. Clones share them.
 #[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) plan: Plan,
-    ledger: Arc<Mutex<Ledger>>,
+    pub(super) ledger: Ledger,
+    history: Arc<Mutex<History>>,
     members: Arc<Mutex<BTreeMap<usize, Arc<Member>>>>,
 }
 
@@ -39,23 +37,21 @@ pub(super) struct Member {
     pub(super) number: usize,
     pub(super) node: Node,
     pub(super) publishing: tokio::sync::Mutex<()>,
-    rooms: Keyed<Room>,
+    /// Each answers with the number of its host.
+    rooms: Keyed<Constant<usize>>,
     participant: ProcessId,
 }
 
-/// Answers with the number of its host.
-#[derive(Debug)]
-struct Room(usize);
-
 impl Cluster {
-    pub(super) fn new(simulation: &Simulation) -> Self {
+    pub(super) fn new(simulation: &Simulation, ledger: Ledger) -> Self {
         let plan = Plan::draw(simulation.seed());
         _ = simulation.network().clone().latency(plan.latency * 9 / 10, plan.latency);
-        Self { plan, ledger: Arc::new(Mutex::new(Ledger::new())), members: Arc::default() }
+        let history = Arc::new(Mutex::new(History::new(ledger.clone())));
+        Self { plan, ledger, history, members: Arc::default() }
     }
 
-    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap()
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap()
     }
 
     pub(super) fn members(&self) -> MutexGuard<'_, BTreeMap<usize, Arc<Member>>> {
@@ -78,12 +74,11 @@ impl Cluster {
 
     pub(super) async fn await_service(&self, number: usize) {
         let deadline = Instant::now() + MINUTE;
-        while !self.members().contains_key(&number) {
-            if Instant::now() > deadline {
-                return self.ledger().report("not in service", format!("n{number}"));
-            }
+        let is_serving = || self.members().contains_key(&number);
+        while !is_serving() && Instant::now() <= deadline {
             pass(POLL_INTERVAL).await;
         }
+        self.ledger.check("nodes: come into service", is_serving(), || format!("n{number}"));
     }
 
     /// Gives a node no more work and lets it finish the rest, as a load balancer does.
@@ -97,35 +92,35 @@ impl Cluster {
 
     /// Returns the host that has answered.
     pub(super) async fn call(&self, caller: &Member, key: usize) -> Option<usize> {
-        let began = self.ledger().now();
+        let began = self.ledger.now();
         let reply = caller.rooms.call(&key.to_string(), &()).await;
-        self.ledger().on_reply(caller.number, key, began, &reply);
+        self.history().on_reply(caller.number, key, began, &reply);
         reply.ok()
     }
 
     pub(super) async fn publish(&self, number: usize, node: &Node, topic: &str) {
         let publish = async {
             let handle = node.topic::<usize>(topic).await?;
-            let message = self.ledger().on_publish(number, topic);
+            let message = self.history().on_publish(number, topic);
             Ok(handle.publish(&message).await?)
         };
-        self.demand("failed publication", number, publish).await;
+        self.demand("topics: `publish` succeeds", number, publish).await;
     }
 
     /// The subscription lasts as long as the node.
     pub(super) async fn subscribe(&self, number: usize, node: &Node, topic: &str) {
         let subscribe = async {
             let mut subscriber = node.topic::<usize>(topic).await?.subscribe().await?;
-            let index = self.ledger().on_subscribed(number, topic);
+            let index = self.history().on_subscribed(number, topic);
             let cluster = self.clone();
             tokio::spawn(async move {
                 while let Some(event) = subscriber.recv().await {
-                    cluster.ledger().on_topic_event(index, &event);
+                    cluster.history().on_topic_event(index, &event);
                 }
             });
             Ok(())
         };
-        self.demand("failed subscription", number, subscribe).await;
+        self.demand("topics: `subscribe` succeeds", number, subscribe).await;
     }
 
     /// Checks the presence and the sessions of every node in service.
@@ -143,26 +138,25 @@ impl Cluster {
             };
             let mut peers: BTreeSet<_> = node.connections().iter().map(|it| it.peer).collect();
             peers.retain(|peer| is_bounded(peer) && !node.is_connected(*peer));
-            self.ledger().check_sessions(number, peers.len(), self.plan.max_sessions);
+            self.history().check_sessions(number, peers.len(), self.plan.max_sessions);
             let read = async {
                 let listed = node.group(PRESENCE).await?.processes().await?;
-                self.ledger().check_presence(participant, &listed.into_iter().collect());
+                self.history().check_presence(participant, &listed.into_iter().collect());
                 Ok(())
             };
-            self.demand("failed read", number, read).await;
+            self.demand("presence: a read succeeds", number, read).await;
         }
     }
 
-    /// Reports an operation that fails or hangs.
+    /// Checks the promise that an operation neither fails nor hangs.
     pub(super) async fn demand(
         &self,
-        kind: &'static str,
+        promise: &'static str,
         number: usize,
         operation: impl Future<Output = Outcome>,
     ) {
-        if let Err(error) = timeout(MINUTE, operation).await.unwrap_or_else(|it| Err(it.into())) {
-            self.ledger().report(kind, format!("n{number}: {error}"));
-        }
+        let outcome = timeout(MINUTE, operation).await.unwrap_or_else(|it| Err(it.into()));
+        self.ledger.check_ok(promise, outcome.map_err(|error| format!("n{number}: {error}")));
     }
 
     fn start<T>(&self, simulation: &Simulation, number: usize, program: fn(Self, usize, Node) -> T)
@@ -174,11 +168,10 @@ impl Cluster {
             let cluster = cluster.clone();
             async move {
                 let node = Node::start(cluster.plan.apply(number, settings)).await?;
-                let contact = |voter| Contact::at(format!("h{voter}:9000").parse().unwrap());
                 node.discover((0..VOTERS).map(contact).collect::<Vec<_>>()).detach();
-                if let Err(error) = program(cluster.clone(), number, node).await {
-                    cluster.ledger().report("failed program", format!("n{number}: {error}"));
-                }
+                let outcome = program(cluster.clone(), number, node).await;
+                let outcome = outcome.map_err(|error| format!("n{number}: {error}"));
+                cluster.ledger.check_ok("nodes: no program fails", outcome);
                 Outcome::Ok(())
             }
         });
@@ -189,7 +182,7 @@ impl Cluster {
         let rooms = if self.plan.is_host(number) {
             let voters: Vec<_> = (0..VOTERS).map(name).collect();
             let leases = node.leases(LeaseOptions::new(&voters)).await?;
-            Keyed::start(&leases, options, move |_| Room(number)).await?
+            Keyed::start(&leases, options, move |_| Constant(number)).await?
         } else {
             Keyed::client(&node, options).await?
         };
@@ -197,7 +190,7 @@ impl Cluster {
         let process = node.attach(SpawnOptions::default()).await?;
         let participant = process.id();
         node.group(PRESENCE).await?.join_with(participant, &number).await?;
-        self.ledger().on_present(number, participant);
+        self.history().on_present(number, participant);
         self.subscribe(number, &node, NEWS).await;
         self.subscribe(number, &node, TEAMS[number % TEAMS.len()]).await;
         let publishing = tokio::sync::Mutex::new(());
@@ -214,19 +207,7 @@ impl Cluster {
         }
         let read = async { node.group(PRESENCE).await?.count().await };
         let (count, ()) = join!(read, self.publish(number, node, TEAMS[number % TEAMS.len()]));
-        self.ledger().check_first_read(number, count?);
+        self.history().check_first_read(number, count?);
         Ok(())
-    }
-}
-
-impl Protocol for Room {
-    type Call = ();
-    type Reply = usize;
-    type Cast = Never;
-}
-
-impl AsyncServer for Room {
-    async fn handle_call(&mut self, (): (), _: &AsyncContext) -> usize {
-        self.0
     }
 }

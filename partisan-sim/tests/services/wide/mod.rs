@@ -11,7 +11,7 @@
 //!   read of a ready node is not empty.
 //! - A node keeps to `max_sessions`, and a publisher does not reopen its sessions again and again.
 //!
-//! A run prints every kind of violation with its count, and the first one after each event. Every
+//! The test prints how often each promise was checked, and its first violation after each event. Every
 //! fifth seed has the greatest size. `PARTISAN_SIM_NODES=10..11` sets the size and keeps the rest of
 //! the plan. In the quick tier, five nodes only join and subscribe.
 //!
@@ -21,12 +21,12 @@
 //! ```
 
 mod cluster;
-mod ledger;
+mod history;
 mod plan;
 
 use std::cell::RefCell;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -38,11 +38,11 @@ use partisan_sim::tier;
 use tokio::join;
 
 use self::cluster::{Cluster, Member, NEWS, TEAMS};
-use self::ledger::{MAX_DELAY, MAX_RECOVERY};
-use self::plan::{VOTERS, name, pick};
-use crate::{MINUTE, pass, range};
+use self::history::{MAX_DELAY, MAX_RECOVERY};
+use self::plan::{VOTERS, pick};
+use crate::ledger;
+use crate::support::{MINUTE, SECOND, name, pass, range};
 
-const SECOND: Duration = Duration::from_secs(1);
 /// The time between two operations of the whole cluster.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The time between the publications of a burst, which therefore spans a dial.
@@ -81,7 +81,7 @@ impl Run {
             self.with_traffic(self.subscribe()).await;
         }
         pass(MAX_DELAY).await;
-        self.cluster.ledger().check_deliveries();
+        self.cluster.history().check_deliveries();
     }
 
     async fn change_gracefully(&self) {
@@ -112,7 +112,7 @@ impl Run {
             let topic = format!("room {number}");
             let subscriber = self.any_member();
             self.cluster.subscribe(subscriber.number, &subscriber.node, &topic).await;
-            // The ledger orders by time.
+            // The history orders by time.
             pass(Duration::from_millis(1)).await;
             self.burst(&self.any_member(), &topic, 2).await;
         };
@@ -137,7 +137,7 @@ impl Run {
         for number in numbers {
             self.cluster.withdraw(number).await;
             self.note(format!("n{number} restarts"));
-            self.cluster.ledger().on_departure(number);
+            self.cluster.history().on_departure(number);
             self.simulation.stop(name(number).id()).await;
             self.simulation.restart(name(number).id());
             self.cluster.await_service(number).await;
@@ -162,11 +162,11 @@ impl Run {
 
     async fn depart(&self, number: usize) {
         let Some(node) = self.cluster.withdraw(number).await else { return };
-        self.cluster.ledger().on_departure(number);
+        self.cluster.history().on_departure(number);
         if self.below(2) == 0 {
             self.note(format!("n{number} retires"));
             let retire = async { Ok(node.retire().await?) };
-            self.cluster.demand("failed retirement", number, retire).await;
+            self.cluster.demand("nodes: `retire` succeeds", number, retire).await;
         } else {
             self.note(format!("n{number} shuts down for good"));
         }
@@ -183,11 +183,10 @@ impl Run {
         let before = opened();
         self.burst(&publisher, NEWS, 60).await;
         let sessions = opened() - before;
-        if sessions > 2 * self.cluster.plan.nodes {
-            self.cluster
-                .ledger()
-                .report("thrashing", format!("n{number} opened {sessions} sessions"));
-        }
+        let is_calm = sessions <= 2 * self.cluster.plan.nodes;
+        self.cluster.ledger.check("sessions: a publisher does not thrash", is_calm, || {
+            format!("n{number} opened {sessions} sessions")
+        });
     }
 
     /// A fifth of the nodes die at once. At most one is a voter, so a quorum survives.
@@ -204,7 +203,7 @@ impl Run {
         }
         self.with_traffic(async {
             pass(2 * SECOND).await;
-            self.cluster.ledger().on_outage(&victims);
+            self.cluster.history().on_outage(&victims);
             for victim in victims {
                 if self.cluster.plan.is_outage_silent {
                     self.simulation.crash(name(victim).id());
@@ -284,7 +283,7 @@ impl Run {
     }
 
     fn note(&self, event: impl Into<String>) {
-        self.cluster.ledger().note(event);
+        self.cluster.ledger.note(event);
     }
 }
 
@@ -309,21 +308,15 @@ async fn repeat_during(
 
 #[test]
 fn a_wide_cluster_keeps_its_promises() {
-    // Failures are collected, because the sweep would stop at the first seed and replay it.
-    let failed = Mutex::new(Vec::new());
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, LIGHT_SEEDS));
-    Sweep::new(seeds).once().deadline(120 * MINUTE).run(async |simulation: Simulation| {
+    ledger::sweep(Sweep::new(seeds).deadline(120 * MINUTE), async |simulation, ledger| {
         let seed = simulation.seed();
-        let cluster = Cluster::new(&simulation);
+        let cluster = Cluster::new(&simulation, ledger);
+        println!("seed {seed}: {:?}", cluster.plan);
         let random = RefCell::new(Stream::new(seed, Label::Work, 0));
         let run = Run { simulation, cluster: cluster.clone(), random };
         repeat_during(run.play(), 2 * SECOND, async || cluster.inspect().await).await;
         cluster.members().clear();
-        let ledger = cluster.ledger();
-        print!("seed {seed}: {:?}\n{ledger}", cluster.plan);
-        failed.lock().unwrap().extend(ledger.has_violations().then_some(seed));
-        Ok::<_, String>(())
+        Ok(())
     });
-    let failed = failed.into_inner().unwrap();
-    assert!(failed.is_empty(), "the seeds {failed:?} have violations");
 }

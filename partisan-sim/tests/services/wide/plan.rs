@@ -8,9 +8,9 @@ use partisan_proto::config::{
 };
 use partisan_sim::draw::{Label, Stream};
 use partisan_sim::tier;
-use partisan_tokio::{NodeName, Settings};
+use partisan_tokio::Settings;
 
-use crate::range;
+use crate::support::range;
 
 /// The first nodes are the voters, the contacts of all nodes, and the servers of client-server.
 pub(super) const VOTERS: usize = 3;
@@ -82,10 +82,6 @@ impl Plan {
         };
         settings
     }
-}
-
-pub(super) fn name(number: usize) -> NodeName {
-    NodeName::new(&format!("n{number}@h{number}")).unwrap()
 }
 
 pub(super) fn pick<T: Copy>(random: &mut Stream, choices: &[T]) -> T {

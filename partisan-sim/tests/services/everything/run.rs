@@ -1,6 +1,5 @@
-//! What the nodes of a run did and saw, and which promises were broken.
+//! The phase of a run, and what its nodes did and saw.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
@@ -10,6 +9,7 @@ use tokio::time::Instant;
 
 use super::plan::Plan;
 use super::{changes, keys, leases, messages, names, servers, streams};
+use crate::ledger::Ledger;
 
 /// What happens to the cluster. Promises of safety hold in every phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,22 +30,14 @@ pub(super) enum Phase {
     Over,
 }
 
-/// How one promise fared in a run.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Tally {
-    pub(super) checks: u64,
-    /// The first violation.
-    pub(super) violation: Option<String>,
-}
-
 /// What all nodes of a run share with the test.
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub(super) struct Run {
     pub(super) simulation: Simulation,
     pub(super) plan: Plan,
     phase: Mutex<(Phase, Instant)>,
     has_faults_begun: AtomicBool,
-    promises: Mutex<BTreeMap<&'static str, Tally>>,
+    ledger: Ledger,
     records: Mutex<Records>,
 }
 
@@ -65,11 +57,16 @@ pub(super) struct Records {
     pub(super) streams: streams::Record,
 }
 
-impl Ledger {
-    pub(super) fn new(simulation: Simulation, plan: Plan) -> Self {
-        let phase = Mutex::new((Phase::Unsettled, Instant::now()));
-        let (has_faults_begun, promises, records) = Default::default();
-        Self { simulation, plan, phase, has_faults_begun, promises, records }
+impl Run {
+    pub(super) fn new(simulation: Simulation, plan: Plan, ledger: Ledger) -> Self {
+        Self {
+            simulation,
+            plan,
+            phase: Mutex::new((Phase::Unsettled, Instant::now())),
+            has_faults_begun: AtomicBool::new(false),
+            ledger,
+            records: Mutex::default(),
+        }
     }
 
     pub(super) fn records(&self) -> MutexGuard<'_, Records> {
@@ -78,6 +75,7 @@ impl Ledger {
 
     pub(super) fn enter(&self, phase: Phase) {
         *self.phase.lock().unwrap() = (phase, Instant::now());
+        self.ledger.note(format!("{phase:?}"));
     }
 
     pub(super) fn begin_faults(&self) {
@@ -113,17 +111,7 @@ impl Ledger {
         holds: bool,
         violation: impl FnOnce() -> String,
     ) {
-        let mut promises = self.promises.lock().unwrap();
-        let tally = promises.entry(promise).or_default();
-        tally.checks += 1;
-        if !holds && tally.violation.is_none() {
-            let (at, phase) = (self.simulation.elapsed(), self.phase());
-            tally.violation = Some(format!("at {at:?} ({phase:?}): {}", violation()));
-        }
-    }
-
-    pub(super) fn promises(&self) -> BTreeMap<&'static str, Tally> {
-        self.promises.lock().unwrap().clone()
+        self.ledger.check(promise, holds, violation);
     }
 
     /// The nodes that run now.
