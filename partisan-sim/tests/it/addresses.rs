@@ -24,14 +24,7 @@ fn world() -> World {
 }
 
 #[test]
-fn all_lanes_to_a_node_without_an_address_use_the_address_of_the_join() {
-    let mut world = world();
-    world.join(0, 1);
-    assert!(world.run_until(|world| world.is_connected(0, 1), SOON));
-}
-
-#[test]
-fn a_node_without_an_address_is_dialed_again_at_the_address_of_the_join() {
+fn all_lanes_to_a_node_without_an_address_are_dialed_and_redialed_at_the_address_of_the_join() {
     let mut world = world();
     world.join(0, 1);
     assert!(world.run_until(|world| world.is_connected(0, 1), SOON));

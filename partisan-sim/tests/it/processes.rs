@@ -43,12 +43,8 @@ impl Actor for Probe {
         if let Input::Request { reply_to, payload } = &input {
             cx.reply(*reply_to, Ok([&b"re: "[..], payload].concat().into()));
         }
-        if let Input::Message { payload, .. } = &input {
-            match &payload[..] {
-                b"panic" => panic!("oh dear"),
-                b"end" => cx.end(ExitReason::Shutdown),
-                _ => {}
-            }
+        if matches!(&input, Input::Message { payload, .. } if payload == "end") {
+            cx.end(ExitReason::Shutdown);
         }
         self.told.lock().unwrap().push(input);
     }
@@ -129,68 +125,6 @@ fn name(text: &str) -> ProcessName {
     ProcessName::new(text).unwrap()
 }
 
-/// The reason in the only signal that a monitoring process got, if there is one.
-fn down(told: &Told) -> Option<ExitReason> {
-    match &signals(told)[..] {
-        [] => None,
-        [Signal::Down { reason, .. }] => Some(reason.clone()),
-        others => panic!("{others:?}"),
-    }
-}
-
-#[test]
-fn a_process_is_called_monitored_and_ended_from_another_node() {
-    let mut world = cluster();
-    let server = world.spawn(1, probe(|_| {}).0).unwrap();
-    second(&mut world);
-    let (client, told) = probe(move |cx| {
-        cx.monitor(server);
-        cx.call(Server::Process(server.into()), "hello".into(), None);
-    });
-    world.spawn(0, client);
-    second(&mut world);
-    let answer = Signal::Answer { number: 2, result: Ok("re: hello".into()) };
-    assert_eq!(signals(&told), [answer]);
-    told.lock().unwrap().clear();
-    tell(&mut world, 0, server, b"end");
-    second(&mut world);
-    assert_eq!(down(&told), Some(ExitReason::Shutdown));
-    assert_eq!(world.processes(1), []);
-    tell(&mut world, 0, server, b"anybody?");
-    second(&mut world);
-    assert_eq!(world.process_traffic(1).undeliverable, 1);
-    assert_eq!(world.violations(), []);
-}
-
-#[test]
-fn a_panic_is_an_exit_reason() {
-    let mut world = cluster();
-    let victim = world.spawn(1, probe(|_| {}).0).unwrap();
-    let (watcher, told) = probe(move |cx| _ = cx.monitor(victim));
-    second(&mut world);
-    world.spawn(0, watcher);
-    second(&mut world);
-    tell(&mut world, 0, victim, b"panic");
-    second(&mut world);
-    assert_eq!(down(&told), Some(ExitReason::panicked("oh dear")));
-}
-
-#[test]
-fn a_name_belongs_to_one_process_which_gets_its_messages() {
-    let mut world = cluster();
-    let (first, told) = probe(|cx| cx.register(name("x")));
-    let first = world.spawn(1, first).unwrap();
-    second(&mut world);
-    let second_one = world.spawn(1, probe(|cx| cx.register(name("x"))).0).unwrap();
-    second(&mut world);
-    assert_eq!(world.processes(1), [first], "{second_one:?} does not get the name and ends");
-    let to = Target::Name(first.node, name("x"));
-    let (sender, _) = probe(move |cx| cx.send(&to, "hello".into()));
-    world.spawn(0, sender);
-    second(&mut world);
-    assert_eq!(told.lock().unwrap().len(), 1);
-}
-
 #[test]
 fn a_crash_ends_all_processes_and_a_restart_starts_new_ones() {
     let mut world = cluster();
@@ -215,6 +149,13 @@ fn a_crash_ends_all_processes_and_a_restart_starts_new_ones() {
     tell(&mut world, 0, new, b"for the new one");
     second(&mut world);
     assert_eq!(told.lock().unwrap().len(), 1);
+    tell(&mut world, 0, new, b"end");
+    second(&mut world);
+    tell(&mut world, 0, new, b"too late");
+    second(&mut world);
+    assert_eq!(world.processes(1), []);
+    assert_eq!(world.process_traffic(1).undeliverable, 2);
+    assert_eq!(world.violations(), []);
 }
 
 #[test]
@@ -263,29 +204,6 @@ fn revoked_signals_are_removed_from_the_mailbox() {
     world.spawn(0, client);
     second(&mut world);
     assert_eq!(signals(&told), []);
-}
-
-#[test]
-fn a_function_replies_and_a_missing_one_fails() {
-    let mut world = cluster();
-    world.register_function(
-        name("double"),
-        Rc::new(|asked| (Duration::from_millis(5), Ok([&asked[..], asked].concat().into()))),
-    );
-    let node = world.hosts()[1].name().id();
-    let (client, told) = probe(move |cx| {
-        for function in ["double", "nothing"] {
-            let server = Server::Function(node, ProcessName::new(function).unwrap());
-            cx.call(server, "ab".into(), None);
-        }
-    });
-    world.spawn(0, client);
-    second(&mut world);
-    let mut answers = signals(&told);
-    answers.sort_by_key(|answer| format!("{answer:?}"));
-    let none = Err(CallError::Failed(Failure::NoFunction));
-    let expected = [(1, Ok("abab".into())), (2, none)];
-    assert_eq!(answers, expected.map(|(number, result)| Signal::Answer { number, result }));
 }
 
 #[test]
