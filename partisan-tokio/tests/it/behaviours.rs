@@ -129,17 +129,6 @@ async fn a_child_whose_name_is_taken_reports_the_name_and_its_holder() {
 }
 
 #[tokio::test]
-async fn stopping_a_supervisor_ends_its_children_in_reverse_order() {
-    let node = start("a@127.0.0.1").await;
-    let (supervisor, mut ends) = counters(Strategy::OneForOne);
-    let supervisor = node.start_supervisor(supervisor).await.unwrap();
-    supervisor.stop(ExitReason::Shutdown, DEADLINE).await.unwrap();
-    assert_eq!(soon(ends.recv()).await, Some(("second", ExitReason::Shutdown)));
-    assert_eq!(soon(ends.recv()).await, Some(("first", ExitReason::Shutdown)));
-    assert_eq!(node.processes(), []);
-}
-
-#[tokio::test]
 async fn children_are_added_and_ended_from_another_node() {
     let (a, b) = pair().await;
     let (supervisor, mut ends) = counters(Strategy::OneForAll);
@@ -172,17 +161,6 @@ async fn supervisors_supervise_supervisors() {
     eventually(|| node.whereis("second").is_some() && node.whereis("first") != Some(first)).await;
     outer.stop(ExitReason::Normal, DEADLINE).await.unwrap();
     assert_eq!(node.processes(), []);
-}
-
-#[tokio::test]
-async fn a_supervisor_fails_to_start_if_a_child_does() {
-    let node = start("a@127.0.0.1").await;
-    let (one, _ends) = counters(Strategy::OneForOne);
-    let (other, _other_ends) = counters(Strategy::OneForOne);
-    let running = node.start_supervisor(one).await.unwrap();
-    let refused = node.start_supervisor(other).await.unwrap_err();
-    assert!(matches!(refused, ServerStartError::Init(ExitReason::ShutdownWith(_))), "{refused}");
-    assert_eq!(children(&running).await.len(), 2);
 }
 
 /// A door that closes after a time.

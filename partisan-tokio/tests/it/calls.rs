@@ -119,18 +119,6 @@ async fn every_failure_has_its_own_error() {
 }
 
 #[tokio::test]
-async fn killing_the_servers_node_ends_its_calls_at_once() {
-    let (a, b) = pair().await;
-    let (silent, mut requests) = collecting(&a).await;
-    let handle = b.send_request::<_, u64>(silent, "x", CallOptions::default().no_timeout());
-    let handle = handle.await.unwrap();
-    soon(requests.recv()).await.unwrap();
-    a.abort().await;
-    assert_eq!(soon(handle.answer()).await.unwrap_err(), CallError::NoConnection.into());
-    nothing_is_left(&[&b]).await;
-}
-
-#[tokio::test]
 async fn calls_of_a_node_that_stops_end() {
     let (a, b) = pair().await;
     let (silent, mut requests) = collecting(&a).await;

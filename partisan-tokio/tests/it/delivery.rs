@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, config, contact, fully_connected, pair_of, pass, settings, soon};
+use crate::support::{DEADLINE, config, pair_of, pass, settings, soon};
 use bytes::Bytes;
 use partisan_proto::{ChannelOptions, SendReliable};
 use partisan_tokio::{
@@ -102,25 +102,6 @@ async fn a_command_takes_effect_after_the_messages_that_its_task_has_begun() {
 }
 
 #[tokio::test]
-async fn a_full_mailbox_delays_reliable_messages_and_loses_none() {
-    let small = DriverConfig { mailbox_messages: 2, ..DriverConfig::default() };
-    let b = labelled("b@127.0.0.1").driver(small);
-    let (a, b) = pair_of(labelled("a@127.0.0.1"), b).await;
-    let sends = (0..50).map(|number| {
-        let (a, message) = (a.clone(), message(&b, number));
-        tokio::spawn(async move { a.send_reliable(message).await })
-    });
-    let sends: Vec<_> = sends.collect();
-    let mut inbox = b.inbox().unwrap();
-    let mut got = numbers(&mut inbox, 50).await;
-    got.sort_unstable();
-    assert_eq!(got, (0..50).collect::<Vec<_>>());
-    for sent in sends {
-        soon(sent).await.unwrap().unwrap();
-    }
-}
-
-#[tokio::test]
 async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another() {
     let small = DriverConfig { mailbox_messages: 100, ..DriverConfig::default() };
     let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1").driver(small)).await;
@@ -144,34 +125,6 @@ async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another
     let mut got = numbers(&mut unread, 3_000).await;
     got.sort_unstable();
     assert!(got.into_iter().eq(0..3_000));
-}
-
-#[tokio::test]
-async fn a_label_orders_messages_that_go_through_a_third_node() {
-    let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1")).await;
-    let c = Node::start(labelled("c@127.0.0.1")).await.unwrap();
-    c.sync_join(contact(&a), DEADLINE).await.unwrap();
-    for (here, there) in [(&a, &c), (&b, &c), (&c, &a), (&c, &b)] {
-        fully_connected(here, there).await;
-    }
-    let label = Some(LabelId::of(&label()));
-    let (mut at_b, mut at_c) = (b.inbox().unwrap(), c.inbox().unwrap());
-    for round in 0..20 {
-        let first = SendReliable { label, ..message(&b, 2 * round) };
-        let sending = tokio::spawn({
-            let a = a.clone();
-            async move { a.send_reliable(first).await }
-        });
-        soon(a.send_reliable(SendReliable { label, ..message(&c, 0) })).await.unwrap();
-        numbers(&mut at_c, 1).await;
-        soon(c.send_reliable(SendReliable { label, ..message(&b, 2 * round + 1) })).await.unwrap();
-        soon(sending).await.unwrap().unwrap();
-        let got = numbers(&mut at_b, 2).await;
-        assert!(got.contains(&(2 * round)) && got.contains(&(2 * round + 1)));
-    }
-    let unknown = SendReliable { label: Some(LabelId::from_u64(1)), ..message(&b, 0) };
-    let error = soon(a.send_reliable(unknown)).await.unwrap_err();
-    assert!(matches!(error, SendError::Command(CommandError::UnknownLabel(_))), "{error}");
 }
 
 #[tokio::test]

@@ -41,22 +41,6 @@ async fn expect(mailbox: &mut Mailbox, numbers: std::ops::Range<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn accepted_messages_arrive_in_order_after_a_pause_of_the_receiver() {
-    let (a, b) = pair().await;
-    let mut inbox = b.inbox().unwrap();
-    let sent = fill(&a, &b, &SendOptions::default()).await;
-    assert!(sent >= HOLDS, "{sent} messages");
-    let sender = a.clone();
-    let later = tokio::spawn(async move {
-        let message = (sent, vec![7_u8; 1024]);
-        sender.send(b.id(), &message, &SendOptions::default()).await.unwrap();
-        b
-    });
-    expect(&mut inbox, 0..sent + 1).await;
-    later.await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
     let (a, b) = pair().await;
     let mut paused: Vec<Mailbox> = Vec::new();

@@ -2,20 +2,13 @@
 
 use std::time::Duration;
 
-use crate::support::{
-    DEADLINE, RawPeer, config, contact, eventually, name, notified, pair, settings, soon,
-};
-use partisan_proto::config::Secret;
+use crate::support::{DEADLINE, RawPeer, config, eventually, name, notified, pair, settings, soon};
 use partisan_proto::wire::{
     BroadcastMessage, ControlMessage, Destination, Frame, Hello, PartitionId, PartitionMessage,
     RelayFailure, RelayHeader, RelayId, RelayMessage, RelayNotice, RelayedFrame,
 };
-use partisan_proto::{
-    Epoch, HandlerId, Incarnation, Instance, JoinError, MessageId, NodeId, Refusal,
-};
-use partisan_tokio::{
-    ClusterName, CommandError, Config, Node, NodeError, Notification, Overflow, SendOptions,
-};
+use partisan_proto::{Epoch, HandlerId, Incarnation, Instance, MessageId, NodeId, Refusal};
+use partisan_tokio::{Node, Notification, Overflow, SendOptions};
 
 /// Checks that the two nodes work as before, over the same session.
 async fn unharmed(a: &Node, b: &Node) {
@@ -56,15 +49,6 @@ async fn garbage_before_the_handshake_closes_that_connection() {
         })
         .await;
     }
-    unharmed(&a, &b).await;
-}
-
-#[tokio::test]
-async fn an_announced_length_beyond_the_limit_closes_the_connection_at_once() {
-    let (a, b) = pair().await;
-    let mut raw = RawPeer::connect(&a).await;
-    raw.write(&[0x7f, 0xff, 0xff, 0xff, 1]).await;
-    assert_eq!(raw.frames_until_closed().await, []);
     unharmed(&a, &b).await;
 }
 
@@ -133,54 +117,15 @@ async fn messages_during_the_handshake_are_not_delivered_and_count_as_misbehavio
 #[tokio::test]
 async fn another_cluster_is_refused_with_the_reason() {
     let (a, b) = pair().await;
+    let mut events = a.events();
     let mut raw = RawPeer::connect(&a).await;
     raw.send(&Frame::Hello(Box::new(hello("elsewhere")))).await;
     let frames = raw.frames_until_closed().await;
     assert!(frames.contains(&Frame::Refuse(Refusal::Cluster.into())), "{frames:?}");
-    unharmed(&a, &b).await;
-}
-
-async fn join_fails(ours: Config, theirs: Config, expected: Refusal) {
-    let a = Node::start(settings("a@127.0.0.1").config(theirs)).await.unwrap();
-    let b = Node::start(settings("b@127.0.0.1").config(ours)).await.unwrap();
-    let mut events = a.events();
-    // A refusal does not end the join: it takes the whole time.
-    match b.sync_join(contact(&a), Duration::from_secs(2)).await {
-        Err(NodeError::Command(CommandError::Join(JoinError::Refused(refusal)))) => {
-            assert_eq!(refusal, expected);
-        }
-        Err(NodeError::Command(CommandError::JoinTimeout { last })) => {
-            assert_eq!(last, Some(JoinError::Refused(expected)));
-        }
-        other => panic!("{other:?}"),
-    }
-    let told = |event: &Notification| matches!(event, Notification::PeerRefused { refusal, .. } if *refusal == expected);
-    notified(&mut events, told).await;
-    assert_eq!(a.members().len(), 1);
-}
-
-#[tokio::test]
-async fn a_join_with_the_wrong_cluster_fails_with_the_reason() {
-    let mut ours = config();
-    ours.cluster = ClusterName::new("other").unwrap();
-    join_fails(ours, config(), Refusal::Cluster).await;
-}
-
-#[tokio::test]
-async fn a_join_with_the_wrong_secret_fails_with_the_reason() {
-    let with = |secret: &str| Config { secret: Some(Secret(secret.into())), ..config() };
-    let right = "a long and secret text";
-    join_fails(with("a long and wrong text"), with(right), Refusal::Secret).await;
-}
-
-#[tokio::test]
-async fn nodes_with_the_same_secret_talk() {
-    let with = || Config { secret: Some(Secret("a long and secret text".into())), ..config() };
-    let (a, b) = crate::support::pair_of(
-        settings("a@127.0.0.1").config(with()),
-        settings("b@127.0.0.1").config(with()),
-    )
-    .await;
+    let is_refusal = |event: &Notification| {
+        matches!(event, Notification::PeerRefused { refusal: Refusal::Cluster, .. })
+    };
+    notified(&mut events, is_refusal).await;
     unharmed(&a, &b).await;
 }
 

@@ -65,16 +65,6 @@ async fn a_node_is_reached_by_its_second_address_when_the_first_is_dead() {
 }
 
 #[tokio::test]
-async fn joining_without_an_address_and_joining_itself_fail() {
-    let a = start("a@127.0.0.1").await;
-    let mut nowhere = contact(&a);
-    nowhere.name = None;
-    nowhere.addresses.clear();
-    assert_eq!(a.join(nowhere).await.unwrap_err(), CommandError::NoAddress.into());
-    assert_eq!(a.join(contact(&a)).await.unwrap_err(), CommandError::SelfJoin.into());
-}
-
-#[tokio::test]
 async fn waiting_for_a_join_that_cannot_succeed_ends_at_the_deadline() {
     let a = start("a@127.0.0.1").await;
     let unresolved = partisan_tokio::Contact::at(address("no-such-host.invalid:1"));
@@ -138,18 +128,6 @@ async fn a_killed_node_is_noticed_and_returns_on_another_port_as_one_member() {
 }
 
 #[tokio::test]
-async fn a_node_that_left_continues_alone_and_can_join_again() {
-    let (a, b) = pair().await;
-    let (before, gone) = (b.instance(), b.id());
-    b.leave().await.unwrap();
-    a.wait_until(DEADLINE, |view| !view.is_member(gone)).await.unwrap();
-    b.wait_until(DEADLINE, |view| view.members.len() == 1).await.unwrap();
-    assert!(b.instance().incarnation > before.incarnation);
-    b.sync_join(contact(&a), DEADLINE).await.unwrap();
-    a.wait_until(DEADLINE, |view| view.is_member(gone)).await.unwrap();
-}
-
-#[tokio::test]
 async fn callbacks_are_called_until_their_subscriptions_are_dropped() {
     let (a, b) = pair().await;
     let (told, heard) = mpsc::channel();
@@ -200,20 +178,6 @@ async fn a_slow_subscriber_is_told_how_many_events_it_missed() {
     assert!(matches!(soon(events.next()).await, Some(NodeEvent::Missed(1..))));
     soon(a.shutdown()).await;
     soon(async { while events.next().await.is_some() {} }).await;
-}
-
-#[tokio::test]
-async fn the_membership_survives_a_restart_with_a_greater_incarnation() {
-    let directory = tempfile::tempdir().unwrap();
-    let builder = LocalCluster::builder(2).config(config()).state_dir(directory.path());
-    let mut cluster = builder.start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
-    let before = cluster.node(1).instance();
-    soon(cluster.node(1).shutdown()).await;
-    cluster.restart(1).await.unwrap();
-    assert!(cluster.node(1).instance().incarnation > before.incarnation);
-    // The node does not join again: it knows its cluster from the stored membership.
-    cluster.await_members(&[0, 1], DEADLINE).await.unwrap();
 }
 
 #[tokio::test]

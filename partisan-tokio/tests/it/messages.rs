@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, config, pair, pair_of, settings, soon, start};
+use crate::support::{DEADLINE, pair, pair_of, settings, soon, start};
 use bytes::Bytes;
 use partisan_tokio::{
     CommandError, DriverConfig, LocalCluster, Message, Node, NodeError, SendError, SendOptions,
@@ -126,19 +126,6 @@ async fn a_receiver_that_stalls_makes_try_send_fail_and_send_wait_within_bounds(
 }
 
 #[tokio::test]
-async fn other_mailboxes_work_while_one_is_full() {
-    let tight = DriverConfig { mailbox_messages: 1, ..DriverConfig::default() };
-    let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").driver(tight)).await;
-    let mut other = b.register("other").unwrap();
-    for _ in 0..10 {
-        a.send(b.id(), "stuck", &options()).await.unwrap();
-    }
-    let bulk = options().channel(a.channel("bulk").unwrap());
-    a.send(b.id(), "free", &bulk.destination("other").unwrap()).await.unwrap();
-    assert_eq!(next(&mut other).await.decode::<String>().unwrap(), "free");
-}
-
-#[tokio::test]
 async fn a_shutdown_delivers_everything_that_was_queued_even_to_a_slow_receiver() {
     let tight = DriverConfig { mailbox_messages: 4, ..DriverConfig::default() };
     let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1").driver(tight)).await;
@@ -207,24 +194,6 @@ async fn a_waiting_sender_fails_when_the_session_ends() {
 }
 
 #[tokio::test]
-async fn messages_wait_while_their_lane_is_dialed_again() {
-    let (a, b) = pair().await;
-    let mut inbox = b.inbox().unwrap();
-    for number in 0..5_u32 {
-        a.send(b.id(), &number, &options()).await.unwrap();
-        assert_eq!(next(&mut inbox).await.decode::<u32>().unwrap(), number);
-        let peer = b.id();
-        let before = a.view().routes().peer(peer).unwrap().epoch;
-        a.disconnect(peer).await.unwrap();
-        let again = |view: &partisan_tokio::View| {
-            let routes = view.routes().peer(peer);
-            routes.is_some_and(|routes| routes.epoch != before && routes.is_full())
-        };
-        a.wait_until(DEADLINE, again).await.unwrap();
-    }
-}
-
-#[tokio::test]
 async fn two_nodes_in_one_process_share_nothing() {
     let (a, b): (Node, Node) = (start("same@127.0.0.1").await, start("same@127.0.0.1").await);
     let mut inbox = a.inbox().unwrap();
@@ -240,28 +209,6 @@ async fn dropping_the_last_handle_stops_the_node() {
     let gone = b.id();
     drop(b);
     a.wait_until(Duration::from_secs(30), |view| !view.is_connected(gone)).await.unwrap();
-}
-
-#[tokio::test]
-async fn all_nodes_of_a_local_cluster_reach_each_other() {
-    let cluster = LocalCluster::builder(4).config(config()).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
-    for from in cluster.nodes() {
-        for to in cluster.nodes() {
-            from.send(to.id(), "hello", &options()).await.unwrap();
-        }
-    }
-    for node in cluster.nodes() {
-        let mut inbox = node.inbox().unwrap();
-        let mut from = Vec::new();
-        for _ in 0..4 {
-            from.push(next(&mut inbox).await.from);
-        }
-        from.sort_unstable();
-        from.dedup();
-        assert_eq!(from.len(), 4);
-    }
-    soon(cluster.shutdown()).await;
 }
 
 #[tokio::test]

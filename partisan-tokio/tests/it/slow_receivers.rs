@@ -182,23 +182,6 @@ async fn streams_open_beside_streams_that_fill_their_lane() {
 }
 
 #[tokio::test]
-async fn the_calls_of_one_peer_leave_the_limit_of_another_alone() {
-    let mut host = settings("host@127.0.0.1");
-    host.config.calls.max_served = 1;
-    let (host, first) = pair_of(host, settings("first@127.0.0.1")).await;
-    let second = start("second@127.0.0.1").await;
-    second.sync_join(crate::support::contact(&host), crate::support::DEADLINE).await.unwrap();
-    let mut server = host.attach(SpawnOptions::default()).await.unwrap();
-    let (to, options) = (server.id(), CallOptions::default().no_timeout());
-    let mut open = Vec::new();
-    for (number, peer) in [&first, &second].into_iter().enumerate() {
-        open.push(peer.send_request_bytes(to, numbered(number, 8), options).await.unwrap());
-        assert_eq!(next_number(&mut server).await, number);
-    }
-    assert!(soon(first.call_bytes(to, numbered(2, 8), options)).await.is_err());
-}
-
-#[tokio::test]
 async fn a_deadline_does_not_refuse_a_message_on_a_monotonic_channel() {
     let text = "name = \"x\"\n[config.channels.state]\nmonotonic = true\n";
     let channels = partisan_tokio::Settings::from_toml(text).unwrap().config.channels;

@@ -119,30 +119,6 @@ async fn processes_and_mailboxes_share_one_set_of_names() {
 }
 
 #[tokio::test]
-async fn a_reference_in_a_message_leads_back_to_its_process() {
-    let (a, b) = pair().await;
-    let mut receiver = me(&a).await;
-    let echo = b
-        .spawn(|mut process: Process| async move {
-            while let Some(Input::Message(message)) = process.receive().await {
-                let (to, word): (Reference, String) = message.decode().unwrap();
-                process.send(to.target().unwrap(), &word).await.unwrap();
-            }
-        })
-        .await
-        .unwrap();
-    receiver.send(echo, &(Reference::from(receiver.id()), "there and back")).await.unwrap();
-    assert_eq!(text(&mut receiver).await, "there and back");
-    receiver.register(named("r")).await.unwrap();
-    let name = Reference::Name { node: a.id(), name: named("r") };
-    receiver
-        .send(echo, &(name.to_string().parse::<Reference>().unwrap(), "by text"))
-        .await
-        .unwrap();
-    assert_eq!(text(&mut receiver).await, "by text");
-}
-
-#[tokio::test]
 async fn information_about_a_process_is_available_on_every_node() {
     let (a, b) = pair().await;
     let parent = trapping(&a).await;

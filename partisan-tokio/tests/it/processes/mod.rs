@@ -2,10 +2,11 @@
 
 mod life;
 mod links;
-mod machines;
 mod messages;
 mod monitors;
 mod order;
+mod timers;
+
 use std::time::Duration;
 
 use crate::support::{
@@ -13,7 +14,7 @@ use crate::support::{
 };
 use bytes::Bytes;
 use partisan_proto::processes::{Actor, ActorContext};
-use partisan_proto::{CloseReason, Incarnation, Serial, interface, processes};
+use partisan_proto::{CloseReason, Incarnation, Serial, processes};
 use partisan_tokio::{
     AliasUntil, CallOptions, CommandError, DriverConfig, ExitReason, Input, Lane, MonitorOptions,
     Node, NodeChange, NodeError, NodeFilter, Process, ProcessId, ProcessName, Reference, SendError,

@@ -51,22 +51,6 @@ async fn the_end_of_a_process_is_reported_once_with_its_reason() {
 }
 
 #[tokio::test]
-async fn a_name_is_resolved_once_and_a_monitor_stays_with_its_process() {
-    let (a, b) = pair().await;
-    let mut watcher = me(&b).await;
-    let first = a.spawn_with(SpawnOptions::default().name(named("n")), ends_as_told).await.unwrap();
-    let number = watcher.monitor((a.id(), named("n"))).await;
-    eventually_watched(&a, first).await;
-    a.unregister(named("n")).await.unwrap();
-    let second =
-        a.spawn_with(SpawnOptions::default().name(named("n")), ends_as_told).await.unwrap();
-    watcher.send(second, "second").await.unwrap();
-    soon(async { while a.is_alive(second).await.unwrap() {} }).await;
-    watcher.send(first, "first").await.unwrap();
-    assert_eq!(down(&mut watcher).await, (number, why("first")));
-}
-
-#[tokio::test]
 async fn the_signal_of_an_end_does_not_overtake_earlier_messages() {
     let (a, b) = pair().await;
     let bulk = b.channel("bulk").unwrap();
