@@ -16,7 +16,8 @@ use partisan_tokio::{
 };
 use tokio::task::JoinSet;
 
-use crate::{Bench, Plan, median};
+use crate::harness::{Plan, Table, figure, text};
+use crate::{Bench, SIZES};
 
 const COMPRESSED: &str = "compressed";
 
@@ -87,21 +88,17 @@ pub(crate) async fn count(mut inbox: Mailbox, arrived: Arc<AtomicU64>) {
 }
 
 pub(crate) fn deliveries(plan: &Plan, bench: &Bench) {
-    println!("\nMessages a second; ratios are to plain ones");
-    let heads = ALL.map(|(name, _)| format!("{name:>14}"));
-    println!("{:>6} {:>7} | {}", "bytes", "senders", heads.join(" | "));
-    for size in plan.sizes() {
-        for senders in plan.callers_or([1, 16, 256]) {
-            let run = |(_, how)| rate(plan, bench, how, senders, size);
-            // The kinds take turns, so that other load on the machine affects them equally.
-            let rounds: Vec<_> = (0..plan.rounds).map(|_| ALL.map(run)).collect();
-            print!("{size:>6} {senders:>7}");
-            for column in 0..ALL.len() {
-                let rate = median(rounds.iter().map(|round| round[column]).collect());
-                let ratio = median(rounds.iter().map(|round| round[column] / round[0]).collect());
-                print!(" | {rate:>9.0} {ratio:>4.2}");
+    let mut table = Table::start("Messages a second; ratios are to plain ones");
+    for size in plan.arguments.series("--size", &SIZES) {
+        for senders in plan.arguments.series("--callers", &[1, 16, 256]) {
+            let rounds = plan.measure(|| ALL.map(|(_, how)| rate(plan, bench, how, senders, size)));
+            let mut cells = vec![figure("bytes", 0, size), figure("senders", 0, senders)];
+            for (column, (name, _)) in ALL.iter().enumerate() {
+                let rate = rounds.median(|round| round[column]);
+                let ratio = rounds.median(|round| round[column] / round[0]);
+                cells.push(text(name, 14, format!("{rate:.0} {ratio:.2}")));
             }
-            println!();
+            table.row(&cells);
         }
     }
 }

@@ -2,24 +2,23 @@
 //! identifier, through a handle that the caller keeps. The table of growth starts, calls and moves
 //! 10,000 and 100,000 servers.
 
-#[path = "../loopback/process.rs"]
-mod process;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use partisan_tokio::behaviour::{
     ActorContext, CallResult, Caller, GenServer, Never, Next, Protocol, ServerHandle, ServerProcess,
 };
-use partisan_tokio::{Contact, Keyed, KeyedOptions, LeaseOptions, Node, ProcessId};
+use partisan_tokio::{Keyed, KeyedOptions, LeaseOptions, Node, ProcessId};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use super::{PATIENCE, Plan, median, node, runtime};
+use crate::callers::BATCH;
+use crate::deliveries::config;
+use crate::harness::{
+    Plan, TIMEOUT, Table, figure, join, repeat_until, runtime, start_node, text, usage,
+};
 
 const LEASE: Duration = Duration::from_secs(2);
-/// How many calls a caller makes between two looks at the clock.
-const BETWEEN_LOOKS: u32 = 32;
 /// The callers in the table of growth.
 const CALLERS: usize = 64;
 
@@ -65,13 +64,24 @@ enum Address {
     Identifier(ServerHandle<Room>),
 }
 
+/// One measurement of calls.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    /// Calls a second.
+    rate: f64,
+    /// The CPU time of one call in nanoseconds.
+    cpu: f64,
+}
+
 impl Pair {
     fn start() -> Self {
-        let (here, there) = (runtime(), runtime());
-        let nodes =
-            [here.block_on(node("here@127.0.0.1", 1)), there.block_on(node("there@127.0.0.1", 1))];
-        let contact = Contact::from(&*nodes[1].spec());
-        here.block_on(nodes[0].sync_join(contact, PATIENCE)).expect("the other node is there");
+        let here = runtime(1);
+        let there = runtime(1);
+        let nodes = [
+            here.block_on(start_node("here", config(1))),
+            there.block_on(start_node("there", config(1))),
+        ];
+        here.block_on(join(&nodes[0], &nodes[1]));
         let voters = LeaseOptions::new(&[nodes[0].name()]).length(LEASE);
         let host = async |node: &Node| {
             let leases = node.leases(voters.clone()).await.expect("the node runs");
@@ -85,32 +95,33 @@ impl Pair {
     /// Waits until the voter votes. Returns a key whose server runs on this node, and that server.
     fn key_on(&self, node: &Node) -> (String, ProcessId) {
         let call = |key: String| {
-            let server = self.here.block_on(self.rooms[0].call_with(&key, &(), PATIENCE));
+            let server = self.here.block_on(self.rooms[0].call_with(&key, &(), TIMEOUT));
             (key, server.expect("an answer"))
         };
         let mut servers = (0..).map(|number| call(format!("room of the user {number}")));
         servers.find(|(_, server)| server.node == node.id()).expect("both nodes have shards")
     }
 
-    /// Runs this many callers. Returns the calls in a second, and the CPU time of one in ns.
-    fn run(&self, address: &Address, callers: usize, time: Duration) -> [f64; 2] {
-        let (began, cpu) = (Instant::now(), process::cpu());
-        let call_all = |address: Address| async move {
-            let mut calls = 0_u32;
-            while !calls.is_multiple_of(BETWEEN_LOOKS) || began.elapsed() < time {
+    fn run(&self, address: &Address, callers: usize, time: Duration) -> Sample {
+        let began = Instant::now();
+        let cpu_before = usage::cpu();
+        let caller = |address: Address| async move {
+            let call = || async {
                 match &address {
                     Address::Key(rooms, key) => rooms.call(key, &()).await.expect("an answer"),
                     Address::Identifier(server) => server.call(&()).await.expect("an answer"),
-                };
-                calls += 1;
-            }
-            f64::from(calls)
+                }
+            };
+            repeat_until(began + time, BATCH, call).await as f64
         };
         let calls: f64 = self.here.block_on(async {
-            let running: JoinSet<_> = (0..callers).map(|_| call_all(address.clone())).collect();
+            let running: JoinSet<_> = (0..callers).map(|_| caller(address.clone())).collect();
             running.join_all().await.into_iter().sum()
         });
-        [calls / began.elapsed().as_secs_f64(), (process::cpu() - cpu).as_nanos() as f64 / calls]
+        Sample {
+            rate: calls / began.elapsed().as_secs_f64(),
+            cpu: (usage::cpu() - cpu_before).as_nanos() as f64 / calls,
+        }
     }
 
     /// Calls each key once.
@@ -119,7 +130,7 @@ impl Pair {
             let (rooms, keys) = (self.rooms[0].clone(), Arc::clone(keys));
             async move {
                 for key in keys.iter().skip(first).step_by(CALLERS) {
-                    rooms.call_with(key, &(), PATIENCE).await.expect("an answer");
+                    rooms.call_with(key, &(), TIMEOUT).await.expect("an answer");
                 }
             }
         };
@@ -140,29 +151,26 @@ impl Pair {
 
 pub(super) fn calls(plan: &Plan) {
     let pair = Pair::start();
-    println!("\nKeyed servers: calls a second, and CPU time for each in ns; ratios are of speeds");
-    println!(
-        "{:>6} {:>7} | {:>9} {:>7} | {:>9} {:>7} | {:>10} {:>9}",
-        "server", "callers", "by key/s", "CPU", "by id/s", "CPU", "rate ratio", "CPU ratio",
+    let mut table = Table::start(
+        "Keyed servers: calls a second, and CPU time for each in ns; ratios are of speeds",
     );
     for (place, node) in ["here", "there"].into_iter().zip(&pair.nodes) {
         let (key, server) = pair.key_on(node);
         let by_key = Address::Key(pair.rooms[0].clone(), key);
         let by_id = Address::Identifier(pair.nodes[0].server(server));
-        for callers in plan.callers.map_or_else(|| vec![1, 64], |callers| vec![callers]) {
-            // Both take turns, so that other load on the machine affects them equally.
-            let round = |_| [&by_key, &by_id].map(|address| pair.run(address, callers, plan.time));
-            let rounds: Vec<_> = (0..plan.rounds).map(round).collect();
-            let of = |what: fn(&[[f64; 2]; 2]) -> f64| median(rounds.iter().map(what).collect());
-            println!(
-                "{place:>6} {callers:>7} | {:>9.0} {:>7.0} | {:>9.0} {:>7.0} | {:>10.2} {:>9.2}",
-                of(|[key, _]| key[0]),
-                of(|[key, _]| key[1]),
-                of(|[_, id]| id[0]),
-                of(|[_, id]| id[1]),
-                of(|[key, id]| key[0] / id[0]),
-                of(|[key, id]| id[1] / key[1]),
-            );
+        for callers in plan.arguments.series("--callers", &[1, 64]) {
+            let run = |address| pair.run(address, callers, plan.time);
+            let rounds = plan.measure(|| [&by_key, &by_id].map(run));
+            table.row(&[
+                text("server", 6, place),
+                figure("callers", 0, callers),
+                figure("by key/s", 0, rounds.median(|[key, _]| key.rate)),
+                figure("CPU", 0, rounds.median(|[key, _]| key.cpu)),
+                figure("by id/s", 0, rounds.median(|[_, id]| id.rate)),
+                figure("CPU", 0, rounds.median(|[_, id]| id.cpu)),
+                figure("rate ratio", 2, rounds.median(|[key, id]| key.rate / id.rate)),
+                figure("CPU ratio", 2, rounds.median(|[key, id]| id.cpu / key.cpu)),
+            ]);
         }
     }
 }
@@ -175,18 +183,23 @@ pub(super) fn growth() {
         pair.key_on(&pair.nodes[1]);
         pair.call_each(&(0..1_000).map(|number| format!("first {number}")).collect());
     }
-    println!("\nKeys on two nodes: CPU time in ms (time on the clock), and memory in MB");
-    println!("{:>34} {:>16} {:>16} {:>6}", "", "10,000 keys", "100,000 keys", "times");
+    let mut table =
+        Table::start("Keys on two nodes: CPU time in ms (time on the clock), and memory in MB");
     // Both sizes take each step in turn, so that neither gets memory that the other has freed.
-    let step = |name: &str, step: fn(&Pair, &Arc<[String]>)| {
+    let mut step = |name: &str, step: fn(&Pair, &Arc<[String]>)| {
         let [small, large] = sizes.each_ref().map(|(pair, keys)| {
-            let (began, cpu, memory) = (Instant::now(), process::cpu(), process::memory());
+            let (began, cpu, memory) = (Instant::now(), usage::cpu(), usage::memory());
             step(pair, keys);
-            let [cpu, clock] = [process::cpu() - cpu, began.elapsed()].map(|it| it.as_secs_f64());
-            [cpu * 1e3, clock * 1e3, process::memory().saturating_sub(memory) as f64 / 1e6]
+            let [cpu, clock] = [usage::cpu() - cpu, began.elapsed()].map(|it| it.as_secs_f64());
+            [cpu * 1e3, clock * 1e3, usage::memory().saturating_sub(memory) as f64 / 1e6]
         });
         let [left, right] = [small, large].map(|[cpu, clock, _]| format!("{cpu:.0} ({clock:.0})"));
-        println!("{name:>34} {left:>16} {right:>16} {:>6.1}", large[0] / small[0]);
+        table.row(&[
+            text("", 34, name),
+            text("10,000 keys", 16, left),
+            text("100,000 keys", 16, right),
+            figure("times", 1, large[0] / small[0]),
+        ]);
         [small[2], large[2]]
     };
     let started = step("first call, which starts a server", Pair::call_each);
@@ -195,5 +208,10 @@ pub(super) fn growth() {
     step("hand-over of the other node's half", |pair, _| pair.hand_over());
     step("next call", Pair::call_each);
     let [small, large] = [0, 1].map(|size| started[size] + called[size]);
-    println!("{:>34} {small:>16.1} {large:>16.1} {:>6.1}", "memory", large / small);
+    table.row(&[
+        text("", 34, "memory"),
+        text("10,000 keys", 16, format!("{small:.1}")),
+        text("100,000 keys", 16, format!("{large:.1}")),
+        figure("times", 1, large / small),
+    ]);
 }

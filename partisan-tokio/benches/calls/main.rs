@@ -13,8 +13,11 @@
 //! `docs/performance.md` has the figures.
 
 mod bare;
+mod callers;
 mod deliveries;
 mod devices;
+#[path = "../harness/mod.rs"]
+mod harness;
 mod keyed;
 mod servers;
 mod typed;
@@ -25,59 +28,15 @@ use std::time::{Duration, Instant};
 
 use bare::Bare;
 use bytes::Bytes;
-use partisan_tokio::{
-    CallOptions, Contact, Input, Node, NodeName, Process, ProcessId, Settings, Signal, SpawnOptions,
-};
+use callers::{Sample, time_calls};
+use harness::{Latency, Plan, Rounds, TIMEOUT, Table, figure, join, runtime, start_node};
+use partisan_tokio::{CallOptions, Input, Node, Process, ProcessId, Signal, SpawnOptions};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-use tokio::task::JoinSet;
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const ECHO: &str = "echo";
-
-/// The options of the command line.
-#[derive(Clone, Debug)]
-struct Plan {
-    /// The duration of one measurement in one round.
-    time: Duration,
-    rounds: usize,
-    lanes: u8,
-    only: Option<String>,
-    callers: Option<usize>,
-    size: Option<usize>,
-}
-
-impl Plan {
-    fn from_arguments(arguments: &[String]) -> Self {
-        let quick = arguments.iter().any(|argument| argument == "--quick");
-        let value = |name: &str| {
-            let place = arguments.iter().position(|argument| argument == name)?;
-            arguments.get(place + 1)
-        };
-        let number = |name: &str| value(name)?.parse::<usize>().ok();
-        let time = number("--millis").unwrap_or(if quick { 80 } else { 400 });
-        Self {
-            time: Duration::from_millis(time as u64),
-            rounds: number("--rounds").unwrap_or(if quick { 1 } else { 3 }).max(1),
-            lanes: value("--lanes").and_then(|lanes| lanes.parse().ok()).unwrap_or(1),
-            only: value("--only").cloned(),
-            callers: number("--callers"),
-            size: number("--size"),
-        }
-    }
-
-    fn wants(&self, name: &str) -> bool {
-        self.only.as_ref().is_none_or(|only| name.contains(only.as_str()))
-    }
-
-    fn sizes(&self) -> Vec<usize> {
-        self.size.map_or_else(|| vec![64, 1 << 10, 64 << 10], |size| vec![size])
-    }
-
-    fn callers_or(&self, usual: [usize; 3]) -> Vec<usize> {
-        self.callers.map_or_else(|| usual.into(), |callers| vec![callers])
-    }
-}
+/// The sizes of payloads in bytes.
+const SIZES: [usize; 3] = [64, 1 << 10, 64 << 10];
 
 /// Both nodes, and the other servers.
 struct Bench {
@@ -103,12 +62,10 @@ enum Carrier {
 const CARRIERS: [Carrier; 3] = [Carrier::Process, Carrier::Function, Carrier::Bare];
 
 fn main() {
-    let arguments: Vec<_> = std::env::args().skip(1).collect();
-    // `cargo test --benches` runs this program without the argument, only to check that it builds.
-    if !arguments.iter().any(|argument| argument == "--bench") {
+    let plan = Plan::from_env(3);
+    if !plan.arguments.is_bench() {
         return;
     }
-    let plan = Plan::from_arguments(&arguments);
     if plan.wants("statem") {
         servers::statem(&plan);
     }
@@ -118,7 +75,7 @@ fn main() {
     if plan.wants("keys") {
         keyed::growth();
     }
-    let bench = Bench::start(plan.lanes);
+    let bench = Bench::start(plan.arguments.number("--lanes").unwrap_or(1));
     if plan.wants("servers") {
         servers::servers(&plan, &bench);
     }
@@ -134,16 +91,6 @@ fn main() {
     if plan.wants("deliveries") {
         deliveries::deliveries(&plan, &bench);
     }
-}
-
-fn runtime() -> Runtime {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(1).enable_all().build().expect("threads can be started")
-}
-
-async fn node(name: &str, lanes: u8) -> Node {
-    let name = NodeName::new(name).expect("a legal name");
-    Node::start(Settings::new(name).config(deliveries::config(lanes))).await.expect("a free port")
 }
 
 /// Answers each request with its own payload.
@@ -163,10 +110,11 @@ async fn ends(mut process: Process) {
 
 impl Bench {
     fn start(lanes: u8) -> Self {
-        let (here, there) = (runtime(), runtime());
+        let here = runtime(1);
+        let there = runtime(1);
         let arrived = Arc::default();
         let (server, echo, address) = there.block_on(async {
-            let server = node("server@127.0.0.1", lanes).await;
+            let server = start_node("server", deliveries::config(lanes)).await;
             let inbox = server.inbox().expect("nobody else took it");
             tokio::spawn(deliveries::count(inbox, Arc::clone(&arrived)));
             let echo = server.spawn(echo).await.expect("room for one");
@@ -178,109 +126,69 @@ impl Bench {
             (server, echo, address)
         });
         let (client, bare) = here.block_on(async {
-            let client = node("client@127.0.0.1", lanes).await;
-            let contact = Contact::from(&*server.spec());
-            client.sync_join(contact, PATIENCE).await.expect("the server is there");
+            let client = start_node("client", deliveries::config(lanes)).await;
+            join(&client, &server).await;
             (client, Bare::connect(address).await)
         });
         Self { here, _there: there, client, server, echo, bare, arrived }
     }
 
-    /// Runs this many callers. Each makes its next call when the last one is answered. Returns the
-    /// times of all calls.
-    fn run(&self, carrier: Carrier, callers: usize, size: usize, time: Duration) -> Vec<Duration> {
-        let until = Instant::now() + time;
-        self.here.block_on(async {
-            let mut running = JoinSet::new();
-            for _ in 0..callers {
-                let (client, bare) = (self.client.clone(), self.bare.clone());
-                let (echo, there) = (self.echo, self.server.id());
-                let payload = Bytes::from(vec![7; size]);
-                running.spawn(async move {
-                    let options = CallOptions::from(PATIENCE);
-                    let mut times = Vec::new();
-                    while Instant::now() < until {
-                        let (began, payload) = (Instant::now(), payload.clone());
-                        let answer = match carrier {
-                            Carrier::Process => client.call_bytes(echo, payload, options).await,
-                            Carrier::Function => {
-                                client.rpc_bytes(there, ECHO, payload, options).await
-                            }
-                            Carrier::Bare => Ok(bare.call(payload).await),
-                        };
-                        assert_eq!(answer.expect("an answer").len(), size);
-                        times.push(began.elapsed());
-                    }
-                    times
-                });
+    fn run(&self, carrier: Carrier, callers: usize, size: usize, time: Duration) -> Sample {
+        let echo = self.echo;
+        let there = self.server.id();
+        let options = CallOptions::from(TIMEOUT);
+        callers::run(&self.here, callers, time, |deadline| {
+            let client = self.client.clone();
+            let bare = self.bare.clone();
+            let payload = Bytes::from(vec![7; size]);
+            async move {
+                let call = || async {
+                    let payload = payload.clone();
+                    let answer = match carrier {
+                        Carrier::Process => client.call_bytes(echo, payload, options).await,
+                        Carrier::Function => client.rpc_bytes(there, ECHO, payload, options).await,
+                        Carrier::Bare => Ok(bare.call(payload).await),
+                    };
+                    assert_eq!(answer.expect("an answer").len(), size);
+                };
+                time_calls(deadline, call).await
             }
-            running.join_all().await.concat()
         })
     }
 }
 
-/// The calls in a second, and percentiles of the time of one call.
-#[derive(Clone, Copy, Debug)]
-struct Cell {
-    rate: f64,
-    p50: f64,
-    p99: f64,
-}
-
-impl Cell {
-    fn new(times: Vec<Duration>, time: Duration) -> Self {
-        let rate = times.len() as f64 / time.as_secs_f64();
-        let [p50, p99] = percentiles(times);
-        Self { rate, p50, p99 }
-    }
-}
-
 fn calls(plan: &Plan, bench: &Bench) {
-    println!("\nCalls: a second, and what one takes in us; ratios are to the bare stream");
-    println!(
-        "{:>6} {:>7} | {:>9} {:>7} {:>7} | {:>9} {:>7} {:>7} | {:>9} {:>7} {:>7} | {:>13} {:>13}",
-        "bytes",
-        "callers",
-        "process/s",
-        "p50",
-        "p99",
-        "funct./s",
-        "p50",
-        "p99",
-        "bare/s",
-        "p50",
-        "p99",
-        "process ratio",
-        "funct. ratio",
-    );
-    for size in plan.sizes() {
-        for callers in plan.callers_or([1, 16, 64]) {
-            row(plan, bench, size, callers);
+    let mut table =
+        Table::start("Calls: a second, and what one takes in us; ratios are to the bare stream");
+    for size in plan.arguments.series("--size", &SIZES) {
+        for callers in plan.arguments.series("--callers", &[1, 16, 64]) {
+            let run = |carrier| bench.run(carrier, callers, size, plan.time);
+            let rounds = plan.measure(|| CARRIERS.map(run));
+            table.row(&[
+                figure("bytes", 0, size),
+                figure("callers", 0, callers),
+                figure("process/s", 0, rounds.median(|[process, _, _]| process.rate)),
+                figure("p50", 0, rounds.median(|[process, _, _]| process.latency.p50)),
+                figure("p99", 0, rounds.median(|[process, _, _]| process.latency.p99)),
+                figure("function/s", 0, rounds.median(|[_, function, _]| function.rate)),
+                figure("p50", 0, rounds.median(|[_, function, _]| function.latency.p50)),
+                figure("p99", 0, rounds.median(|[_, function, _]| function.latency.p99)),
+                figure("bare/s", 0, rounds.median(|[_, _, bare]| bare.rate)),
+                figure("p50", 0, rounds.median(|[_, _, bare]| bare.latency.p50)),
+                figure("p99", 0, rounds.median(|[_, _, bare]| bare.latency.p99)),
+                figure(
+                    "process ratio",
+                    2,
+                    rounds.median(|[process, _, bare]| process.rate / bare.rate),
+                ),
+                figure(
+                    "function ratio",
+                    2,
+                    rounds.median(|[_, function, bare]| function.rate / bare.rate),
+                ),
+            ]);
         }
     }
-}
-
-fn row(plan: &Plan, bench: &Bench, size: usize, callers: usize) {
-    let run = |carrier| Cell::new(bench.run(carrier, callers, size, plan.time), plan.time);
-    // Carriers take turns, so that other load on the machine affects them equally.
-    let rounds: Vec<[Cell; 3]> = (0..plan.rounds).map(|_| CARRIERS.map(run)).collect();
-    let of = |what: &dyn Fn(&[Cell; 3]) -> f64| median(rounds.iter().map(what).collect());
-    let shown = |carrier: usize| {
-        format!(
-            "{:>9.0} {:>7.0} {:>7.0}",
-            of(&|round| round[carrier].rate),
-            of(&|round| round[carrier].p50),
-            of(&|round| round[carrier].p99),
-        )
-    };
-    println!(
-        "{size:>6} {callers:>7} | {} | {} | {} | {:>13.2} {:>13.2}",
-        shown(0),
-        shown(1),
-        shown(2),
-        of(&|round| round[0].rate / round[2].rate),
-        of(&|round| round[1].rate / round[2].rate),
-    );
 }
 
 fn monitors(plan: &Plan, bench: &Bench) {
@@ -314,11 +222,13 @@ fn monitors(plan: &Plan, bench: &Bench) {
             bare.push(began.elapsed());
         }
     });
-    let each = median(set_up.iter().map(|time| time.as_secs_f64() * 1e6).collect());
+    let each = Rounds(set_up).median(|time| time.as_secs_f64() * 1e6);
     println!("  set up, one after the other, until the last has arrived: {each:.1} each");
-    let ([p50, p99], [bare50, bare99]) = (percentiles(down), percentiles(bare));
+    let Latency { p50, p99 } = Latency::of(down);
+    let bare = Latency::of(bare);
+    let ratio = p50 / bare.p50;
     println!("  from telling a process to end to DOWN: p50 {p50:.0}, p99 {p99:.0}");
-    println!("  a bare round trip: p50 {bare50:.0}, p99 {bare99:.0}; ratio {:.2}", p50 / bare50);
+    println!("  a bare round trip: p50 {:.0}, p99 {:.0}; ratio {ratio:.2}", bare.p50, bare.p99);
 }
 
 async fn watched(server: &Node, process: ProcessId) {
@@ -328,18 +238,4 @@ async fn watched(server: &Node, process: ProcessId) {
             return;
         }
     }
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
-/// The 50th and the 99th percentile in microseconds.
-fn percentiles(mut times: Vec<Duration>) -> [f64; 2] {
-    times.sort_unstable();
-    [50, 99].map(|percent| {
-        let place = (times.len() * percent / 100).min(times.len().saturating_sub(1));
-        times.get(place).map_or(0.0, |time| time.as_secs_f64() * 1e6)
-    })
 }

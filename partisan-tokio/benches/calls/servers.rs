@@ -10,9 +10,10 @@ use partisan_tokio::behaviour::{
     ServerHandle, ServerRef, StatemProcess, Timeout, Transition,
 };
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::JoinSet;
 
-use super::{Bench, Cell, Plan, median};
+use crate::Bench;
+use crate::callers::{self, Sample, time_calls};
+use crate::harness::{Plan, Table, figure};
 
 /// Adds up the numbers that it receives.
 #[derive(Debug, Default)]
@@ -65,26 +66,11 @@ impl Answers {
     }
 }
 
-/// Runs this many callers. Each makes its next call when the last one is answered.
-fn run(bench: &Bench, answers: &Answers, callers: usize, time: Duration) -> Cell {
-    let until = Instant::now() + time;
-    let times = bench.here.block_on(async {
-        let mut running = JoinSet::new();
-        for _ in 0..callers {
-            let answers = answers.clone();
-            running.spawn(async move {
-                let mut times = Vec::new();
-                while Instant::now() < until {
-                    let began = Instant::now();
-                    answers.call().await;
-                    times.push(began.elapsed());
-                }
-                times
-            });
-        }
-        running.join_all().await.concat()
-    });
-    Cell::new(times, time)
+fn run(bench: &Bench, answers: &Answers, callers: usize, time: Duration) -> Sample {
+    callers::run(&bench.here, callers, time, |deadline| {
+        let answers = answers.clone();
+        async move { time_calls(deadline, || answers.call()).await }
+    })
 }
 
 fn bare(bench: &Bench) -> Bare {
@@ -108,24 +94,22 @@ pub(super) fn servers(plan: &Plan, bench: &Bench) {
     let there = start(&bench.server).expect("room for one");
     let there = bench.client.server(there.reference().clone());
     let all = [Answers::Server(here), Answers::Server(there), Answers::Bare(bare(bench))];
-    println!("\nServers: calls a second, and what one takes in us; bare is mpsc and oneshot");
-    println!(
-        "{:>7} | {:>9} {:>7} {:>7} | {:>9} {:>7} {:>7} | {:>9} {:>7} {:>7}",
-        "callers", "here/s", "p50", "p99", "there/s", "p50", "p99", "bare/s", "p50", "p99",
-    );
+    let mut table =
+        Table::start("Servers: calls a second, and what one takes in us; bare is mpsc and oneshot");
     for callers in [1, 16, 64] {
-        // The servers take turns, so that other load on the machine affects them equally.
-        let rounds: Vec<Vec<Cell>> = (0..plan.rounds)
-            .map(|_| all.iter().map(|it| run(bench, it, callers, plan.time)).collect())
-            .collect();
-        let shown = |which: usize| {
-            let of = |what: fn(&Cell) -> f64| {
-                median(rounds.iter().map(|round| what(&round[which])).collect())
-            };
-            let [rate, p50, p99] = [of(|it| it.rate), of(|it| it.p50), of(|it| it.p99)];
-            format!("{rate:>9.0} {p50:>7.1} {p99:>7.1}")
-        };
-        println!("{callers:>7} | {} | {} | {}", shown(0), shown(1), shown(2));
+        let rounds = plan.measure(|| all.each_ref().map(|it| run(bench, it, callers, plan.time)));
+        table.row(&[
+            figure("callers", 0, callers),
+            figure("here/s", 0, rounds.median(|[here, _, _]| here.rate)),
+            figure("p50", 1, rounds.median(|[here, _, _]| here.latency.p50)),
+            figure("p99", 1, rounds.median(|[here, _, _]| here.latency.p99)),
+            figure("there/s", 0, rounds.median(|[_, there, _]| there.rate)),
+            figure("p50", 1, rounds.median(|[_, there, _]| there.latency.p50)),
+            figure("p99", 1, rounds.median(|[_, there, _]| there.latency.p99)),
+            figure("bare/s", 0, rounds.median(|[_, _, bare]| bare.rate)),
+            figure("p50", 1, rounds.median(|[_, _, bare]| bare.latency.p50)),
+            figure("p99", 1, rounds.median(|[_, _, bare]| bare.latency.p99)),
+        ]);
     }
 }
 
@@ -173,7 +157,7 @@ pub(super) fn statem(plan: &Plan) {
         ("changed states, a timeout each", [cast(2), cast(2)]),
         ("every second event postponed and handled later", [cast(1), cast(2)]),
     ] {
-        let rates = (0..plan.rounds).map(|_| {
+        let rates = plan.measure(|| {
             let mut machine = Solo::start(StatemProcess::new(Pendulum));
             let (began, mut events) = (Instant::now(), 0_u64);
             while began.elapsed() < plan.time {
@@ -185,6 +169,6 @@ pub(super) fn statem(plan: &Plan) {
             }
             events as f64 / began.elapsed().as_secs_f64()
         });
-        println!("  {what}: {:.2} million", median(rates.collect()) / 1e6);
+        println!("  {what}: {:.2} million", rates.median(|rate| rate / 1e6));
     }
 }

@@ -6,31 +6,27 @@ use futures_util::future::join_all;
 use partisan_tokio::behaviour::ServerHandle;
 use partisan_tokio::prelude::*;
 
-use super::devices::{ByHand, Request, Typed};
-use super::{Bench, Plan, median};
-
-/// How many calls a caller makes between two reads of the clock.
-const BATCH: u32 = 32;
+use crate::Bench;
+use crate::callers::BATCH;
+use crate::devices::{ByHand, Request, Typed};
+use crate::harness::{Plan, Table, figure, repeat_until, run_on, text};
 
 pub(super) fn calls(plan: &Plan, bench: &Bench) {
-    println!("\nCalls a second: a typed interface, and a hand-written self-describing enum");
-    println!("server callers |     typed   by hand | ratio");
+    let mut table =
+        Table::start("Calls a second: a typed interface, and a hand-written self-describing enum");
     for (place, host) in [("here", &bench.client), ("there", &bench.server)] {
         let typed = start(bench, host, Typed::default());
         let by_hand = start(bench, host, ByHand::default());
-        for callers in plan.callers.map_or_else(|| vec![1, 64], |callers| vec![callers]) {
-            let round = |_| {
-                let both = compare(typed.clone(), by_hand.clone(), callers, plan.time);
-                bench.here.block_on(bench.here.spawn(both)).expect("no call fails")
-            };
-            let rounds: Vec<_> = (0..plan.rounds).map(round).collect();
-            let of = |what: fn(&[f64; 2]) -> f64| median(rounds.iter().map(what).collect());
-            println!(
-                "{place:>6} {callers:>7} | {:>9.0} {:>9.0} | {:>5.2}",
-                of(|[typed, _]| *typed),
-                of(|[_, by_hand]| *by_hand),
-                of(|[typed, by_hand]| typed / by_hand),
-            );
+        for callers in plan.arguments.series("--callers", &[1, 64]) {
+            let round = || compare(typed.clone(), by_hand.clone(), callers, plan.time);
+            let rounds = plan.measure(|| run_on(&bench.here, round()));
+            table.row(&[
+                text("server", 6, place),
+                figure("callers", 0, callers),
+                figure("typed", 0, rounds.median(|[typed, _]| *typed)),
+                figure("by hand", 0, rounds.median(|[_, by_hand]| *by_hand)),
+                figure("ratio", 2, rounds.median(|[typed, by_hand]| typed / by_hand)),
+            ]);
         }
     }
 }
@@ -59,14 +55,7 @@ where
     F: Future<Output = Result<T, E>>,
 {
     let began = Instant::now();
-    let caller = |_| async {
-        let mut calls = 0_u32;
-        while !calls.is_multiple_of(BATCH) || began.elapsed() < time {
-            assert!(call().await.is_ok());
-            calls += 1;
-        }
-        f64::from(calls)
-    };
-    let calls: f64 = join_all((0..callers).map(caller)).await.into_iter().sum();
-    calls / began.elapsed().as_secs_f64()
+    let caller = |_| repeat_until(began + time, BATCH, || async { assert!(call().await.is_ok()) });
+    let calls: u64 = join_all((0..callers).map(caller)).await.into_iter().sum();
+    calls as f64 / began.elapsed().as_secs_f64()
 }

@@ -17,6 +17,8 @@ mod callgrind;
 mod clock;
 #[path = "../calls/devices.rs"]
 mod devices;
+#[path = "../harness/mod.rs"]
+mod harness;
 mod operations;
 mod servers;
 
@@ -27,6 +29,7 @@ use std::process::ExitCode;
 use std::{env, fs};
 
 use callgrind::{COLUMNS, Counts};
+use harness::Arguments;
 use operations::OPERATIONS;
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/counts/recorded.txt");
@@ -36,10 +39,8 @@ const MAX_GROWTH: f64 = 1.1;
 const MIN_DIFFERENCE: f64 = 0.05;
 
 fn main() -> ExitCode {
-    let arguments: Vec<_> = env::args().skip(1).collect();
-    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
-    let value = |flag: &str| arguments.iter().skip_while(|argument| *argument != flag).nth(1);
-    if let Some(name) = value(callgrind::RUN_FLAG) {
+    let arguments = Arguments::from_env();
+    if let Some(name) = arguments.value(callgrind::RUN_FLAG) {
         operations::run(name);
         return ExitCode::SUCCESS;
     }
@@ -49,7 +50,11 @@ fn main() -> ExitCode {
         println!("skipped: this benchmark needs `--profile counts`");
         return ExitCode::SUCCESS;
     }
-    match compare(&program, value("--only").map_or("", String::as_str), has("--record")) {
+    match compare(
+        &program,
+        arguments.value("--only").unwrap_or_default(),
+        arguments.has("--record"),
+    ) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");

@@ -17,6 +17,7 @@ use tokio::sync::{Mutex, Notify};
 
 use crate::callgrind::start_counting;
 use crate::devices::{ByHand, Request, Typed};
+use crate::harness::{TIMEOUT, await_peers};
 use crate::servers::{AsyncEcho, Echo};
 
 /// How often a round repeats its operation. A multiple of [`CALLERS`].
@@ -27,7 +28,6 @@ const BROADCAST_RECEIVERS: usize = 4;
 const STREAM_WRITE: usize = 4 << 10;
 const MESSAGE: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const NUMBER: u64 = 1_000_000;
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) const OPERATIONS: [(&str, Prepare); 13] = [
     ("message", || message().boxed_local()),
@@ -240,8 +240,7 @@ async fn cluster(size: usize) -> &'static [Node] {
     let cluster = keep(LocalCluster::start(size).await.expect("free ports"));
     cluster.join_all(TIMEOUT).await.expect("the nodes meet");
     for node in cluster.nodes() {
-        let meshed = node.wait_until(TIMEOUT, |view| view.routes().peers().count() == size - 1);
-        meshed.await.expect("a full mesh forms");
+        await_peers(node, size - 1).await;
     }
     cluster.nodes()
 }

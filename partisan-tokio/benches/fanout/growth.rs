@@ -10,8 +10,9 @@ use futures_util::{StreamExt, stream};
 use partisan_tokio::{Group, Node, SpawnOptions, TopicEvent};
 use tokio::task::JoinSet;
 
-use crate::process::{cpu, memory};
-use crate::{Bench, Plan, on};
+use crate::Bench;
+use crate::harness::usage::{cpu, memory};
+use crate::harness::{Plan, Table, figure, run_on, text};
 
 /// The option with which this program runs itself. The kind and the count follow it.
 pub(crate) const ONE_SIZE: &str = "--one-size";
@@ -24,13 +25,19 @@ const MESSAGES: usize = 10;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) fn growth(plan: &Plan) {
-    println!("\nGrowth: the CPU time of each step in ms, and the memory in MB");
     for (kind, count) in KINDS {
-        let large = if plan.is_quick { count / 10 } else { count };
-        println!("{kind:<32} | {:>8} {large:>8} | ratio", large / 10);
-        let [small, large] = [large / 10, large].map(|count| run_alone(kind, count));
+        let large_count = if plan.is_quick { count / 10 } else { count };
+        let small_count = large_count / 10;
+        let mut table =
+            Table::start("Growth: the CPU time of each step in ms, and the memory in MB");
+        let [small, large] = [small_count, large_count].map(|count| run_alone(kind, count));
         for ((step, small), (_, large)) in small.iter().zip(large) {
-            println!("  {step:<30} | {small:>8.1} {large:>8.1} | {:>5.1}", large / small);
+            table.row(&[
+                text(kind, 30, step),
+                figure(&small_count.to_string(), 1, small),
+                figure(&large_count.to_string(), 1, large),
+                figure("ratio", 1, large / small),
+            ]);
         }
     }
 }
@@ -41,11 +48,11 @@ fn run_alone(kind: &str, count: usize) -> Vec<(String, f64)> {
     let output = program.args(["--bench", ONE_SIZE, kind, &count.to_string()]).output();
     let output = output.expect("this program starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let figure = |line: &str| {
+    let parse = |line: &str| {
         let (step, figure) = line.split_once('=')?;
         Some((step.to_owned(), figure.parse().ok()?))
     };
-    String::from_utf8_lossy(&output.stdout).lines().filter_map(figure).collect()
+    String::from_utf8_lossy(&output.stdout).lines().filter_map(parse).collect()
 }
 
 /// Prints a line for each step.
@@ -53,8 +60,8 @@ pub(crate) fn one_size(kind: &str, count: usize) {
     let bench = Bench::start(1);
     let (here, there) = (bench.receivers[0].clone(), bench.sender.clone());
     match kind {
-        "topics" => on(&bench.there, topics(here, there, count)),
-        _ => on(&bench.there, members(here, there, count)),
+        "topics" => run_on(&bench.there, topics(here, there, count)),
+        _ => run_on(&bench.there, members(here, there, count)),
     }
     // To stop the nodes is no part of the measurement.
     std::process::exit(0);

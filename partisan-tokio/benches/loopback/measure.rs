@@ -1,6 +1,5 @@
 //! The measurements.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,10 +9,11 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 use crate::bare::{Bare, BarePing, Framing};
+use crate::harness::runtime;
+use crate::harness::usage::{cpu, memory};
 use crate::link::{Link, PINGERS, Ping, ping, plain};
 use crate::node::{self, Lanes};
 use crate::peer::Peer;
-use crate::process::{cpu, memory};
 use crate::stream::{self, Pipe};
 use crate::tls;
 
@@ -44,6 +44,10 @@ impl Rate {
             cpu: cpu.map(|cpu| cpu.as_secs_f64() / messages),
         }
     }
+
+    pub(crate) fn total_cpu(&self) -> f64 {
+        self.cpu[0] + self.cpu[1]
+    }
 }
 
 /// What transports the messages.
@@ -51,16 +55,6 @@ impl Rate {
 pub(crate) enum Carrier {
     Nodes,
     Bare(Framing),
-}
-
-impl fmt::Display for Carrier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Nodes => "nodes",
-            Self::Bare(Framing::ByHand) => "bare",
-            Self::Bare(Framing::Codec) => "codec",
-        })
-    }
 }
 
 /// Both processes and the connections between them.
@@ -74,10 +68,12 @@ pub(crate) struct Bench {
 }
 
 impl Bench {
-    pub(crate) fn start(runtime: Runtime, threads: usize, encrypted: bool) -> Self {
+    /// Each process gets a runtime with this many worker threads.
+    pub(crate) fn start(threads: usize, encrypted: bool) -> Self {
+        let runtime = runtime(threads);
         let mut peer = Peer::spawn(threads, encrypted);
         let (node, there) = runtime.block_on(async {
-            let node = node::start("here@127.0.0.1", encrypted).await;
+            let node = node::start("here", encrypted).await;
             let there = node::join(&node, Contact::at(peer.node.clone())).await;
             (Arc::new(node), there)
         });

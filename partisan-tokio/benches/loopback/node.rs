@@ -1,15 +1,13 @@
 //! Messages between nodes.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_proto::ChannelOptions;
 use partisan_proto::config::Secret;
-use partisan_tokio::{
-    ChannelName, Channels, Config, Contact, Mailbox, Node, NodeId, NodeName, SendOptions, Settings,
-};
+use partisan_tokio::{ChannelName, Channels, Config, Contact, Mailbox, Node, NodeId, SendOptions};
 
+use crate::harness::{TIMEOUT, start_node};
 use crate::link::{Link, PINGERS, Ping, pinger};
 use crate::peer::count;
 
@@ -34,16 +32,14 @@ pub(crate) async fn start(name: &str, tls: bool) -> Node {
         secret: tls.then(|| Secret("shared by both processes".into())),
         ..Config::default()
     };
-    let name = NodeName::new(name).expect("a legal name");
-    Node::start(Settings::new(name).config(config)).await.expect("a free port")
+    start_node(name, config).await
 }
 
 /// Joins `contact` and waits until every lane is open.
 pub(crate) async fn join(node: &Node, contact: Contact) -> NodeId {
-    let patience = Duration::from_secs(20);
-    node.sync_join(contact, patience).await.expect("the peer is there");
+    node.sync_join(contact, TIMEOUT).await.expect("the peer is there");
     let peer = node.peers()[0];
-    let full = node.wait_until(patience, |view| view.is_fully_connected(peer));
+    let full = node.wait_until(TIMEOUT, |view| view.is_fully_connected(peer));
     full.await.expect("every lane is dialled");
     peer
 }

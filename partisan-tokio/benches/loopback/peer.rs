@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::process::{cpu, memory};
+use crate::harness::usage::{cpu, memory};
 use crate::{bare, node, stream, tls};
 
 /// The argument that starts this program as the second process.
@@ -31,7 +31,7 @@ pub(crate) fn count(messages: u64) {
 /// until its input ends.
 pub(crate) fn run(runtime: &Runtime, encrypted: bool) {
     let (addresses, _kept) = runtime.block_on(async {
-        let node = Arc::new(node::start("peer@127.0.0.1", encrypted).await);
+        let node = Arc::new(node::start("peer", encrypted).await);
         tokio::spawn(node::sink(node.inbox().expect("taken once")));
         tokio::spawn(node::echo(Arc::clone(&node)));
         let stalled = node::STALLED.map(|name| node.register(name).expect("registered once"));

@@ -5,15 +5,18 @@
 //! Callers arrive evenly, at several times what the server or its link can do. `--seconds N` sets
 //! the length of each rush. `--server PROGRAM` runs the server by another build of this benchmark.
 
+#[path = "../harness/mod.rs"]
+mod harness;
 mod server;
 
 use std::error::Error;
 use std::time::Duration;
 
-use partisan_tokio::{Contact, Node, NodeName, ProcessName, ServerHandle, Settings};
+use partisan_tokio::{Contact, Node, ProcessName, ServerHandle, Settings};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::harness::{Arguments, Latency, Table, node_name, text};
 use self::server::{Job, Server, Worker};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
@@ -52,34 +55,30 @@ const BOTTLENECKS: [Bottleneck; 2] = [
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Outcome {
-    let arguments: Vec<String> = std::env::args().collect();
-    let value = |flag| arguments.iter().skip_while(|word| *word != flag).nth(1);
-    if let Some(speed) = value(server::ROLE) {
+    let arguments = Arguments::from_env();
+    if let Some(speed) = arguments.value(server::ROLE) {
         return server::run(speed.parse().ok()).await;
     }
-    let span = Duration::from_secs(value("--seconds").map_or(Ok(20), |text| text.parse())?);
-    let program = value("--server").map_or_else(std::env::current_exe, |path| Ok(path.into()))?;
-    println!("| too slow | offered | answered in time | 99th percentile | memory | recovery |");
-    println!("|---|---|---|---|---|---|");
+    let span = Duration::from_secs(arguments.number("--seconds").unwrap_or(20));
+    let program =
+        arguments.value("--server").map_or_else(std::env::current_exe, |path| Ok(path.into()))?;
+    let mut table = Table::start("Overload: the offered load is a multiple of the capacity");
     for bottleneck in BOTTLENECKS {
         for load in LOADS {
             let server = Server::spawn(&program, bottleneck.speed)?;
-            println!(
-                "| {} | {load} | {} |",
-                bottleneck.name,
-                row(&server, bottleneck, load, span).await?
-            );
+            row(&mut table, &server, bottleneck, load, span).await?;
         }
     }
     Ok(())
 }
 
 async fn row(
+    table: &mut Table,
     server: &Server,
     bottleneck: Bottleneck,
     load: f64,
     span: Duration,
-) -> Outcome<String> {
+) -> Outcome {
     let caller = Caller::connect(server, bottleneck).await?;
     let capacity = caller.capacity().await?;
     let (began, mut calls) = (Instant::now(), JoinSet::<Call>::new());
@@ -96,16 +95,22 @@ async fn row(
     }
     let answered =
         |(asked, took): (Instant, Option<Duration>)| took.filter(|it| asked + *it <= end);
-    let mut waits: Vec<_> = calls.join_all().await.into_iter().filter_map(answered).collect();
-    waits.sort_unstable();
+    let waits: Vec<_> = calls.join_all().await.into_iter().filter_map(answered).collect();
     let share = waits.len() as f64 / ((end - began).as_secs_f64() * capacity);
-    let slowest = waits.get(waits.len() * 99 / 100).copied().unwrap_or_default().as_millis();
+    let p99_millis = (Latency::of(waits).p99 / 1e3).floor();
     let recovery = match recovered.elapsed() < bottleneck.timeout + CALM {
         true => format!("over {} s", (recovered - end).as_secs()),
         false => format!("{:.1} s", (recovered - end).as_secs_f64()),
     };
-    let memory = server.peak_memory() >> 20;
-    Ok(format!("{share:.2} of {capacity:.0}/s | {slowest} ms | {memory} MiB | {recovery}"))
+    table.row(&[
+        text("too slow", 6, bottleneck.name),
+        text("offered", 3, load.to_string()),
+        text("answered in time", 16, format!("{share:.2} of {capacity:.0}/s")),
+        text("99th percentile", 8, format!("{p99_millis} ms")),
+        text("memory", 8, format!("{} MiB", server.peak_memory() >> 20)),
+        text("recovery", 9, recovery),
+    ]);
+    Ok(())
 }
 
 /// When a call began, and how long its answer took if one came.
@@ -120,9 +125,9 @@ struct Caller {
 impl Caller {
     /// The node has no address, so all its connections pass the link.
     async fn connect(server: &Server, bottleneck: Bottleneck) -> Outcome<Self> {
-        let node = Node::start(Settings::new("caller@127.0.0.1".parse()?).listen([])).await?;
+        let node = Node::start(Settings::new(node_name("caller")).listen([])).await?;
         node.sync_join(Contact::at(server.address.clone()), PATIENCE).await?;
-        let worker = (server::NAME.parse::<NodeName>()?.id(), ProcessName::new("worker")?);
+        let worker = (node_name(server::NAME).id(), ProcessName::new("worker")?);
         Ok(Self { worker: node.server(worker), bottleneck })
     }
 

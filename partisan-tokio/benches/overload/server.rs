@@ -14,10 +14,11 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep_until};
 
 use crate::Outcome;
+use crate::harness::{node_name, usage};
 
 /// The argument that starts this program as the second process. The speed of the link follows.
 pub(crate) const ROLE: &str = "--serve";
-pub(crate) const NAME: &str = "server@127.0.0.1";
+pub(crate) const NAME: &str = "server";
 /// How many bytes the link holds.
 const LINK_BUFFER: usize = 32 << 10;
 
@@ -52,7 +53,7 @@ pub(crate) async fn run(speed: Option<u64>) -> Outcome {
     let [inner, outer] = [port, link.local_addr()?].map(|at| at.to_string().parse::<Address>());
     let (inner, outer) = (inner?, outer?);
     let address = if speed.is_some() { outer } else { inner.clone() };
-    let settings = Settings::new(NAME.parse()?).listen([inner]).advertise([address.clone()]);
+    let settings = Settings::new(node_name(NAME)).listen([inner]).advertise([address.clone()]);
     let node = Node::start(settings).await?;
     let options = StartOptions::default().name(ProcessName::new("worker")?);
     node.start_behaviour(options, AsyncServerProcess::of_async(Worker)).await?;
@@ -103,11 +104,7 @@ impl Server {
 
     /// The most resident memory that it has had, in bytes; 0 on systems without `/proc`.
     pub(crate) fn peak_memory(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id()));
-        let status = status.unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-        kilobytes.unwrap_or_default() << 10
+        usage::peak_memory(self.child.id())
     }
 }
 

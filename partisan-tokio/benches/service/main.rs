@@ -9,8 +9,8 @@
 //!
 //! `docs/performance.md` has the figures.
 
-#[path = "../loopback/process.rs"]
-mod process;
+#[path = "../harness/mod.rs"]
+mod harness;
 
 use std::error::Error;
 use std::process::{Command, Stdio};
@@ -19,10 +19,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
+use harness::{Latency, Plan, Rounds, TIMEOUT, await_peers, node_name, start_node, usage};
 use partisan_tokio::behaviour::{AsyncContext, AsyncServer, Never, Protocol};
 use partisan_tokio::{
-    CallOptions, Contact, Keyed, KeyedOptions, LeaseOptions, Node, NodeName, Settings,
-    SpawnOptions, Topic, TopicEvent, WhenFull,
+    CallOptions, Config, Contact, Keyed, KeyedOptions, LeaseOptions, Node, NodeName, SpawnOptions,
+    Topic, TopicEvent, WhenFull,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -31,7 +32,6 @@ const KEYS: usize = 10_000;
 const CALLERS: usize = 64;
 const HOSTS: usize = 3;
 const LEASE: Duration = Duration::from_secs(4);
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The argument that starts this program as another host. Its number and its contact follow.
 const HOST: &str = "--host";
 
@@ -85,9 +85,9 @@ impl Load {
         JoinSet::from_iter((0..CALLERS).map(|_| caller(Arc::clone(self)))).join_all().await;
     }
 
-    /// Begins `rate` calls a second, in one batch per millisecond. Returns their sorted latencies, which
-    /// count from when each batch was due.
-    async fn offer(self: &Arc<Self>, rate: f64, time: Duration) -> Vec<Duration> {
+    /// Begins `rate` calls a second, in one batch per millisecond. Their latencies count from when
+    /// each batch was due.
+    async fn offer(self: &Arc<Self>, rate: f64, time: Duration) -> Latency {
         let mut ticks = tokio::time::interval(Duration::from_millis(1));
         let mut calls = JoinSet::new();
         for millis in 1..=time.as_millis() {
@@ -100,18 +100,24 @@ impl Load {
                 });
             }
         }
-        let mut latencies = calls.join_all().await;
-        latencies.sort_unstable();
-        latencies
+        Latency::of(calls.join_all().await)
     }
+}
+
+/// The result of one round.
+struct Sample {
+    /// Calls a second, while all callers are busy.
+    rate: f64,
+    /// The CPU time of one of those calls, in microseconds.
+    cpu: f64,
+    /// At half that rate.
+    latency: Latency,
 }
 
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Outcome {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    if let [role, number, contact] = &arguments[..]
-        && role == HOST
-    {
+    let plan = Plan::from_env(7);
+    if let Some([number, contact]) = plan.arguments.after(HOST) {
         let (node, _counters) = host(number.parse()?).await?;
         node.sync_join(Contact::at(contact.parse()?), TIMEOUT).await?;
         // The standard input closes when the first process ends.
@@ -127,12 +133,11 @@ async fn main() -> Outcome {
             command.args([HOST, &number.to_string(), &contact]).stdin(Stdio::piped()).spawn()?,
         );
     }
-    node.wait_until(TIMEOUT, |view| view.routes().peers().count() == HOSTS - 1).await?;
+    await_peers(&node, HOSTS - 1).await;
     let mut received = subscribe(&node).await?;
     let keys = (0..KEYS).map(|key| key.to_string()).collect();
     let load = Arc::new(Load { counters, keys, calls: AtomicUsize::new(0) });
-    let rounds = if arguments.iter().any(|it| it == "--quick") { 1 } else { 7 };
-    measure(&node, &load, rounds).await?;
+    measure(&node, &load, plan.rounds).await?;
     tokio::time::timeout(TIMEOUT, received.wait_for(|count| *count == load.calls())).await??;
     children.iter_mut().try_for_each(|child| child.wait().map(drop))?;
     Ok(())
@@ -140,27 +145,26 @@ async fn main() -> Outcome {
 
 async fn measure(node: &Node, load: &Arc<Load>, rounds: usize) -> Outcome {
     const TIME: Duration = Duration::from_secs(1);
-    let (_, memory_before) = usage(node).await?;
+    let (_, memory_before) = total_usage(node).await?;
     load.saturate(|load| load.calls() >= KEYS).await;
-    let (_, memory) = usage(node).await?;
-    let mut results = Vec::new();
+    let (_, memory) = total_usage(node).await?;
+    let mut samples = Vec::new();
     for _ in 0..rounds {
-        let (cpu_before, _) = usage(node).await?;
+        let (cpu_before, _) = total_usage(node).await?;
         let calls_before = load.calls();
         let began = Instant::now();
         load.saturate(move |_| began.elapsed() >= TIME).await;
         let calls = (load.calls() - calls_before) as f64;
         let rate = calls / began.elapsed().as_secs_f64();
-        let cpu = usage(node).await?.0 - cpu_before;
-        let latencies = load.offer(rate / 2.0, TIME).await;
-        let millis =
-            |percent: usize| latencies[latencies.len() * percent / 100].as_secs_f64() * 1e3;
-        results.push([rate, cpu.as_secs_f64() * 1e6 / calls, millis(50), millis(99)]);
+        let cpu = total_usage(node).await?.0 - cpu_before;
+        let latency = load.offer(rate / 2.0, TIME).await;
+        samples.push(Sample { rate, cpu: cpu.as_secs_f64() * 1e6 / calls, latency });
     }
-    let [rate, cpu, p50, p99] = std::array::from_fn(|column| {
-        results.sort_by(|a, b| a[column].total_cmp(&b[column]));
-        results[rounds / 2][column]
-    });
+    let rounds = Rounds(samples);
+    let rate = rounds.median(|sample| sample.rate);
+    let cpu = rounds.median(|sample| sample.cpu);
+    let p50 = rounds.median(|sample| sample.latency.p50 / 1e3);
+    let p99 = rounds.median(|sample| sample.latency.p99 / 1e3);
     println!("{rate:.0} calls a second, with {cpu:.1} us of CPU time each");
     println!("At half that rate: p50 {p50:.1} ms, p99 {p99:.1} ms");
     println!("{} bytes for each key", memory.saturating_sub(memory_before) / KEYS as u64);
@@ -168,14 +172,12 @@ async fn measure(node: &Node, load: &Arc<Load>, rounds: usize) -> Outcome {
 }
 
 fn name(number: usize) -> NodeName {
-    NodeName::new(&format!("host{number}@127.0.0.1")).expect("a valid name")
+    node_name(&format!("host{number}"))
 }
 
 async fn host(number: usize) -> Outcome<(Node, Keyed<Counter>)> {
-    let node = Node::start(Settings::new(name(number))).await?;
-    node.register_function("usage", async |(): ()| {
-        Ok::<_, ()>((process::cpu(), process::memory()))
-    })?;
+    let node = start_node(&format!("host{number}"), Config::default()).await;
+    node.register_function("usage", async |(): ()| Ok::<_, ()>((usage::cpu(), usage::memory())))?;
     let leases = node.leases(LeaseOptions::new(&[name(0)]).length(LEASE)).await?;
     let sums = node.topic("sums").await?;
     let create = move |_| Counter { sum: 0, sums: sums.clone() };
@@ -197,7 +199,7 @@ async fn subscribe(node: &Node) -> Outcome<watch::Receiver<usize>> {
 }
 
 /// The CPU time and the resident memory of all processes together.
-async fn usage(node: &Node) -> Outcome<(Duration, u64)> {
+async fn total_usage(node: &Node) -> Outcome<(Duration, u64)> {
     let ask = |number| node.rpc(name(number).id(), "usage", &(), CallOptions::default());
     let all: Vec<(Duration, u64)> = try_join_all((0..HOSTS).map(ask)).await?;
     Ok((all.iter().map(|(cpu, _)| cpu).sum(), all.iter().map(|(_, memory)| memory).sum()))

@@ -1,0 +1,36 @@
+//! The CPU time and the memory that a process has used.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// The CPU time of all threads of this process, including time in the kernel.
+pub(crate) fn cpu() -> Duration {
+    read_clock(ClockId::ProcessCPUTime)
+}
+
+/// The CPU time of this thread, including time in the kernel.
+pub(crate) fn thread_cpu() -> Duration {
+    read_clock(ClockId::ThreadCPUTime)
+}
+
+/// The resident memory of this process in bytes; 0 on systems without `/proc`.
+pub(crate) fn memory() -> u64 {
+    read_status("self", "VmRSS:")
+}
+
+/// The most resident memory that a process has had, in bytes; 0 on systems without `/proc`.
+pub(crate) fn peak_memory(process_id: u32) -> u64 {
+    read_status(&process_id.to_string(), "VmHWM:")
+}
+
+fn read_clock(clock: ClockId) -> Duration {
+    Duration::try_from(clock_gettime(clock)).expect("a time after the start")
+}
+
+fn read_status(process: &str, field: &str) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
+    kilobytes.unwrap_or_default() << 10
+}
