@@ -25,3 +25,7 @@ pub struct Third;
 /// The examples in all documentation of 0.1.3, if they differ from those above.
 #[doc = include_str!("../released/c93ad33/snippets.md")]
 pub struct Fourth;
+
+/// The examples in all documentation of 0.1.4, if they differ from those above.
+#[doc = include_str!("../released/178ec70/snippets.md")]
+pub struct Fifth;

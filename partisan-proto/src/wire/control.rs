@@ -1,5 +1,4 @@
-//! Control messages, encoded with postcard. Variants are only ever appended, and every collection
-//! has a bound.
+//! Control messages, encoded with postcard. Every collection has a bound.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -26,7 +25,8 @@ pub type Proof = [u8; 32];
 
 /// All messages between nodes besides application messages.
 ///
-/// The encoding is positional: variants are only ever appended, and their fields never change.
+/// The variants and their fields never change. Later releases send their new messages in
+/// [`Custom`](Self::Custom), under [reserved names](super::Custom::NAME).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum ControlMessage {

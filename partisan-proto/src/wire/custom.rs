@@ -54,7 +54,8 @@ pub const MAX_CUSTOM_MESSAGE: usize = 60 << 10;
 /// ```
 pub trait Custom: Serialize + DeserializeOwned {
     /// The name that goes with each value, so that another overlay never reads it as its own. At
-    /// most [`MAX_CUSTOM_NAME`] bytes; a longer one does not compile.
+    /// most [`MAX_CUSTOM_NAME`] bytes; a longer one does not compile. Names that begin with `partisan.`
+    /// are reserved for the messages of later releases.
     const NAME: &'static str;
 }
 

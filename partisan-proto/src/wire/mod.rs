@@ -5,7 +5,7 @@
 //! frame   = length:u32  kind:u8  body[length - 1]      big-endian; length counts kind and body
 //! kind 0  = Hello     fixed layout in every version, so that any two versions understand it
 //! kind 1  = App       hand-written header, then the payload as it is
-//! kind 2  = Control   postcard(ControlMessage); variants are only ever appended
+//! kind 2  = Control   postcard(ControlMessage); a new message travels in the variant `Custom`
 //! kind 3  = Refuse    code:u16 detail:u64, fixed in every version: why a handshake is refused
 //! kind 4  = Broadcast hand-written header, then the payload as it is
 //! kind 5  = Relayed   hand-written header, then the payload as it is

@@ -1,11 +1,10 @@
-//! Parts of the public API that the API check cannot guard.
+//! No exhaustive public enum gains a variant, and no struct without a default gains a field.
 //!
-//! The API check allows all enums to gain variants and all structs to gain fields, because this is
-//! right for events, commands, notifications, wire messages and settings with defaults. This
-//! program uses the other types as a program for a release may: it matches the enums and structs
-//! exhaustively. It only has to compile. If it does not, put the new variant or field in a new type.
+//! This program uses those types as a program for a release may: it matches them exhaustively. It only
+//! has to compile. If it does not, put the new variant or field elsewhere: a new input of the node is a
+//! method, and a new control message travels in `ControlMessage::Custom`.
 //!
-//! The modules list every such type of 0.1.3. The functions below use those of 0.1.0 with
+//! The modules list every such type of 0.1.4. The functions below use those of 0.1.0 with
 //! the types of their fields.
 
 /// Matches each enum with these variants and no others, and each struct with these fields and no

@@ -25,7 +25,7 @@ use partisan_proto::{
 };
 use sha2::Sha256;
 
-use super::{first, fourth, second, third};
+use super::{first, second};
 use crate::vectors::unhex;
 
 /// One connection of the recording.
@@ -162,7 +162,7 @@ fn replay(release: &Path, kind: &str, manager: ManagerConfig, present_joins: boo
 
 #[test]
 fn a_released_node_joins_a_present_one() {
-    for release in [first(), second(), third(), fourth()] {
+    for release in super::all() {
         replay(&release, "pluggable", ManagerConfig::default(), false);
         replay(&release, "hyparview", HyParViewConfig::default().into(), false);
     }
@@ -170,7 +170,7 @@ fn a_released_node_joins_a_present_one() {
 
 #[test]
 fn a_present_node_joins_a_released_one() {
-    for release in [first(), second(), third(), fourth()] {
+    for release in super::all() {
         replay(&release, "pluggable", ManagerConfig::default(), true);
         replay(&release, "hyparview", HyParViewConfig::default().into(), true);
     }

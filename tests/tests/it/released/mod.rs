@@ -32,6 +32,16 @@ fn fourth() -> PathBuf {
     first().join("c93ad33")
 }
 
+/// The folder of files of 0.1.4.
+fn fifth() -> PathBuf {
+    first().join("178ec70")
+}
+
+/// The folders of all releases.
+fn all() -> [PathBuf; 5] {
+    [first(), second(), third(), fourth(), fifth()]
+}
+
 /// `.ci/run api` takes the commits from this table, too.
 #[test]
 fn the_table_of_releases_has_every_folder_and_the_present_version() {
@@ -41,5 +51,5 @@ fn the_table_of_releases_has_every_folder_and_the_present_version() {
     let [(present, _), released @ .., _] = &rows[..] else { panic!("{rows:?}") };
     assert_eq!(present, env!("CARGO_PKG_VERSION"));
     let folders: Vec<_> = released.iter().map(|(_, rest)| first().join(&rest[1..8])).collect();
-    assert_eq!(folders, [fourth(), third(), second()]);
+    assert_eq!(folders, [fifth(), fourth(), third(), second()]);
 }

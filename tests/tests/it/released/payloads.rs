@@ -47,11 +47,12 @@ fn the_library_s_own_processes_write_and_read_the_payloads_of_the_release() {
 
 /// Other tests compare the files in `tests/vectors` with the code, and may add lines to them.
 #[test]
-fn the_vectors_of_topics_presence_keys_and_fences_keep_the_lines_of_the_release() {
+fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
     let third = ["built_in.txt", "keyed.txt", "presence.txt", "topics.txt"];
     let third = third.map(|file| (super::third(), file));
     let fourth = ["keyed.txt", "presence.txt"].map(|file| (super::fourth(), file));
-    for (release, file) in third.into_iter().chain(fourth) {
+    let fifth = ["interfaces.txt", "keyed.txt"].map(|file| (super::fifth(), file));
+    for (release, file) in third.into_iter().chain(fourth).chain(fifth) {
         let released = release.join("tests/vectors").join(file);
         let present = super::first().with_file_name("vectors").join(file);
         let [released, present] = [released, present].map(|it| fs::read_to_string(it).unwrap());

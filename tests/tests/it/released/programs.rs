@@ -125,6 +125,26 @@ mod fourth {
     }
 }
 
+/// The backend of the guide of 0.1.4, with its typed interface. Its tests run.
+#[path = "../../../released/178ec70"]
+mod fifth {
+    #[path = "partisan-tokio/examples/rooms/main.rs"]
+    mod rooms;
+
+    #[allow(unreachable_pub, reason = "the backend is written as a library")]
+    #[path = "."]
+    pub(super) mod guide {
+        #[path = "partisan-tokio/examples/rooms/chat.rs"]
+        mod chat;
+        #[path = "tests/tests/it/guide/faults.rs"]
+        pub(in super::super) mod faults;
+        #[path = "tests/tests/it/guide/first_tests.rs"]
+        mod first_tests;
+        #[path = "tests/tests/it/guide/memory.rs"]
+        mod memory;
+    }
+}
+
 use partisan_sim::services::Sweep;
 use partisan_sim::tier;
 use partisan_tokio::Settings;
@@ -144,6 +164,7 @@ async fn monitors_report_every_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn no_broadcast_is_lost_when_nodes_die() {
     fifty::run(12, 4, &|text| println!("{text}")).await.unwrap();
 }
@@ -159,18 +180,26 @@ async fn the_keyed_servers_run() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_chat_of_the_guide_passes_its_test() {
     Sweep::new(0..tier::pick(1, 4)).once().run(third::guide::faults::all_users_see_the_same_chat);
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_chat_of_the_guide_of_0_1_3_passes_its_test() {
     Sweep::new(0..tier::pick(1, 2)).once().run(fourth::guide::faults::all_users_see_the_same_chat);
 }
 
 #[test]
+#[ignore = "long tier"]
+fn the_chat_of_the_guide_of_0_1_4_passes_its_test() {
+    Sweep::new(0..tier::pick(1, 2)).once().run(fifth::guide::faults::all_users_see_the_same_chat);
+}
+
+#[test]
 fn the_settings_files_are_read() {
-    for release in [super::first(), super::second(), super::third(), super::fourth()] {
+    for release in super::all() {
         let settings = release.join("partisan-tokio/examples/partisan.toml");
         Settings::from_file(settings).unwrap().validate().unwrap();
     }

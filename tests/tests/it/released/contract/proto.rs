@@ -1,4 +1,4 @@
-//! The exhaustive types of the protocol in 0.1.1 to 0.1.3.
+//! The exhaustive types of the protocol in 0.1.1 to 0.1.4.
 
 frozen! {
     partisan_proto {
@@ -360,5 +360,36 @@ frozen! {
     }
     partisan_proto::driver::services {
         enum CopyWay { Direct Relayed Later PassedOver }
+    }
+    partisan_proto {
+        enum Command {
+            Join SyncJoin Leave Remove UpdateMembers Disconnect Send SendReliable CausalPast
+            RecallCausalPast InjectPartition ResolvePartition Broadcast CancelExchanges Spawn Register
+            Unregister CancelTimer ReadTimer TryJoin Stop HandOver
+        }
+        enum Event {
+            Accepted Opened OpenFailed Secured Received Heard Closed Congested Drained ReceiverFull
+            ReceiverReady Reseeded Command Process Answered Wake AcceptedFrom Room SessionWanted
+            SessionPreferred
+        }
+    }
+    partisan_proto::erlang {
+        enum Command {
+            Join SyncJoin Leave Remove Stop Register Unregister Send SendAcknowledged Cast Call Rpc
+            Monitor Demonitor Respond Reject Broadcast
+        }
+        enum Event {
+            Accepted Opened OpenFailed Received Closed Congested Drained Command Wake Skipped Encrypted
+        }
+    }
+    partisan_proto::processes::overview {
+        enum Receiver<'_> { Inbox Name Process }
+    }
+    partisan_proto::wire {
+        enum ControlMessage {
+            Confirm Accept Ping Pong Goodbye Gossip HyParView Scamp Star Plumtree Relay Partition Process
+            Acknowledge Flow Silent ConfirmEither Lease Certificate Custom OnDemand
+        }
+        enum Frame { Hello App Control Refuse Broadcast Relayed Signal Reliable Newest Request Reply }
     }
 }
