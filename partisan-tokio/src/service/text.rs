@@ -2,16 +2,10 @@
 
 use std::time::SystemTime;
 
-use time::OffsetDateTime;
-
-/// A time in UTC, as in RFC 3339.
+/// A time in UTC, as in RFC 3339. A time before 1970 is shown as the start of that year.
 #[must_use]
 pub fn time(at: SystemTime) -> String {
-    let at = OffsetDateTime::from(at);
-    let (year, month, day) = at.to_calendar_date();
-    let (hour, minute, second, milli) = at.to_hms_milli();
-    let month = u8::from(month);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
+    humantime::format_rfc3339_millis(at.max(SystemTime::UNIX_EPOCH)).to_string()
 }
 
 /// Replaces control characters in a text from another node, and those that change the direction of the
@@ -32,6 +26,8 @@ mod tests {
     fn times_are_written_as_in_rfc_3339() {
         let at = SystemTime::UNIX_EPOCH + Duration::from_millis(951_827_696_007);
         assert_eq!(time(at), "2000-02-29T12:34:56.007Z");
+        let before = SystemTime::UNIX_EPOCH - Duration::from_secs(1);
+        assert_eq!(time(before), "1970-01-01T00:00:00.000Z");
     }
 
     #[test]

@@ -25,22 +25,23 @@
 //! can remove it. It needs no round trip, and released nodes ignore it. With such a node and no
 //! secret, nothing covers the hellos.
 
+mod anonymous;
 mod failure;
 mod verifier;
 
+pub use anonymous::anonymous_key;
 pub use failure::cause;
 pub use verifier::CertificateCheck;
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
-use alloc::vec;
 use alloc::vec::Vec;
 use core::num::NonZeroU32;
 
 use ring::pbkdf2;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{PrivatePkcs8KeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ConnectionCommon, Error, ServerConfig};
@@ -140,16 +141,6 @@ pub fn provider() -> Arc<CryptoProvider> {
     // The other provider resists quantum computers, too, but needs minutes and a C toolchain to build.
     #[allow(deprecated, reason = "deprecated only for its lack of post-quantum algorithms")]
     Arc::new(rustls::crypto::ring::default_provider())
-}
-
-/// Makes a key and a certificate that say nothing of the node. They serve nodes that prove a secret.
-///
-/// # Errors
-/// The operating system gave no random numbers.
-pub fn anonymous_key(provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, Error> {
-    let made = rcgen::generate_simple_self_signed(vec![ANY_NAME.into()]).map_err(general)?;
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-    CertifiedKey::from_der(vec![made.cert.der().clone()], key.into(), provider).map(Arc::new)
 }
 
 /// Derives the key of a secret. This takes a part of a second.

@@ -1,13 +1,15 @@
 //! The network interfaces of this machine: its addresses to advertise, and the ways to link-local
 //! peers.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 /// An address of an interface that is up and not the loopback interface.
 #[derive(Clone, Debug)]
 struct Own {
     interface: String,
-    address: SocketAddr,
+    /// The number of the interface.
+    index: Option<u32>,
+    ip: IpAddr,
 }
 
 /// The addresses at which other machines reach this one, one for each address family. They belong
@@ -19,8 +21,8 @@ pub(crate) fn reachable() -> Vec<IpAddr> {
 
 /// The numbers (scopes) of the interfaces to try for a link-local address without a zone.
 pub(super) fn scopes() -> Vec<u32> {
-    let scope = |own: Own| match own.address {
-        SocketAddr::V6(address) if address.scope_id() != 0 => Some(address.scope_id()),
+    let scope = |own: Own| match own.ip {
+        IpAddr::V6(ip) if ip.is_unicast_link_local() => own.index,
         _ => None,
     };
     let mut scopes: Vec<u32> = own().into_iter().filter_map(scope).collect();
@@ -30,7 +32,7 @@ pub(super) fn scopes() -> Vec<u32> {
 }
 
 fn choose(own: &[Own], default: Option<&str>) -> Vec<IpAddr> {
-    let routable = |own: &&Own| match own.address.ip() {
+    let routable = |own: &&Own| match own.ip {
         IpAddr::V4(ip) => !ip.is_link_local(),
         IpAddr::V6(ip) => !ip.is_unicast_link_local(),
     };
@@ -39,27 +41,18 @@ fn choose(own: &[Own], default: Option<&str>) -> Vec<IpAddr> {
     let Some(chosen) = default.or_else(|| only.map(|own| &*own.interface)) else {
         return Vec::new();
     };
-    let here = || all.iter().filter(|own| own.interface == chosen).map(|own| own.address.ip());
+    let here = || all.iter().filter(|own| own.interface == chosen).map(|own| own.ip);
     here().find(IpAddr::is_ipv4).into_iter().chain(here().find(IpAddr::is_ipv6)).collect()
 }
 
 #[cfg(unix)]
 fn own() -> Vec<Own> {
-    use nix::net::if_::InterfaceFlags;
-    use nix::sys::socket::SockaddrStorage;
-    let read = |address: SockaddrStorage| -> Option<SocketAddr> {
-        let v4 = address.as_sockaddr_in().map(|v4| SocketAddr::V4((*v4).into()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into())))
-    };
-    let working = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING;
-    let all = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let used = all.filter(|found| {
-        found.flags.contains(working) && !found.flags.contains(InterfaceFlags::IFF_LOOPBACK)
-    });
-    let own = used.filter_map(|found| {
-        Some(Own { interface: found.interface_name, address: read(found.address?)? })
-    });
-    own.collect()
+    let all = if_addrs::get_if_addrs().unwrap_or_default();
+    // The loopback interface can have other addresses too, such as that of a load balancer.
+    let is_loopback = |index| all.iter().any(|found| found.index == index && found.is_loopback());
+    let used = all.iter().filter(|found| found.is_oper_up() && !is_loopback(found.index));
+    used.map(|found| Own { interface: found.name.clone(), index: found.index, ip: found.ip() })
+        .collect()
 }
 
 #[cfg(not(unix))]
@@ -89,7 +82,7 @@ mod tests {
     use super::*;
 
     fn own(interface: &str, ip: &str) -> Own {
-        Own { interface: interface.into(), address: SocketAddr::new(ip.parse().unwrap(), 0) }
+        Own { interface: interface.into(), index: None, ip: ip.parse().unwrap() }
     }
 
     #[test]

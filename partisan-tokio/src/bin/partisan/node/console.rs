@@ -36,7 +36,7 @@ pub(crate) struct Console {
     /// Takes all lines if they have to be JSON.
     log: Log,
     #[cfg(unix)]
-    before: Option<nix::sys::termios::Termios>,
+    before: Option<rustix::termios::Termios>,
 }
 
 impl Console {
@@ -44,7 +44,7 @@ impl Console {
     pub(crate) fn open(name: &NodeName, log: Log) -> (Self, mpsc::Receiver<Line>) {
         let (sender, lines) = mpsc::channel(16);
         #[cfg(unix)]
-        let before = nix::sys::termios::tcgetattr(std::io::stdin()).ok();
+        let before = rustix::termios::tcgetattr(std::io::stdin()).ok();
         let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let editor = (terminal && !log.is_json()).then(|| prompt(name, &sender)).flatten();
         let has_editor = editor.is_some();
@@ -111,10 +111,10 @@ impl Console {
         self.output.finish(LAST_LINES);
         #[cfg(unix)]
         if let Some(before) = &self.before {
-            use nix::sys::termios::{SetArg, tcsetattr};
+            use rustix::termios::{OptionalActions, tcsetattr};
             // `TCSANOW`, because a terminal that is paused by Ctrl-S never takes the last output.
             // An error is ignored, because the terminal may be gone.
-            let _ = tcsetattr(std::io::stdin(), SetArg::TCSANOW, before);
+            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
         }
     }
 }
