@@ -6,6 +6,9 @@ on:
     branches: [main]
   pull_request:
   workflow_dispatch:
+  # Advisories appear without a commit.
+  schedule:
+    - cron: "17 5 * * 1"
 
 permissions:
   contents: read
@@ -27,6 +30,9 @@ jobs:
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt
       - uses: Swatinem/rust-cache@v2
       - run: .ci/run
+        env:
+          # Runs the deployment checks as root, through sudo, and fails instead of skipping them.
+          PARTISAN_DEPLOYMENTS: required
 
   platforms:
     runs-on: ubuntu-latest
@@ -53,4 +59,4 @@ jobs:
           persist-credentials: false
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
-          command: check bans licenses sources
+          command: check advisories bans licenses sources

@@ -1,6 +1,6 @@
 //! The tiers of this project's own tests. Not part of the API.
 //!
-//! `cargo test` runs every test in its quick form, with few seeds and small clusters. With
+//! `cargo test` runs the tests in their quick form, with few seeds and small clusters. With
 //! `PARTISAN_TESTS=long`, which `.ci/run` sets, the same tests run in their long form.
 //! `PARTISAN_TESTS=nightly` is the long tier, with still more seeds for its slowest tests.
 
@@ -10,9 +10,7 @@ use std::ops::Range;
 /// The environment variable that selects the tier.
 const VARIABLE: &str = "PARTISAN_TESTS";
 /// The quick tier runs one of this many seeds.
-const SEED_RATIO: u64 = 10;
-/// The quick tier runs at least this many seeds, if the test has as many.
-const SEEDS_MIN: u64 = 2;
+const SEED_RATIO: u64 = 20;
 
 /// Returns the value for the selected tier. The nightly tier gets `long`.
 ///
@@ -33,9 +31,9 @@ pub fn pick_with_nightly<T>(quick: T, long: T, nightly: T) -> T {
     if is_nightly { nightly } else { pick(quick, long) }
 }
 
-/// Returns all of `seeds` in the long tier. In the quick tier, returns the first tenth, but at
-/// least two.
+/// Returns all of `seeds` in the long tier. In the quick tier, returns the first twentieth, but at
+/// least one.
 pub fn seeds(seeds: Range<u64>) -> Range<u64> {
-    let count = (seeds.end.saturating_sub(seeds.start) / SEED_RATIO).max(SEEDS_MIN);
+    let count = (seeds.end.saturating_sub(seeds.start) / SEED_RATIO).max(1);
     pick(seeds.start..seeds.end.min(seeds.start.saturating_add(count)), seeds)
 }

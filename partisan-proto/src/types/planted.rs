@@ -1,7 +1,7 @@
 //! Bugs that tests plant in the protocol, to show that the simulator finds them.
 //!
 //! The switch exists only with the feature `unstable-planted-bugs`, which the tests of
-//! `partisan-sim` enable. Without it `Bug::is_planted` is the constant `false`, and the compiler
+//! this project enable. Without it `Bug::is_planted` is the constant `false`, and the compiler
 //! removes the bugs.
 
 /// A wrong rule of the protocol.

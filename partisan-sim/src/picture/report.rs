@@ -582,6 +582,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn dead_nodes_are_missing_from_the_report_of_a_partial_view() {
         let scenario = Scenario { seed: 1, nodes: 200, ..Scenario::default() };
         let sparse = Sparse { seed: 1, nodes: 200, span: scenario.span, memory: None };

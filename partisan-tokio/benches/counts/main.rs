@@ -1,7 +1,7 @@
 //! Counts the work of common operations, and fails if one takes a tenth more than `recorded.txt` says.
 //!
 //! ```sh
-//! cargo bench --profile counts -p partisan-tokio --no-default-features --bench counts
+//! cargo bench -p partisan-tokio --no-default-features --bench counts
 //! ```
 //!
 //! It needs 64-bit Linux and valgrind. `-- --only TEXT` selects the operations whose names contain the
@@ -45,9 +45,9 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let program = env::current_exe().expect("the program has a path");
-    // `cargo bench` and `cargo test --benches` build it with other profiles, whose counts differ.
-    if !program.parent().is_some_and(|folder| folder.ends_with("counts/deps")) {
-        println!("skipped: this benchmark needs `--profile counts`");
+    // `cargo test --benches` builds it with another profile, whose counts differ.
+    if !program.parent().is_some_and(|folder| folder.ends_with("release/deps")) {
+        println!("skipped: this benchmark needs the profile of `cargo bench`");
         return ExitCode::SUCCESS;
     }
     match compare(

@@ -128,6 +128,7 @@ async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn a_monotonic_channel_delivers_the_last_message_and_never_an_older_one() {
     let monotonic = |name: &str| {
         let mut config = config();

@@ -9,6 +9,7 @@ mod fifty;
 mod monitors;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn no_broadcast_is_missed_when_twenty_of_fifty_nodes_are_killed() {
     let told = fifty::run(50, 20, &|text| println!("{text}")).await;
     told.expect("every promise is kept");

@@ -41,6 +41,7 @@ async fn expect(mailbox: &mut Mailbox, numbers: std::ops::Range<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long tier"]
 async fn a_thousand_full_mailboxes_do_not_delay_other_traffic() {
     let (a, b) = pair().await;
     let mut paused: Vec<Mailbox> = Vec::new();

@@ -11,7 +11,7 @@ use partisan_tokio::{
     SimulatedNetwork,
 };
 
-use crate::support::{DEADLINE, is_long_tier, notified, pass, soon};
+use crate::support::{DEADLINE, notified, pass, soon};
 
 /// The time between two attempts.
 const MOMENT: Duration = Duration::from_millis(50);
@@ -189,12 +189,13 @@ async fn a_holder_ends_without_the_help_of_its_lease_server() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn of_simultaneous_candidates_one_wins_and_the_others_learn_which() {
     for (count, silent) in [(2, 0), (3, 0), (5, 0), (3, 1), (5, 2)] {
         let voters = Voters::start(3, count).await;
         let (live, gone) = voters.cluster.nodes().split_at(count - silent);
         gone.iter().for_each(|node| voters.network.crash(node.id()));
-        for round in 0..if is_long_tier() { 100 } else { 10 } {
+        for round in 0..100 {
             let name = format!("job-{round}");
             // Two candidates on each node.
             let candidates = join_all(live.iter().chain(live).map(worker)).await;
@@ -247,12 +248,11 @@ async fn the_check_of_a_holder_follows_virtual_time() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn many_leases_are_kept_and_given_back_together() {
     let voters = Voters::start(6, 3).await;
     let (node, holder) = (voters.cluster.node(0), worker(voters.cluster.node(0)).await);
-    let names: Vec<String> = (0..if is_long_tier() { MAX_LEASES } else { 3000 })
-        .map(|it| format!("user-{it}"))
-        .collect();
+    let names: Vec<String> = (0..MAX_LEASES).map(|it| format!("user-{it}")).collect();
     for names in names.chunks(1000) {
         let results =
             join_all(names.iter().map(|name| voters.leases[0].acquire(name, holder))).await;
@@ -295,10 +295,8 @@ async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its
 
 /// In real time, because a simulated node has no helper thread.
 #[tokio::test]
+#[ignore = "long tier"]
 async fn a_lease_is_renewed_while_other_tasks_fill_the_run_queue() {
-    if !is_long_tier() {
-        return;
-    }
     let length = Duration::from_secs(6);
     let cluster = LocalCluster::builder(2).start().await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();

@@ -68,6 +68,7 @@ async fn story(seed: u64) -> (u64, Vec<String>) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long tier"]
 async fn the_life_of_a_cluster_repeats_exactly() {
     let ((first, events), (again, same)) = (story(1).await, story(1).await);
     assert!(events.len() > 50);

@@ -1,13 +1,14 @@
-//! Runs every committed fuzzer input again.
+//! Runs the committed fuzzer inputs again: all in the long tier, and some of each target in the quick one.
 
 use partisan_fuzz::corpus;
+use partisan_sim::tier;
 
 #[test]
 fn every_committed_fuzzer_input_passes() {
     for &(name, target) in partisan_fuzz::TARGETS {
         let inputs = corpus::read(name).unwrap();
         assert!(inputs.len() >= 10, "{name} has too few inputs");
-        for (input, data) in inputs {
+        for (input, data) in inputs.into_iter().step_by(tier::pick(10, 1)) {
             let outcome = std::panic::catch_unwind(|| target(&data));
             assert!(outcome.is_ok(), "`{input}` of fuzz/corpus/{name}.txt fails");
         }
@@ -28,7 +29,7 @@ fn a_corpus_is_lines_of_names_and_base64() {
 
 #[test]
 fn the_services_survive_random_nonsense_of_a_member() {
-    for seed in partisan_sim::tier::seeds(0..20) {
+    for seed in tier::seeds(0..20) {
         let mut state = (seed + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let byte = |_| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -60,6 +60,7 @@ const fn without_restarts() -> CustomOverlay {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_ring_recovers_from_all_faults() {
     let seeds = tier::seeds(0..6);
     let swept = sweep(seeds.clone(), 2, |seed| match seed {

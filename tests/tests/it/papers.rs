@@ -17,6 +17,7 @@ fn judge(findings: &Findings) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn scamp_views_grow_with_the_logarithm_of_the_cluster() {
     let mut findings = Findings::default();
     scamp::views(1, tier::pick(60, 150), 1, 0, &mut findings);
@@ -34,6 +35,7 @@ fn fixed_random_neighbors_form_a_random_graph_and_break_up_as_predicted() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn overlays_survive_the_failure_of_half_the_nodes_and_heal() {
     let config = config::scamp(2, 4);
     let subject = Subject { config, cycle: config::CYCLE, cyclic: |_| false };
@@ -44,6 +46,7 @@ fn overlays_survive_the_failure_of_half_the_nodes_and_heal() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn overlays_without_the_claimed_properties_fail_the_checks() {
     let mesh = Config::default();
     let cycle = config::CYCLE;
@@ -86,6 +89,7 @@ fn hyparview_itself() -> Subject {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn hyparview_forms_a_random_regular_graph_from_single_joins() {
     let mut findings = Findings::default();
     // Nodes with too few neighbors search at growing intervals, so this takes some cycles.
@@ -94,6 +98,7 @@ fn hyparview_forms_a_random_regular_graph_from_single_joins() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn hyparview_forms_a_random_graph_from_a_flash_crowd_within_ten_cycles() {
     let mut findings = Findings::default();
     hyparview::flash_crowd(&hyparview_itself(), 1, 300, &mut findings);
@@ -101,6 +106,7 @@ fn hyparview_forms_a_random_graph_from_a_flash_crowd_within_ten_cycles() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn hyparview_loses_almost_no_messages_when_nine_of_ten_nodes_fail_at_once() {
     let mut findings = Findings::default();
     hyparview::failure(&hyparview_itself(), 1, tier::pick(100, 300), 5, 50, &mut findings);
@@ -109,6 +115,7 @@ fn hyparview_loses_almost_no_messages_when_nine_of_ten_nodes_fail_at_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn hyparview_heals_within_the_cycles_of_the_paper() {
     let mut findings = Findings::default();
     for (percent, ..) in hyparview::HEALINGS {
@@ -120,6 +127,7 @@ fn hyparview_heals_within_the_cycles_of_the_paper() {
 /// In a cluster that is hardly larger than a view, nodes would exchange entries of dead nodes
 /// forever.
 #[test]
+#[ignore = "long tier"]
 fn hyparview_removes_nearly_all_dead_nodes_within_twenty_cycles() {
     let mut findings = Findings::default();
     hyparview::hygiene(&hyparview_itself(), 1, 80, 5, &mut findings);
@@ -128,6 +136,7 @@ fn hyparview_removes_nearly_all_dead_nodes_within_twenty_cycles() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn almost_no_broadcast_is_missed_while_nodes_are_replaced() {
     let mut findings = Findings::default();
     churn(1, 100, 5, tier::pick_with_nightly(2, 5, 10), &mut findings);
@@ -137,6 +146,7 @@ fn almost_no_broadcast_is_missed_while_nodes_are_replaced() {
 
 /// The full sizes have other expected last hops: 11 and 15.
 #[test]
+#[ignore = "long tier"]
 fn plumtree_sends_one_payload_to_each_node_on_the_fastest_paths() {
     let mut findings = Findings::default();
     let scenario = Single { nodes: 200, last_hop: ("–", 10.0), last_arrival: ("–", 200.0) };
@@ -145,6 +155,7 @@ fn plumtree_sends_one_payload_to_each_node_on_the_fastest_paths() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn plumtree_serves_many_senders_with_little_redundancy() {
     let mut findings = Findings::default();
     plumtree::many(1, 150, &mut findings);
@@ -152,6 +163,7 @@ fn plumtree_serves_many_senders_with_little_redundancy() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn plumtree_serves_all_senders_at_once() {
     let mut findings = Findings::default();
     plumtree::all_send(1, 60, &mut findings);
@@ -159,6 +171,7 @@ fn plumtree_serves_all_senders_at_once() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn trees_in_a_busy_full_mesh_are_as_shallow_as_their_links_allow() {
     let mut findings = Findings::default();
     mesh::depth(1, 30, &mut findings);
@@ -167,6 +180,7 @@ fn trees_in_a_busy_full_mesh_are_as_shallow_as_their_links_allow() {
 
 /// The full size sends more messages.
 #[test]
+#[ignore = "long tier"]
 fn a_storm_reaches_all_fast_nodes_and_slow_ones_are_notified_of_losses() {
     let mut findings = Findings::default();
     for kind in Storm::ALL {
@@ -181,6 +195,7 @@ fn a_storm_reaches_all_fast_nodes_and_slow_ones_are_notified_of_losses() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn plumtree_without_heartbeats_behaves_as_in_the_paper() {
     let mut findings = Findings::default();
     plumtree::plain(1, 100, &mut findings);
@@ -188,6 +203,7 @@ fn plumtree_without_heartbeats_behaves_as_in_the_paper() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn plumtree_keeps_its_tree_while_neighbors_are_replaced() {
     let mut findings = Findings::default();
     plumtree::exchanging(1, tier::pick(75, 150), &mut findings);
@@ -195,6 +211,7 @@ fn plumtree_keeps_its_tree_while_neighbors_are_replaced() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn plumtree_reaches_all_survivors_of_a_failure() {
     let mut findings = Findings::default();
     for percent in [50, 80] {
@@ -209,6 +226,7 @@ fn with_and_without_xbot() -> Subjects {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn xbot_makes_links_much_cheaper_and_paths_a_little_longer() {
     let mut findings = Findings::default();
     let (nodes, looks) = tier::pick((200, 60), (300, 100));
@@ -217,6 +235,7 @@ fn xbot_makes_links_much_cheaper_and_paths_a_little_longer() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn xbot_keeps_most_links_inside_a_zone() {
     let mut findings = Findings::default();
     xbot::zones(

@@ -53,53 +53,66 @@ fn check(map: &OrderedMap<u16, usize>) {
     assert_eq!(map.len(), map.chunks.iter().map(Vec::len).sum::<usize>());
 }
 
-proptest! {
-    #[test]
-    fn behaves_like_the_standard_map(steps in proptest::collection::vec(step(), 0..1000)) {
-        let (mut map, mut model) = (OrderedMap::new(), BTreeMap::new());
-        for (number, step) in steps.into_iter().enumerate() {
-            match step {
-                Step::Insert(key) => {
-                    prop_assert_eq!(map.insert(key, number), model.insert(key, number));
-                }
-                Step::Entry(key) => {
-                    *map.entry(key).and_modify(|value| *value += 2).or_default() += 1;
-                    *model.entry(key).and_modify(|value| *value += 2).or_default() += 1;
-                }
-                Step::Remove(key) => prop_assert_eq!(map.remove(&key), model.remove(&key)),
-                Step::PopFirst => prop_assert_eq!(map.pop_first(), model.pop_first()),
-                Step::PopLast => prop_assert_eq!(map.pop_last(), model.pop_last()),
-                Step::RemoveBelow(first) => {
-                    map.remove_below(&first);
-                    model = model.split_off(&first);
-                }
-                Step::Keep(part) => {
-                    map.retain(|key, _| key % part == 0);
-                    model.retain(|key, _| key % part == 0);
-                }
-                Step::Range(start, end) => {
-                    let found: Vec<_> = map.range((start, end)).collect();
-                    let mut backwards: Vec<_> = map.range((start, end)).rev().collect();
-                    backwards.reverse();
-                    prop_assert_eq!(&found, &backwards);
-                    let expected: Vec<_> = match is_reversed(&(start, end)) {
-                        true => Vec::new(),
-                        false => model.range((start, end)).collect(),
-                    };
-                    prop_assert_eq!(found, expected);
-                    map.range_mut((start, end)).for_each(|(_, value)| *value += 1);
-                    if !is_reversed(&(start, end)) {
-                        model.range_mut((start, end)).for_each(|(_, value)| *value += 1);
-                    }
+fn compare(steps: Vec<Step>) -> Result<(), TestCaseError> {
+    let (mut map, mut model) = (OrderedMap::new(), BTreeMap::new());
+    for (number, step) in steps.into_iter().enumerate() {
+        match step {
+            Step::Insert(key) => {
+                prop_assert_eq!(map.insert(key, number), model.insert(key, number));
+            }
+            Step::Entry(key) => {
+                *map.entry(key).and_modify(|value| *value += 2).or_default() += 1;
+                *model.entry(key).and_modify(|value| *value += 2).or_default() += 1;
+            }
+            Step::Remove(key) => prop_assert_eq!(map.remove(&key), model.remove(&key)),
+            Step::PopFirst => prop_assert_eq!(map.pop_first(), model.pop_first()),
+            Step::PopLast => prop_assert_eq!(map.pop_last(), model.pop_last()),
+            Step::RemoveBelow(first) => {
+                map.remove_below(&first);
+                model = model.split_off(&first);
+            }
+            Step::Keep(part) => {
+                map.retain(|key, _| key % part == 0);
+                model.retain(|key, _| key % part == 0);
+            }
+            Step::Range(start, end) => {
+                let found: Vec<_> = map.range((start, end)).collect();
+                let mut backwards: Vec<_> = map.range((start, end)).rev().collect();
+                backwards.reverse();
+                prop_assert_eq!(&found, &backwards);
+                let expected: Vec<_> = match is_reversed(&(start, end)) {
+                    true => Vec::new(),
+                    false => model.range((start, end)).collect(),
+                };
+                prop_assert_eq!(found, expected);
+                map.range_mut((start, end)).for_each(|(_, value)| *value += 1);
+                if !is_reversed(&(start, end)) {
+                    model.range_mut((start, end)).for_each(|(_, value)| *value += 1);
                 }
             }
-            check(&map);
-            prop_assert!(map.iter().eq(model.iter()));
-            prop_assert!(map.iter().size_hint().0 <= map.len());
-            prop_assert_eq!(map.get(&7), model.get(&7));
         }
-        prop_assert!(map.iter_mut().eq(model.iter_mut()));
-        prop_assert!(map.into_iter().eq(model));
+        check(&map);
+        prop_assert!(map.iter().eq(model.iter()));
+        prop_assert!(map.iter().size_hint().0 <= map.len());
+        prop_assert_eq!(map.get(&7), model.get(&7));
+    }
+    prop_assert!(map.iter_mut().eq(model.iter_mut()));
+    prop_assert!(map.into_iter().eq(model));
+    Ok(())
+}
+
+proptest! {
+    #[test]
+    fn behaves_like_the_standard_map(steps in proptest::collection::vec(step(), 0..150)) {
+        compare(steps)?;
+    }
+
+    #[test]
+    #[ignore = "long tier"]
+    fn behaves_like_the_standard_map_with_many_chunks(
+        steps in proptest::collection::vec(step(), 0..1000),
+    ) {
+        compare(steps)?;
     }
 
     #[test]

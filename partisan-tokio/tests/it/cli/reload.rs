@@ -51,6 +51,7 @@ fn sighup_changes_the_services_of_a_node() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_cluster_changes_its_secret_without_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();

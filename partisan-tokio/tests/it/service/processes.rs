@@ -31,7 +31,7 @@ pub(super) fn child(
 ) -> Process {
     let socket = directory.join(format!("{name}.sock"));
     let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", &format!("service::{test}"), "--nocapture"]);
+    command.args(["--exact", &format!("service::{test}"), "--nocapture", "--include-ignored"]);
     command.env(IS_CHILD, "1").env("PARTISAN_NAME", name).env("PARTISAN_CONTROL", &socket);
     let errors = fs::File::create(directory.join(format!("{name}.errors"))).unwrap();
     command.envs(variables.iter().copied()).stderr(Stdio::from(errors));

@@ -22,6 +22,7 @@ fn type_until(user: &mut Process, line: &str, expected: &str) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn all_users_read_the_chat_under_hyparview_while_nodes_stop() {
     const TEST: &str = "rooms::all_users_read_the_chat_under_hyparview_while_nodes_stop";
     if std::env::var_os(IS_CHILD).is_some() {

@@ -9,8 +9,8 @@ use partisan_tokio::prelude::*;
 use tokio::runtime::Runtime;
 
 use super::processes::child;
+use crate::support::eventually;
 use crate::support::program::DEADLINE;
-use crate::support::{eventually, is_long_tier};
 
 const VERSION: &str = "VERSION_OF_THE_INTERFACE";
 const LEASES: &str = "leases = { voters = ['old@127.0.0.1'], length = '3s' }";
@@ -102,13 +102,13 @@ async fn call_forever(old: Keyed<OldProtocol>, new: Keyed<NewProtocol>, tally: A
 
 /// Runs in the long tier, because the voter first waits for the length of a lease.
 #[test]
+#[ignore = "long tier"]
 fn only_the_new_method_fails_and_only_on_old_hosts() {
     const TEST: &str = "upgrade::only_the_new_method_fails_and_only_on_old_hosts";
     let runtime = Runtime::new().unwrap();
     match std::env::var(VERSION).as_deref() {
         Ok("old") => return runtime.block_on(host(|_| OldSensor)),
         Ok(_) => return runtime.block_on(host(|_| NewSensor)),
-        Err(_) if !is_long_tier() => return,
         Err(_) => {}
     }
     let (voter, old) = runtime.block_on(client("old"));

@@ -181,8 +181,3 @@ impl RawPeer {
         frames
     }
 }
-
-/// Whether tests run in their long form, as `partisan_sim::tier` decides for the other crates.
-pub fn is_long_tier() -> bool {
-    std::env::var_os("PARTISAN_TESTS").is_some_and(|tier| tier == "long" || tier == "nightly")
-}

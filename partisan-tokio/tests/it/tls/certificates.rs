@@ -117,6 +117,7 @@ fn with_sha_512(authority: &Authority, name: &str) -> TlsConfig {
 }
 
 #[tokio::test]
+#[ignore = "long tier"]
 async fn a_wrong_certificate_is_refused_and_the_error_names_the_cause() {
     let (ours, foreign, now) = (Authority::new(), Authority::new(), SystemTime::now());
     let strict = ours.issue("a", host()).with_revocation_list(ours.revoke(&["gone"], 4000));

@@ -134,6 +134,7 @@ fn direct_mail_finds_ce1() {
 
 /// A few lost messages are not enough for the counterexample, but a permanently broken link is.
 #[test]
+#[ignore = "long tier"]
 fn acked_finds_ce2() {
     let acked = Protocol::AckedMail;
     for seed in 0..2 {
@@ -189,6 +190,7 @@ fn anti_entropy_finds_latency() {
 /// Without any fault, a rumor may die out with the calculated probability. With anti-entropy in
 /// addition, it never does.
 #[test]
+#[ignore = "long tier"]
 fn rumor_mongering_dies_out_with_the_calculated_probability() {
     const TRIALS: u64 = 200;
     let dead: Vec<u64> = (0..TRIALS)

@@ -51,6 +51,7 @@ struct Test {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_chat_goes_on_under_hyparview_while_a_twentieth_is_replaced_each_minute() {
     let size = std::env::var("PARTISAN_CHAT_NODES").map(|it| it.parse().expect("a number"));
     let size = size.unwrap_or_else(|_| tier::pick(8, 12));

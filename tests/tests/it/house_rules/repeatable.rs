@@ -8,7 +8,7 @@ const SIMULATED: [&str; 2] = ["partisan-tokio/src/", "partisan-sim/src/"];
 /// `Group::follow` is released with tokio's receiver. Each call makes a channel of its own.
 const RETURNS_WATCH: &str = "partisan-tokio/src/api/groups.rs";
 /// The test that calls the whole API, and compares two runs of each seed.
-const SWEEP: &str = "partisan-sim/tests/services/whole_api.rs";
+const SWEEP: &str = "tests/tests/services/whole_api.rs";
 /// The methods of `Node` that need real sockets, encryption or a global recorder.
 const NOT_SIMULATED: [&str; 5] =
     ["serve_http", "change_secret", "is_encrypted", "certificate", "record_metrics"];

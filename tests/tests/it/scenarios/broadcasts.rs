@@ -247,6 +247,7 @@ mod plumtree_at_rest_is_a_tree {
     /// Uses steady latencies. If each message takes a random time up to half a second, nodes
     /// request many messages too early.
     #[test]
+    #[ignore = "long tier"]
     fn simulated() {
         let steady = [Latency::LAN, Latency::WAN, Latency::regions()];
         for (seed, latency) in (0..tier::pick(3, 12)).zip(steady.into_iter().cycle()) {

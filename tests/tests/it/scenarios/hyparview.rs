@@ -22,6 +22,7 @@ on_both! {
     hpv_a_restarted_node_rejoins_the_overlay: 12;
     hpv_a_whole_cluster_restarts_without_contacts: 12;
     hpv_members_come_and_go_with_the_active_view: 12;
+    #[ignore = "long tier"]
     hpv_a_new_overlay_survives_the_death_of_two_fifths: 12;
     xbot_high_active_connected_symmetric_evict: 12;
     xbot_low_active_connected_symmetric_evict: 12;
@@ -340,6 +341,7 @@ fn hpv_a_new_overlay_survives_the_death_of_two_fifths(cluster: &mut impl Cluster
 /// After half an hour of partition, the views contain only nodes of the same part, and small parts
 /// were forgotten entirely. The address books still contain the unreachable nodes.
 #[test]
+#[ignore = "long tier"]
 fn hpv_partitions_merge_within_ten_cycles_after_half_an_hour() {
     let splits = [(2, [30, 7, 3]), (0, [20, 20, 0]), (1, [35, 5, 0]), (3, [36, 3, 1])];
     for (seed, sizes) in splits.into_iter().take(tier::pick_with_nightly(1, 2, splits.len())) {
@@ -376,6 +378,7 @@ fn total_cost(cluster: &Simulated, nodes: usize) -> u64 {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn xbot_converges_to_a_cheaper_overlay_whose_cost_never_rises() {
     for seed in 0..tier::pick_with_nightly(1, 2, 4) {
         let mut cluster = Simulated::with_latency(seed, Latency::zones());

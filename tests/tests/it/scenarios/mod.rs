@@ -6,17 +6,19 @@
 //! no peers.
 
 /// Creates two tests for each scenario: one in the simulator, with the given number of seeds, and
-/// one over TCP.
+/// one over TCP. Both get the attributes of the scenario.
 macro_rules! on_both {
-    ($($scenario:ident: $seeds:expr;)*) => {
+    ($($(#[$attribute:meta])* $scenario:ident: $seeds:expr;)*) => {
         $(
             mod $scenario {
                 #[test]
+                $(#[$attribute])*
                 fn simulated() {
                     partisan_tests::simulated(0..$seeds, |cluster| super::$scenario(cluster));
                 }
 
                 #[test]
+                $(#[$attribute])*
                 fn over_tcp() {
                     partisan_tests::over_tcp(|cluster| super::$scenario(cluster));
                 }

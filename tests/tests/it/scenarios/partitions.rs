@@ -133,6 +133,7 @@ fn many_new_addresses_at_once() {
 /// Ten minutes of random joins, leaves, crashes and restarts. Then all nodes join and must form a
 /// full mesh.
 #[test]
+#[ignore = "long tier"]
 fn churn() {
     simulated(0..100, |cluster: &mut Simulated| {
         let mut draw = cluster.seed().wrapping_mul(0x2545_f491_4f6c_dd1d) | 1;

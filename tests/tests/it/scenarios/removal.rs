@@ -103,6 +103,7 @@ fn simultaneous_removals_and_joins_end_in_agreement() {
 
 /// Three nodes join, leave and remove each other at random. They must agree after the last command.
 #[test]
+#[ignore = "long tier"]
 fn any_mix_of_joins_leaves_and_removals_ends_in_agreement() {
     simulated(0..2000, |cluster: &mut Simulated| {
         let mut draw = cluster.seed().wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;

@@ -98,6 +98,7 @@ fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
 /// misses no message. The nodes below it in the tree soon find another parent, so their messages
 /// take at most one hop more.
 #[test]
+#[ignore = "long tier"]
 fn a_slow_consumer_does_not_delay_others() {
     for seed in 0..tier::pick(1, 4) {
         let (_, undisturbed) = storm(seed, None);

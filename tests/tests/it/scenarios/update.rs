@@ -104,6 +104,7 @@ fn a_node_without_an_address_does_not_stop_other_joins(cluster: &mut impl Cluste
 
 /// A list may be as long as the limit of joins at once.
 #[test]
+#[ignore = "long tier"]
 fn sixty_joiners_at_once() {
     simulated(0..2, |cluster: &mut Simulated| {
         cluster.start(61, &Config::default());

@@ -195,6 +195,7 @@ fn long_messages_are_not_repeated_for_ever_and_break_nothing() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn each_broadcast_is_pushed_about_once_and_delivered_once() {
     for mut run in Run::all(&Config::default(), &[BROADCAST_NAME]) {
         run.under_faults(|erlang, step| erlang.broadcast(&step.into()));

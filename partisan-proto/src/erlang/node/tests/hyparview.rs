@@ -55,6 +55,7 @@ fn assert_overlay(world: &World, nodes: &[usize]) {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn the_overlay_stays_connected_after_losses_and_without_a_storm() {
     for (seed, rust, erlang) in [(1, 1, 1), (2, 3, 3), (3, 8, 0), (4, 5, 7)] {
         let random = &mut Random::fork(&[seed; 32], "losses");

@@ -239,6 +239,7 @@ fn a_node_wanted_during_its_check_is_asked() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn nearly_all_dead_nodes_are_forgotten_within_twenty_shuffles() {
     let mut mesh = joined(80, &config());
     mesh.pass(Duration::from_secs(200));

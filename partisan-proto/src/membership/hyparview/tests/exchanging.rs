@@ -365,6 +365,7 @@ fn line(xbot: XBotConfig, round_trip: fn(usize, usize) -> Duration) -> Mesh<HyPa
 }
 
 #[test]
+#[ignore = "long tier"]
 fn exchanges_never_raise_the_cost_or_lose_a_neighbor() {
     for criterion in [Criterion::Each, Criterion::Sum] {
         let least = XBotConfig { least_gain: 1, least_saving: 1, ..XBotConfig::default() };
@@ -393,6 +394,7 @@ fn exchanges_never_raise_the_cost_or_lose_a_neighbor() {
 /// Once all exchanges that pay are done, there is less than one exchange per hundred nodes and
 /// minute.
 #[test]
+#[ignore = "long tier"]
 fn noise_in_round_trips_causes_hardly_any_exchange() {
     let mut mesh = line(XBotConfig::default(), about_apart);
     mesh.pass(Duration::from_secs(1_200));

@@ -139,6 +139,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
+    #[ignore = "long tier"]
     fn views_are_sound_at_every_step_and_recover(
         events in prop::collection::vec(event(), 1..60),
         size in 3..6_usize,
@@ -147,6 +148,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "long tier"]
     fn views_are_sound_and_recover_with_exchanges(
         events in prop::collection::vec(event(), 1..60),
         size in 3..5_usize,

@@ -341,6 +341,7 @@ fn round_cost(count: usize) -> (usize, usize) {
 const DIGEST_FRAME: usize = 5 + 2 + 5 + 10;
 
 #[test]
+#[ignore = "long tier"]
 fn a_round_at_rest_costs_one_digest_per_contacted_peer_at_any_size() {
     for count in [10, 100] {
         let (bytes, messages) = round_cost(count);
@@ -379,6 +380,7 @@ fn a_change_costs_only_the_changed_entry() {
 /// it:
 /// `cargo test -p partisan-proto the_cost_of_a_round -- --nocapture`.
 #[test]
+#[ignore = "long tier"]
 fn the_cost_of_a_round_does_not_grow_with_the_cluster() {
     let mut per_node = Vec::new();
     for count in [10, 30, 100] {

@@ -108,6 +108,7 @@ fn check(net: &mut Net, truth: &mut Truth) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
+    #[ignore = "long tier"]
     fn every_message_arrives_once_and_in_its_order(steps in prop::collection::vec(step(), 0..150)) {
         let mut net = cluster(NODES);
         answers(&mut net);

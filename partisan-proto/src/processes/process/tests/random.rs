@@ -199,6 +199,7 @@ impl Run {
 
 proptest! {
     #[test]
+    #[ignore = "long tier"]
     fn every_monitor_ends_at_most_once_and_nothing_is_left(steps in prop::collection::vec(step(), 0..80)) {
         let mut run = Run::new();
         for step in steps {

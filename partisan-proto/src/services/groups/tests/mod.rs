@@ -327,7 +327,7 @@ fn the_process_with_the_smaller_identifier_keeps_a_name() {
 }
 
 #[test]
-#[ignore = "fills two million places; `.ci/run` runs it"]
+#[ignore = "long tier: fills two million places"]
 fn a_node_has_as_many_places_and_watches_as_stated() {
     type Call = fn(ProcessName, ProcessId) -> GroupCall;
     let groups: Vec<_> = (0..1024).map(|number| name(&format!("{number:04}"))).collect();

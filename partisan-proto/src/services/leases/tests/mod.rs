@@ -231,6 +231,7 @@ fn the_votes_of_a_killed_holder_are_given_back_when_its_time_is_over() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_node_holds_as_many_leases_as_stated() {
     let mut server = Server::start(&[1]);
     server.0.advance(LENGTH);

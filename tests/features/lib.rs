@@ -1,0 +1,6 @@
+//! Gives the dependencies the same cargo features, whichever crate is tested.
+//!
+//! Cargo enables only the features that the selected packages ask for, and builds a crate again if any
+//! crate below it has other features. So `cargo test -p CRATE` would build its own copy of the core for
+//! each crate. This crate has no code. It is a development dependency of all others, and its manifest asks
+//! for every feature that one of them needs.

@@ -1,0 +1,378 @@
+//! Tests of the example applications. With all faults a few seeds have no violations. If an
+//! application is broken on purpose, its own checker reports it.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use partisan_proto::processes::behaviour::{ServerProcess, ServerRef};
+use partisan_proto::wire::{BroadcastMessage, Frame};
+use partisan_proto::{Config, Duration};
+use partisan_sim::applications::actors::SiloOptions;
+use partisan_sim::applications::{
+    Application, actors, cache, chat, groups, kv, leases, process, router, server_of, streams,
+};
+use partisan_sim::check::{ViolationKind, mesh};
+use partisan_sim::draw::{Label, draw};
+use partisan_sim::run::fault::FaultClass;
+use partisan_sim::run::workload::{Bootstrap, Load, Work};
+use partisan_sim::world::node_name;
+use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
+
+/// Runs a few seeds with all faults, each twice, and compares the hashes.
+fn sweep(load: Load) {
+    for seed in partisan_sim::tier::seeds(0..6) {
+        let scenario = Scenario {
+            seed,
+            nodes: 3 + seed as usize % 3,
+            faults: FaultClass::ALL.to_vec(),
+            bootstrap: Some(Bootstrap::ALL[seed as usize % 4]),
+            load,
+            ..Scenario::default()
+        };
+        let report = scenario.run();
+        assert_eq!(report.violations, [], "{}", scenario.command(""));
+        assert_eq!(report.hash, scenario.run().hash, "two runs of seed {seed} differ");
+    }
+}
+
+/// The violations if users on three nodes use an application for a minute while a rule changes
+/// frames.
+fn found<A: Application + 'static>(
+    application: A,
+    rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static,
+) -> Vec<ViolationKind> {
+    let mut config = Config::default();
+    application.configure(&mut config);
+    let config = Arc::new(config);
+    let mut world = World::new(WorldOptions { seed: 1, config, ..WorldOptions::default() });
+    world.run_application(Rc::new(application), 3);
+    world.add_nodes(3);
+    world.join(1, 0);
+    world.join(2, 0);
+    let groups = [vec![0, 1, 2]];
+    let formed = |world: &World| mesh::problem(world, &groups).is_none();
+    assert!(world.run_until(formed, Duration::from_secs(30)));
+    world.rule(rule);
+    use_it(&mut world);
+    if world.violations().is_empty() {
+        world.settle_application();
+    }
+    let mut kinds: Vec<_> = world.violations().iter().map(|violation| violation.kind).collect();
+    kinds.dedup();
+    kinds
+}
+
+/// Lets users on three nodes use the application for a minute.
+fn use_it(world: &mut World) {
+    for number in 0..300 {
+        let dice = draw(1, Label::Work, number, 0);
+        Work::Use { node: number as usize % 3, dice }.perform(world);
+        world.run_for(Duration::from_millis(200));
+    }
+}
+
+fn clean(_: &InFlight<'_>) -> Verdict {
+    Verdict::Pass
+}
+
+/// The same broadcast with another payload.
+fn rewritten(message: &BroadcastMessage, payload: Vec<u8>) -> Verdict {
+    let message = BroadcastMessage { payload: payload.into(), ..message.clone() };
+    Verdict::Rewrite(Box::new(Frame::Broadcast(Arc::new(message))))
+}
+
+mod the_store {
+    use super::*;
+
+    #[test]
+    fn keeps_its_promises_under_all_faults() {
+        sweep(Load::Kv);
+    }
+
+    #[test]
+    fn a_lost_value_is_reported() {
+        assert_eq!(found(kv::Trial::default(), clean), []);
+        // Node 2 gets each write as a deletion.
+        let loses = |flying: &InFlight<'_>| match flying.frame {
+            Frame::Broadcast(message) if flying.to == 2 => {
+                let mut update: kv::Update = postcard::from_bytes(&message.payload).unwrap();
+                let subject: kv::Subject = postcard::from_bytes(&message.key).unwrap();
+                let known = update.object.context().clone();
+                update.object.write(subject.dot.writer, &known, None);
+                rewritten(message, postcard::to_allocvec(&update).unwrap())
+            }
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(kv::Trial::default(), loses), [ViolationKind::Promise]);
+    }
+
+    #[test]
+    fn replicas_that_stay_different_are_reported() {
+        let silent = |flying: &InFlight<'_>| match flying.frame {
+            Frame::Broadcast(_) | Frame::Request { .. } => Verdict::Drop,
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(kv::Trial::default(), silent), [ViolationKind::Undelivered]);
+    }
+}
+
+mod the_router {
+    use super::*;
+
+    fn is_event(flying: &InFlight<'_>) -> bool {
+        matches!(flying.frame, Frame::App { payload, .. } if payload.windows(5).any(|w| w == b"topic"))
+    }
+
+    #[test]
+    fn keeps_its_promises_under_all_faults() {
+        sweep(Load::Router);
+    }
+
+    #[test]
+    fn duplicated_events_are_reported() {
+        assert_eq!(found(router::Trial::default(), clean), []);
+        let twice = |flying: &InFlight<'_>| match is_event(flying) {
+            true => Verdict::Duplicate,
+            false => Verdict::Pass,
+        };
+        assert_eq!(found(router::Trial::default(), twice), [ViolationKind::Promise]);
+    }
+
+    #[test]
+    fn missing_events_are_reported() {
+        let silent = |flying: &InFlight<'_>| match flying.to == 2 && is_event(flying) {
+            true => Verdict::Drop,
+            false => Verdict::Pass,
+        };
+        assert_eq!(found(router::Trial::default(), silent), [ViolationKind::Undelivered]);
+    }
+}
+
+mod the_directory {
+    use super::*;
+
+    /// Replaces the payload of a reply if it equals `from`.
+    fn forged(flying: &InFlight<'_>, from: &[u8], to: &[u8]) -> Verdict {
+        let Frame::Reply { header, payload } = flying.frame else {
+            return Verdict::Pass;
+        };
+        if payload != from {
+            return Verdict::Pass;
+        }
+        let (header, payload) = (header.clone(), to.to_vec().into());
+        Verdict::Rewrite(Box::new(Frame::Reply { header, payload }))
+    }
+
+    fn reply(reply: &actors::SiloReply) -> Vec<u8> {
+        postcard::to_allocvec(reply).unwrap()
+    }
+
+    #[test]
+    fn keeps_its_promises_under_all_faults() {
+        sweep(Load::Actors);
+    }
+
+    #[test]
+    fn two_activations_of_an_actor_are_reported() {
+        assert_eq!(found(actors::Trial::default(), clean), []);
+        let mut world = World::new(WorldOptions { seed: 1, ..WorldOptions::default() });
+        world.run_application(Rc::<actors::Trial>::default(), 3);
+        // Each node is its only voter.
+        world.set_program(Rc::new(|node, _| {
+            let voters = vec![node_name(node).id()];
+            let (lease, idle) = (Duration::from_secs(1), Duration::from_secs(60));
+            let silo = actors::Silo::<actors::Counter>::new(SiloOptions { voters, lease, idle });
+            vec![process(actors::server_name(), ServerProcess::new(silo))]
+        }));
+        world.add_nodes(3);
+        world.run_for(Duration::from_secs(2));
+        use_it(&mut world);
+        assert_eq!(world.violations()[0].kind, ViolationKind::Promise);
+    }
+
+    /// Calls a virtual actor from each node twice per second. Returns the number of answers.
+    fn ask_everywhere(world: &mut World, seconds: u64) -> usize {
+        let count = Rc::new(Cell::new(0));
+        let call = actors::SiloCall::Ask("actor".into(), vec![]);
+        for _ in 0..seconds * 2 {
+            for node in 0..4 {
+                let server = server_of(world, node, &actors::server_name());
+                let (silo, count): (ServerRef<actors::Silo<actors::Counter>>, _) =
+                    (server, count.clone());
+                world.ask(node, &silo, &call, Some(Duration::from_secs(2)), move |_, reply| {
+                    if let Ok(actors::SiloReply::Answer { .. }) = reply {
+                        count.set(count.get() + 1);
+                    }
+                });
+            }
+            world.run_for(Duration::from_millis(500));
+        }
+        count.get()
+    }
+
+    #[test]
+    fn an_actor_is_served_soon_after_a_tied_vote() {
+        let mut world = World::new(WorldOptions { seed: 1, ..WorldOptions::default() });
+        world.run_application(Rc::<actors::Trial>::default(), 4);
+        world.add_nodes(4);
+        (1..4).for_each(|node| _ = world.join(node, 0));
+        world.run_for(Duration::from_secs(20));
+        world.partition(&[&[0, 1], &[2, 3]]);
+        world.run_for(Duration::from_secs(120));
+        // Each half has its own candidate, which gets only half of the votes.
+        assert_eq!(ask_everywhere(&mut world, 20), 0);
+        world.heal();
+        let connected = |world: &World| (1..4).all(|node| world.is_connected(0, node));
+        let all =
+            |world: &World| connected(world) && (2..4).all(|node| world.is_connected(1, node));
+        while !all(&world) {
+            ask_everywhere(&mut world, 1);
+        }
+        ask_everywhere(&mut world, 5);
+        assert_eq!(ask_everywhere(&mut world, 10), 80);
+        assert_eq!(world.violations(), []);
+    }
+
+    #[test]
+    fn actors_that_are_never_served_are_reported() {
+        let (yes, no) = (actors::SiloReply::Granted, actors::SiloReply::Denied(None));
+        let stubborn = move |flying: &InFlight<'_>| forged(flying, &reply(&yes), &reply(&no));
+        assert_eq!(found(actors::Trial::default(), stubborn), [ViolationKind::Undelivered]);
+    }
+}
+
+mod the_room {
+    use super::*;
+
+    #[test]
+    fn keeps_its_promises_under_all_faults() {
+        sweep(Load::Chat);
+    }
+
+    #[test]
+    fn an_answer_shown_before_its_question_is_reported() {
+        assert_eq!(found(chat::Trial::default(), clean), []);
+        // The lines do not say which lines they follow, and broadcasts from node 0 do not reach
+        // node 2.
+        let hasty = |flying: &InFlight<'_>| match flying.frame {
+            Frame::Broadcast(message) => {
+                if flying.to == 2 && message.id.origin.node == node_name(0).id() {
+                    return Verdict::Drop;
+                }
+                let mut line: chat::Line = postcard::from_bytes(&message.payload).unwrap();
+                line.after = kv::Context::default();
+                rewritten(message, postcard::to_allocvec(&line).unwrap())
+            }
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(chat::Trial::default(), hasty), [ViolationKind::Promise]);
+    }
+
+    #[test]
+    fn missing_lines_are_reported() {
+        let silent = |flying: &InFlight<'_>| match flying.frame {
+            Frame::Broadcast(_) | Frame::Request { .. } => Verdict::Drop,
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(chat::Trial::default(), silent), [ViolationKind::Undelivered]);
+    }
+}
+
+mod process_groups {
+    use super::*;
+
+    #[test]
+    #[ignore = "long tier"]
+    fn are_known_everywhere_under_all_faults() {
+        sweep(Load::Groups);
+    }
+
+    #[test]
+    fn changes_that_never_arrive_are_reported() {
+        assert_eq!(found(groups::Trial::default(), clean), []);
+        let silent = |flying: &InFlight<'_>| match flying.frame {
+            Frame::Broadcast(_) | Frame::App { .. } => Verdict::Drop,
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(groups::Trial::default(), silent), [ViolationKind::Undelivered]);
+    }
+}
+
+mod caches {
+    use super::*;
+
+    #[test]
+    #[ignore = "long tier"]
+    fn keep_their_promises_under_all_faults() {
+        sweep(Load::Cache);
+    }
+
+    #[test]
+    fn old_values_are_reported() {
+        assert_eq!(found(cache::Trial::default(), clean), []);
+        let silent = |flying: &InFlight<'_>| match flying.frame {
+            Frame::Broadcast(_) => Verdict::Drop,
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(cache::Trial::default(), silent), [ViolationKind::Undelivered]);
+    }
+}
+
+mod byte_streams {
+    use super::*;
+
+    #[test]
+    #[ignore = "long tier"]
+    fn end_for_both_sides_under_all_faults() {
+        sweep(Load::Streams);
+    }
+
+    #[test]
+    #[ignore = "long tier"]
+    fn lost_pieces_are_reported() {
+        assert_eq!(found(streams::Trial::default(), clean), []);
+        let loses = |flying: &InFlight<'_>| match flying.frame {
+            Frame::Request { payload, .. } if payload.len() > 1_000 => Verdict::Drop,
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(streams::Trial::default(), loses), [ViolationKind::Undelivered]);
+    }
+}
+
+mod the_leases {
+    use partisan_proto::wire::{Bounded, ControlMessage, LeaseMessage};
+
+    use super::*;
+
+    #[test]
+    #[ignore = "long tier"]
+    fn never_have_two_holders_under_all_faults() {
+        sweep(Load::Leases);
+    }
+
+    /// In this run one voter leaves, and another one restarts without its fencing number.
+    #[test]
+    fn a_voter_that_cannot_get_its_number_back_asks_seldom() {
+        let faults = <FaultClass as clap::ValueEnum>::value_variants().to_vec();
+        let (seed, nodes, load, bootstrap) = (45, 3, Load::Leases, None);
+        let run = Scenario { seed, nodes, load, faults, bootstrap, ..Scenario::default() };
+        assert_eq!(run.run().violations, []);
+    }
+
+    #[test]
+    #[ignore = "long tier"]
+    fn votes_that_are_given_twice_are_reported() {
+        assert_eq!(found(leases::Trial::default(), clean), []);
+        // Every answer to a request for a vote says yes.
+        let agrees = move |flying: &InFlight<'_>| match flying.frame {
+            Frame::Control(ControlMessage::Lease(answer)) if answer.is_answer => {
+                let yes = LeaseMessage { content: Bounded::from_first([3, 0, 0, 0]), ..**answer };
+                let frame = Frame::Control(ControlMessage::Lease(Box::new(yes)));
+                Verdict::Rewrite(Box::new(frame))
+            }
+            _ => Verdict::Pass,
+        };
+        assert_eq!(found(leases::Trial::default(), agrees), [ViolationKind::Promise]);
+    }
+}

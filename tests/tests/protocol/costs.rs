@@ -1,0 +1,81 @@
+//! Groups, presence and topics cost a linear number of frames and bytes.
+
+use partisan_proto::Config;
+use partisan_sim::paper::config::hyparview;
+use partisan_sim::paper::costs::{Cost, Costs};
+use partisan_sim::tier;
+
+/// The frames of an event without those of the overlay, which has a few hundred for a join or a crash at any
+/// size.
+fn of_services(cost: &Cost) -> f64 {
+    let own = cost.kinds.iter().filter(|(kind, _)| !["overlay", "handshakes"].contains(kind));
+    own.map(|(_, frames)| frames).sum()
+}
+
+fn changes_nodes(cost: &Cost) -> bool {
+    cost.event.starts_with("all nodes start") || cost.event.starts_with("a node")
+}
+
+/// The costs of a start, a join and a crash, for groups and presence alone.
+fn measure(nodes: usize, config: &Config) -> Vec<Cost> {
+    let mut costs = Costs::new(nodes, config.clone());
+    costs.has_topics = false;
+    let mut rows = costs.measure();
+    for row in &rows {
+        let is_cheap = !changes_nodes(row) || of_services(row) <= 20.0;
+        assert!(row.is_complete && is_cheap, "{nodes} nodes: {row:?}");
+    }
+    rows.retain(changes_nodes);
+    rows
+}
+
+/// A cost that grows with the square of the size would be at least twice as much for each node. Chance
+/// decides whether the news of a crash take one broadcast or four, each of about 150 bytes.
+fn assert_linear(config: &Config) {
+    let [small, large] = [30, tier::pick(60, 120)].map(|nodes| measure(nodes, config));
+    for (small, large) in small.iter().zip(&large) {
+        let is_linear =
+            large.frames <= 1.25 * small.frames + 3.0 && large.bytes <= 1.25 * small.bytes + 450.0;
+        assert!(is_linear && large.frames <= 30.0, "{small:?} grows to {large:?}");
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn groups_and_presence_grow_linearly_under_hyparview() {
+    assert_linear(&hyparview());
+}
+
+#[test]
+#[ignore = "long tier"]
+fn groups_and_presence_grow_linearly_in_a_mesh() {
+    assert_linear(&Config::default());
+}
+
+#[test]
+fn groups_and_presence_are_cheap_with_sessions_on_demand() {
+    let mut config = hyparview();
+    config.on_demand.enabled = true;
+    measure(30, &config);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn topics_are_cheap_with_sessions_on_demand() {
+    let mut config = hyparview();
+    config.on_demand.enabled = true;
+    for row in Costs::new(tier::pick(30, 60), config).measure() {
+        let of = |start: &str| -> f64 {
+            row.kinds.iter().filter(|(kind, _)| kind.starts_with(start)).map(|(_, it)| it).sum()
+        };
+        // Any message opens a session once.
+        let frames = row.frames - of("handshakes");
+        let is_cheap = match row.event {
+            event if event.starts_with("a node") => of("topics") <= 15.0,
+            event if event.starts_with("a subscription") => frames <= 5.0,
+            event if event.starts_with("a publication") => frames <= 3.0,
+            _ => row.is_met(),
+        };
+        assert!(row.is_complete && is_cheap, "{row:?}");
+    }
+}

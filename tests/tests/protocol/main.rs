@@ -1,0 +1,34 @@
+//! Tests in the protocol simulator: what it does, and what it finds.
+
+mod addresses;
+mod applications;
+mod broadcast;
+mod clients;
+mod costs;
+mod deliveries;
+mod determinism;
+mod discovery;
+mod explore;
+mod faults;
+mod forgetting;
+mod groups;
+mod hyparview_restarts;
+mod joining;
+mod keyed;
+mod membership;
+mod on_demand;
+mod planted;
+mod planted_processes;
+mod planted_protocol;
+mod processes;
+mod relay;
+mod remote_children;
+mod returning;
+mod scamp;
+mod servers;
+mod set_back;
+mod silence;
+mod spans;
+mod supervisors;
+mod topics;
+mod tree_check;

@@ -1,0 +1,154 @@
+//! A node loses its state, and its clock goes back: peers know a greater incarnation of it.
+
+use clap::ValueEnum;
+use partisan_proto::{Duration, Notification};
+use partisan_sim::run::fault::FaultClass;
+use partisan_sim::run::workload::Load;
+use partisan_sim::{Restart, Scenario, World, tier};
+
+use super::{SECOND, WITH_STATE, WITHOUT_STATE, cluster, managers, part};
+
+fn restart_earlier(world: &mut World, node: usize) {
+    world.crash(node);
+    world.turn_clock(node, false, Duration::from_secs(3_600));
+    world.restart(node, WITHOUT_STATE);
+}
+
+/// The other nodes that have a node as a member or in a view.
+fn remembering(world: &World, gone: usize) -> Vec<usize> {
+    let id = world.hosts()[gone].name().id();
+    let remembers = |other: &usize| {
+        let views = world.hosts()[*other].node().unwrap().views();
+        world.members(*other).contains(&gone) || views.passive.contains(&id)
+    };
+    world.live().filter(|other| *other != gone).filter(remembers).collect()
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_removal_covers_the_incarnations_from_before_the_clock_went_back() {
+    for (name, manager) in &managers()[..5] {
+        for seed in tier::seeds(0..30) {
+            let mut world = cluster(manager, seed, (12, 0), |node| node >= 3);
+            restart_earlier(&mut world, 8);
+            world.join(8, 0);
+            world.run_for((1 + seed as u32 % 3 * 10) * SECOND);
+            let neighbor = (0..12).find(|node| *node != 8 && world.is_connected(*node, 8));
+            world.remove(neighbor.unwrap(), 8);
+            world.run_for(60 * SECOND);
+            assert_eq!(remembering(&world, 8), [0; 0], "{name}, seed {seed}");
+            assert_eq!(world.members(8), [8].into(), "{name}, seed {seed}");
+        }
+    }
+}
+
+/// Node 2 has no address, and is the only one that remembers the greater incarnation of node 1. So no
+/// handshake of node 1 is refused. Node 2 passes that incarnation on, unless it has only stored it.
+#[test]
+fn a_node_that_no_peer_refuses_is_dialed_at_its_new_address() {
+    for is_stored in [false, true] {
+        let [(_, mesh), ..] = managers();
+        let mut world = cluster(&mesh, 0, (2, 0), |_| false);
+        world.tell_addresses(2, None);
+        world.add_nodes(1);
+        world.join(2, 0);
+        world.run_for(5 * SECOND);
+        assert!(world.is_connected(1, 2));
+        world.partition(&[&[0, 1], &[2]]);
+        [0, 1].into_iter().for_each(|node| world.crash(node));
+        if is_stored {
+            world.crash(2);
+            world.restart(2, WITH_STATE);
+        }
+        world.turn_clock(1, false, Duration::from_secs(3_600));
+        world.restart(0, WITHOUT_STATE);
+        world.restart(1, Restart { new_address: true, ..WITHOUT_STATE });
+        world.join(1, 0);
+        world.run_for(20 * SECOND);
+        assert!(world.is_connected(0, 1) && !world.is_connected(1, 2));
+        world.heal();
+        assert!(world.run_until(|world| world.is_connected(1, 2), 90 * SECOND), "{is_stored}");
+        assert_eq!(world.violations(), []);
+    }
+}
+
+/// In these runs a dead node had begun a later stay, of which the node that removes it knows nothing at first.
+#[test]
+fn the_operator_removes_the_last_stay_of_a_dead_node() {
+    for (seed, nodes) in [(8_000_982, 5), (8_001_664, 3)] {
+        let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+        let run = Scenario { seed, nodes, load, faults, bootstrap: None, ..Scenario::default() };
+        assert_eq!(run.run().violations, []);
+    }
+}
+
+#[test]
+fn a_node_that_has_just_left_and_joined_again_can_be_removed_by_any_node() {
+    let [.., (_, manager), _] = managers();
+    for seed in tier::seeds(0..20) {
+        let mut world = cluster(&manager, seed, (16, 0), |_| false);
+        world.leave(8);
+        world.run_for(SECOND);
+        world.join(8, 0);
+        world.run_for(3 * SECOND);
+        assert!(part(&world, 0).contains(&8), "seed {seed}");
+        let far = (0..16).rev().find(|node| *node != 8 && !world.is_connected(*node, 8));
+        world.remove(far.unwrap(), 8);
+        world.run_for(60 * SECOND);
+        assert_eq!(world.members(8), [8].into(), "seed {seed}");
+    }
+}
+
+/// In this run no node dials the greater incarnation, so that reserves hold it until the removal.
+#[test]
+#[ignore = "long tier"]
+fn a_removal_takes_a_greater_incarnation_out_of_the_reserves() {
+    let [.., (_, manager), _] = managers();
+    let (load, faults) = (Load::Churn, FaultClass::value_variants().to_vec());
+    let (seed, nodes, bootstrap) = (3_000_183, 10, None);
+    let run = Scenario { seed, nodes, manager, load, faults, bootstrap, ..Scenario::default() };
+    assert_eq!(run.run().violations, []);
+}
+
+/// Node 2 leaves, and joins node 3, which knows nothing of that. Then it meets the others.
+#[test]
+fn an_old_removal_does_not_end_a_later_stay() {
+    for (name, manager) in &managers()[..5] {
+        let mut world = cluster(manager, 0, (3, 1), |_| false);
+        world.remove(0, 2);
+        world.run_for(5 * SECOND);
+        restart_earlier(&mut world, 2);
+        world.join(2, 3);
+        world.run_for(5 * SECOND);
+        let before = world.notifications(2).len();
+        world.join(2, 0);
+        world.run_for(60 * SECOND);
+        let is_removal = |(_, note): &_| matches!(note, Notification::Removed { .. });
+        assert!(!world.notifications(2)[before..].iter().any(is_removal), "{name}");
+        assert_eq!(part(&world, 0).len(), 4, "{name}");
+    }
+}
+
+/// Node 2 joins node 3 and leaves, while its former members cannot reach it.
+#[test]
+fn a_node_that_has_left_is_not_brought_back_as_a_greater_incarnation() {
+    for (name, manager) in &managers()[..5] {
+        for restarts in [false, true] {
+            let mut world = cluster(manager, 0, (3, 1), |_| false);
+            world.partition(&[&[0, 1], &[2, 3]]);
+            restart_earlier(&mut world, 2);
+            world.join(2, 3);
+            world.run_for(5 * SECOND);
+            world.leave(2);
+            world.run_for(5 * SECOND);
+            if restarts {
+                world.crash(2);
+                world.restart(2, WITH_STATE);
+            }
+            world.heal();
+            world.run_for(120 * SECOND);
+            assert_eq!(remembering(&world, 2), [0; 0], "{name}, restarts: {restarts}");
+            assert_eq!(world.members(2), [2].into(), "{name}, restarts: {restarts}");
+        }
+    }
+}

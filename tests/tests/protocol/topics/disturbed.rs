@@ -1,0 +1,194 @@
+//! Publishers that stop and return, and processes that take the names of the library.
+
+use std::rc::Rc;
+
+use partisan_proto::config::{HyParViewConfig, ManagerConfig};
+use partisan_proto::interface::SpawnOptions;
+use partisan_proto::processes::behaviour::ServerRef;
+use partisan_proto::processes::groups::{
+    GROUP_HANDLER, GroupNews, GroupServer, Place, RecordChange, RecordPart, RecordState, ServerRun,
+};
+use partisan_proto::processes::host::Service;
+use partisan_proto::processes::topics::TopicEvent::{self, Gap, Message, Missed};
+use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::{Broadcast, Config, HandlerId, ProcessId};
+use partisan_sim::{Cut, Restart, World, WorldOptions};
+
+use super::{RESTART, SECOND, Trial, topic_server};
+
+pub(super) fn start_services(world: &mut World, services: &'static [fn() -> Service]) {
+    world.set_program(Rc::new(|_, _| services.iter().map(|service| service().program()).collect()));
+}
+
+const BOTH: &[fn() -> Service] = &[|| Service::Groups, || Service::Topics];
+
+/// Nodes with topics. Node 1 has a subscriber of topic 0.
+pub(super) fn subscribed(manager: ManagerConfig, nodes: usize) -> (World, Trial) {
+    subscribed_with(Config { manager, ..Config::default() }, nodes)
+}
+
+pub(super) fn subscribed_with(config: Config, nodes: usize) -> (World, Trial) {
+    let config = config.into();
+    let (mut world, trial) =
+        (World::new(WorldOptions { config, ..WorldOptions::default() }), Trial::default());
+    start_services(&mut world, BOTH);
+    world.add_nodes(nodes);
+    for node in 1..nodes {
+        world.join(node, 0);
+        world.run_for(SECOND / 5);
+    }
+    world.run_for(10 * SECOND);
+    trial.spawn(&mut world, 1, [0, 0], 0, false);
+    world.run_for(SECOND);
+    (world, trial)
+}
+
+/// A process of the node publishes the numbers below `count` to topic 0.
+pub(super) fn publish(world: &mut World, trial: &Trial, node: usize, count: u32) {
+    trial.spawn(world, node, [1, 0], count.into(), false);
+    world.run_for(count * SECOND);
+}
+
+pub(super) fn stop(world: &mut World, node: usize) {
+    world.shut_down(node, SECOND);
+    world.run_for(3 * SECOND);
+    world.crash(node);
+}
+
+/// What the subscribers of topic 0 have got.
+pub(super) fn events(trial: &Trial) -> Vec<TopicEvent<u64>> {
+    let ledger = trial.ledger();
+    let subscribers = ledger.subscribers.values().filter(|it| it.topic.as_str() == "topic 0");
+    let number = |(_, event): &_| match event {
+        Message((_, number)) => Message(*number),
+        Missed(count) => Missed(*count),
+        Gap => Gap,
+        other => panic!("{other:?}"),
+    };
+    subscribers.flat_map(|it| &it.events).map(number).collect()
+}
+
+#[test]
+fn publications_that_a_relay_held_back_do_not_arrive_after_the_stop_of_their_publisher() {
+    let (mut world, trial) = subscribed(ManagerConfig::default(), 3);
+    trial.spawn(&mut world, 0, [1, 0], 3, false);
+    world.run_for(SECOND / 2);
+    world.clog(2, 1, true);
+    [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, true));
+    world.cut(0, 1, Cut::Reset);
+    world.run_for(SECOND / 2);
+    [0, 1].into_iter().for_each(|node| world.network_mut().refuse_dials(node, false));
+    world.run_for(2 * SECOND);
+    stop(&mut world, 0);
+    world.clog(2, 1, false);
+    world.run_for(20 * SECOND);
+    assert_eq!(events(&trial), [Message(0), Missed(2)]);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn an_orderly_restart_leaves_a_gap_unless_stored_state_shows_that_no_run_lies_between() {
+    let partial = HyParViewConfig::default().into();
+    for (manager, nodes) in [(ManagerConfig::default(), 3), (partial, 12)] {
+        for (keep_state, runs_between) in [(true, false), (true, true), (false, false)] {
+            let (mut world, trial) = subscribed(manager.clone(), nodes);
+            let far = (2..nodes).find(|node| !world.is_connected(1, *node)).unwrap_or(2);
+            publish(&mut world, &trial, far, 1);
+            stop(&mut world, far);
+            if runs_between {
+                world.partition(&[&[far], &Vec::from_iter((0..nodes).filter(|it| *it != far))]);
+                world.restart(far, RESTART);
+                publish(&mut world, &trial, far, 1);
+                stop(&mut world, far);
+                world.heal();
+            }
+            let case = format!("{nodes} nodes, state: {keep_state}, between: {runs_between}");
+            assert_eq!(events(&trial), [Message(0)], "{case}");
+            world.restart(far, Restart { keep_state, ..RESTART });
+            world.join(far, 0);
+            world.run_for(20 * SECOND);
+            let gap = (runs_between || !keep_state).then_some(Gap);
+            assert_eq!(events(&trial)[1..], *gap.as_slice(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_gap_follows_a_run_that_was_cut_off_also_if_the_run_before_or_after_it_has_no_topics() {
+    for [before, after] in [[BOTH, &[]], [&[], BOTH]] {
+        let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
+        start_services(&mut world, before);
+        let node = world.add_node();
+        world.join(node, 0);
+        world.run_for(5 * SECOND);
+        stop(&mut world, node);
+        world.partition(&[&[0, 1], &[node]]);
+        start_services(&mut world, BOTH);
+        world.restart(node, RESTART);
+        publish(&mut world, &trial, node, 1);
+        stop(&mut world, node);
+        world.heal();
+        assert_eq!(events(&trial), []);
+        start_services(&mut world, after);
+        world.restart(node, RESTART);
+        world.run_for(20 * SECOND);
+        assert_eq!(events(&trial), [Gap]);
+    }
+}
+
+/// Answers nothing. With `true` it says that it is in the group of the topic servers, as a node of 0.1.2
+/// does for any process that joins a group of that name.
+#[derive(Debug)]
+struct Guest(bool);
+
+impl Actor for Guest {
+    fn start(&mut self, cx: &mut ActorContext<'_>) {
+        let ProcessId { node, birth, serial } = cx.me();
+        let state =
+            RecordState { node, server: ServerRun { term: 0, birth, serial }, beat: 1, version: 1 };
+        let place = Place::Group("partisan.topics".parse().unwrap());
+        let changes = vec![(1, RecordChange { place, process: serial, joined: self.0 })];
+        let news = GroupNews::Record(RecordPart { state, after: 0, anew: false, changes });
+        let payload = ServerRef::<GroupServer>::write_cast(&news).unwrap();
+        let handler = HandlerId::of(&GROUP_HANDLER.parse().unwrap());
+        cx.broadcast(Broadcast { handler, key: Vec::new().into(), payload });
+    }
+
+    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
+}
+
+/// Whether a new subscription on node 1 is answered within a second.
+fn can_subscribe(world: &mut World, trial: &Trial) -> bool {
+    trial.spawn(world, 1, [2, 2], 0, false);
+    world.run_for(SECOND);
+    trial.ledger().subscribers.values().all(|it| it.since.is_some())
+}
+
+#[test]
+fn a_guest_that_an_old_node_lists_among_the_topic_servers_holds_up_no_subscription() {
+    let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
+    start_services(&mut world, &[]);
+    let node = world.add_node();
+    let (actor, options) = Service::Topics.program();
+    world.spawn_with(node, actor, options);
+    world.join(node, 0);
+    world.run_for(5 * SECOND);
+    world.spawn(node, Guest(true));
+    world.run_for(SECOND);
+    assert!(can_subscribe(&mut world, &trial));
+}
+
+#[test]
+fn a_process_with_the_name_of_the_topic_server_holds_up_subscriptions_only_at_first() {
+    let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
+    start_services(&mut world, &[]);
+    let (node, name) = (world.add_node(), Some(topic_server()));
+    world.spawn_with(
+        node,
+        Box::new(Guest(false)),
+        SpawnOptions { name, ..SpawnOptions::default() },
+    );
+    world.join(node, 0);
+    world.run_for(6 * SECOND);
+    assert!(can_subscribe(&mut world, &trial));
+}

@@ -1,0 +1,103 @@
+//! Publications by sessions on demand.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
+use partisan_proto::processes::topics::TopicEvent::{Gap, Message, Missed};
+use partisan_proto::wire::Frame;
+use partisan_proto::{Config, HandlerId};
+use partisan_sim::{InFlight, Verdict, World};
+
+use super::disturbed::{events, publish, subscribed_with};
+use super::{SECOND, Trial, is_publication};
+
+const NODES: usize = 12;
+
+/// Node 1 has a subscriber of topic 0. Returns a node that is no neighbor of it. Sessions on demand end
+/// between two publications.
+fn cluster() -> (World, Trial, usize) {
+    bounded_cluster(NODES)
+}
+
+fn bounded_cluster(max_sessions: usize) -> (World, Trial, usize) {
+    let manager = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
+    let on_demand = OnDemandConfig { max_sessions, idle: SECOND / 10, ..OnDemandConfig::enabled() };
+    let (world, trial) = subscribed_with(Config { manager, on_demand, ..Config::default() }, NODES);
+    let far = (2..NODES).find(|node| !world.is_connected(1, *node)).unwrap();
+    (world, trial, far)
+}
+
+fn count(world: &mut World, counts: fn(&Frame) -> bool) -> Rc<Cell<usize>> {
+    let count = Rc::new(Cell::new(0));
+    let counted = count.clone();
+    world.rule(move |flying: &InFlight<'_>| {
+        counted.set(counted.get() + usize::from(counts(flying.frame)));
+        Verdict::Pass
+    });
+    count
+}
+
+fn is_relayed_publication(frame: &Frame) -> bool {
+    matches!(frame, Frame::Relayed { payload, .. } if payload.first() == Some(&0x70))
+}
+
+#[test]
+#[ignore = "long tier"]
+fn publications_need_no_relay_and_no_question_for_an_address_and_idle_ends_lose_none() {
+    let (mut world, trial, far) = cluster();
+    let relayed = count(&mut world, is_relayed_publication);
+    let broadcasts = count(
+        &mut world,
+        |frame| matches!(frame, Frame::Broadcast(it) if it.handler == HandlerId::of(&"partisan.addresses".parse().unwrap())),
+    );
+    publish(&mut world, &trial, far, 6);
+    world.run_for(5 * SECOND);
+    assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
+    assert_eq!((relayed.get(), broadcasts.get()), (0, 0));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_publisher_that_crashes_after_its_session_has_ended_leaves_a_gap() {
+    let (mut world, trial, far) = cluster();
+    trial.spawn(&mut world, far, [1, 0], 2, false);
+    world.run_for(SECOND / 2);
+    world.rule(|it: &InFlight<'_>| if is_publication(it) { Verdict::Drop } else { Verdict::Pass });
+    world.run_for(SECOND * 3 / 4);
+    let sessions = |node: usize| world.hosts()[node].node().unwrap().routes().on_demand().count();
+    assert_eq!((sessions(1), events(&trial)), (0, vec![Message(0)]));
+    world.crash(far);
+    world.run_for(30 * SECOND);
+    assert_eq!(events(&trial)[..2], [Message(0), Gap]);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn publications_are_relayed_while_their_node_cannot_be_dialed() {
+    let (mut world, trial, far) = cluster();
+    world.network_mut().refuse_dials(1, true);
+    trial.spawn(&mut world, far, [1, 0], 70, false);
+    world.run_for(12 * SECOND);
+    let got = events(&trial);
+    assert!(matches!(got[..], [Gap | Missed(_), Message(_), .., Message(17)]), "{got:?}");
+    assert!(got[1..].iter().all(|it| matches!(it, Message(_))), "{got:?}");
+    world.network_mut().refuse_dials(1, false);
+    world.run_for(25 * SECOND);
+    let relayed = count(&mut world, is_relayed_publication);
+    world.run_for(15 * SECOND);
+    assert_eq!((relayed.get(), events(&trial).pop()), (0, Some(Message(69))));
+    assert_eq!(trial.problem(&mut world), None);
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_server_relays_publications_whose_session_has_no_room() {
+    let (mut world, trial, far) = bounded_cluster(1);
+    let relayed = count(&mut world, is_relayed_publication);
+    publish(&mut world, &trial, far, 6);
+    world.run_for(5 * SECOND);
+    assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
+    assert!(relayed.get() >= 6);
+    assert_eq!(world.hosts()[far].node().unwrap().counters().on_demand.opened, 0);
+}

@@ -1,0 +1,254 @@
+//! One workload on real nodes that uses everything at once, and checks the promises of the manual.
+//!
+//! A run passes through a rolling upgrade or other changes, load, a rush, all faults together and
+//! recovery. Each promise is a named check, so one sweep counts the violations of all.
+//! `../main.rs` lists the variables of the environment that select seeds and sizes.
+
+mod changes;
+mod keys;
+mod leases;
+mod member;
+mod messages;
+mod names;
+mod plan;
+mod run;
+mod rushes;
+mod scenes;
+mod servers;
+mod streams;
+
+use std::fmt::Debug;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use partisan_sim::draw::{Label, Stream};
+use partisan_sim::services::{ServiceFault, Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::{Node, View};
+use tokio::time::Instant;
+
+use self::changes::Operator;
+use self::plan::{EXPIRY, Overlay, Plan};
+use self::run::{Phase, Run};
+use crate::ledger::{self, Ledger};
+use crate::support::{MINUTE, Outcome, SECOND, pass, range};
+
+/// Checks that an operation did not give up at a full queue before its deadline.
+fn check_waited(run: &Run, promise: &'static str, error: Option<&impl Debug>, deadline: Instant) {
+    let error = format!("{error:?}");
+    run.check(promise, !error.contains("QueueFull") || Instant::now() >= deadline, || {
+        error.clone()
+    });
+}
+
+/// Runs the workload.
+async fn play(simulation: Simulation, plan: Plan, ledger: Ledger) {
+    let run = Arc::new(Run::new(simulation.clone(), plan, ledger));
+    for (number, name) in run.plan.names.iter().enumerate() {
+        // The simulation keeps the program, and the run keeps the simulation.
+        let run = Arc::downgrade(&run);
+        let program = move |settings| member::program(run.upgrade().unwrap(), number, settings);
+        simulation.start(name.as_str(), program);
+    }
+    let outcome = story(&run).await;
+    run.enter(Phase::Over);
+    run.check("cluster: works again after its faults", outcome.is_ok(), || format!("{outcome:?}"));
+    run.nodes().iter().for_each(|node| member::audit(&run, node));
+    // The requests hold the run.
+    run.records().keys.rushes.clear();
+}
+
+async fn story(run: &Run) -> Outcome {
+    let (simulation, plan) = (&run.simulation, &run.plan);
+    let mut random = Stream::new(simulation.seed(), Label::Story, 0);
+    let mut operator = Operator::draw(run, Stream::new(simulation.seed(), Label::Story, 1));
+    settle(run, plan.lease_length + 3 * SECOND).await?;
+    if random.one_in(2) && !operator.restarts_all() {
+        run.enter(Phase::Upgrade);
+        match random.one_in(2) {
+            true => simulation.restart_in_turn().await,
+            false => upgrade_holder_last(run).await,
+        }
+        pass(3 * SECOND).await;
+        settle(run, plan.lease_length).await?;
+    }
+    if random.one_in(2) {
+        run.enter(Phase::Load);
+        for _ in 0..2 {
+            simulation
+                .trouble_with(10 * SECOND, &[], &[ServiceFault::Bulk, ServiceFault::Receiver])
+                .await;
+        }
+        // Keyed calls that have waited behind bulk data end.
+        pass(6 * SECOND).await;
+    }
+    rushes::play(run, &mut Stream::new(simulation.seed(), Label::Story, 2)).await?;
+    operator.before_faults().await?;
+    run.begin_faults();
+    let faults = simulation.trouble_with(30 * SECOND, &Simulation::FAULTS, ServiceFault::ALL);
+    tokio::join!(faults, isolate_holder(run, &mut random), operator.during_faults());
+    operator.after_faults().await?;
+    // Causal messages wait for expired ones for twice their expiry.
+    settle(run, 2 * EXPIRY + 2 * SECOND).await?;
+
+    run.enter(Phase::Healed);
+    let healed = Instant::now();
+    tokio::join!(bursts(run, &mut random), pass(8 * SECOND)).0?;
+    if plan.reaches_all() {
+        leases::check_in_use(run, healed);
+    }
+    run.enter(Phase::Over);
+    pass(EXPIRY + SECOND).await;
+    names::check_agreement(run).await?;
+    messages::check_arrivals(run);
+    servers::check_casts(run);
+
+    let (node, peers) = neighborhood(run, &mut random)?;
+    let has_limit = !plan.scene.is_rush_of_calls();
+    if let ([greedy, modest, ..], true) = (&peers[..], has_limit && random.one_in(2)) {
+        scenes::greedy_peer(run, &node, greedy, modest).await;
+    }
+    scenes::farewell(run, &node, &peers[0]).await
+}
+
+/// Waits until the cluster is connected, and then for this time.
+async fn settle(run: &Run, span: Duration) -> Outcome {
+    run.enter(Phase::Unsettled);
+    pass(SECOND).await;
+    let (plan, nodes) = (&run.plan, run.nodes());
+    if nodes.len() < plan.names.len() {
+        return Err("a node has stopped".into());
+    }
+    for node in nodes {
+        let is_connected = |view: &View| match plan.overlay {
+            Overlay::Mesh => plan.ids().all(|id| id == node.id() || view.is_fully_connected(id)),
+            _ => !view.neighbors.is_empty(),
+        };
+        let connected = node.wait_until(3 * MINUTE, is_connected).await;
+        connected.map_err(|error| format!("{} is not connected: {error}", node.name()))?;
+    }
+    pass(span).await;
+    Ok(())
+}
+
+/// Restarts the voters in turn, and the node of a holder only when it has outlived them.
+async fn upgrade_holder_last(run: &Run) {
+    let (simulation, plan) = (&run.simulation, &run.plan);
+    let holder = run.records().leases.holding_node();
+    for voter in plan.ids().take(plan.voters).filter(|voter| Some(*voter) != holder) {
+        simulation.restart_in_order(voter).await;
+    }
+    pass(2 * plan.lease_length + SECOND).await;
+    let holder = run.records().leases.holding_node();
+    if let Some(holder) = holder {
+        simulation.restart_in_order(holder).await;
+    }
+}
+
+/// Cuts off the node of a holder, which may be sending bulk data. Random faults seldom hit it so.
+async fn isolate_holder(run: &Run, random: &mut Stream) {
+    pass(random.span(Duration::ZERO, 10 * SECOND)).await;
+    let holder = run.records().leases.holding_node();
+    let Some(holder) = holder.filter(|_| random.one_in(2)) else { return };
+    let (simulation, span) = (&run.simulation, run.plan.lease_length + 5 * SECOND);
+    let others: Vec<_> = run.plan.ids().filter(|id| *id != holder).collect();
+    let mut links: Vec<_> = others.iter().map(|other| (*other, holder)).collect();
+    let sends_bulk = random.one_in(2);
+    if sends_bulk {
+        links.extend(others.iter().map(|other| (holder, *other)));
+    }
+    links.iter().for_each(|(from, to)| simulation.network().cut_one_way(*from, *to));
+    let flood = sends_bulk.then(|| simulation.flood(holder, &others[..2], 256_000, span));
+    tokio::join!(OptionFuture::from(flood), pass(span));
+    links.iter().for_each(|(from, to)| simulation.network().heal_one_way(*from, *to));
+}
+
+/// Takes some features to their limits, while all other work goes on.
+async fn bursts(run: &Run, random: &mut Stream) -> Outcome {
+    let (node, peers) = neighborhood(run, random)?;
+    if run.plan.reaches_all() {
+        leases::race(run).await?;
+    }
+    match random.below(5) {
+        0 => streams::pool(run, &node, peers[0].id()).await,
+        1 => messages::crowd(run, &node).await,
+        2 => scenes::busy_async_server(run, &node, &peers[0]).await?,
+        _ => scenes::casts_to_itself(run, &node).await?,
+    }
+    Ok(())
+}
+
+/// Any node and its peers, of which there is at least one. Where there are only relays these are its
+/// neighbors, since any other session is about to end.
+fn neighborhood(run: &Run, random: &mut Stream) -> Outcome<(Node, Vec<Node>)> {
+    let mut nodes = run.nodes();
+    let node = nodes.remove(random.below(nodes.len()));
+    let neighbors = node.neighbors();
+    let is_neighbor = |other: &Node| neighbors.iter().any(|neighbor| neighbor.node == other.id());
+    nodes.retain(|other| run.plan.reaches_all() || is_neighbor(other));
+    // Most scenes take the first peer, which should need a session on demand.
+    nodes.sort_by_key(is_neighbor);
+    if nodes.is_empty() {
+        Err(format!("{} is alone", node.name()).into())
+    } else {
+        Ok((node, nodes))
+    }
+}
+
+/// Runs all seeds, and prints how each promise fared.
+fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
+    let (seeds, sizes) = (range("PARTISAN_SIM_SEEDS", seeds), range("PARTISAN_SIM_NODES", sizes));
+    assert!(sizes.start >= 3, "PARTISAN_SIM_NODES: the workload needs three nodes");
+    println!("seeds {seeds:?}, nodes {sizes:?}");
+    ledger::sweep(Sweep::new(seeds).deadline(60 * MINUTE), async |simulation, ledger| {
+        let plan = Plan::draw(simulation.seed(), &sizes, overlay);
+        play(simulation, plan, ledger.clone()).await;
+        // A single seed fails, so that it gets a report.
+        if std::env::var_os("PARTISAN_SIM_SEED").is_some() { ledger.verdict() } else { Ok(()) }
+    });
+}
+
+#[test]
+fn the_promises_hold_in_a_mesh() {
+    sweep(Overlay::Mesh, 0..tier::pick_with_nightly(1, 3, 6), tier::pick(3..5, 3..7));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_promises_hold_over_relays() {
+    sweep(Overlay::Relays, tier::pick(0..1, 0..2), tier::pick(3..5, 3..9));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_promises_hold_under_hyparview() {
+    sweep(Overlay::HyParView, 0..1, tier::pick(5..6, 5..9));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_promises_hold_under_scamp() {
+    sweep(Overlay::Scamp, 0..1, tier::pick(4..5, 5..9));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_promises_hold_under_client_server() {
+    sweep(Overlay::ClientServer, 0..1, tier::pick(5..6, 5..9));
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_workload_repeats() {
+    Sweep::new(tier::pick(2..3, 2..4)).deadline(60 * MINUTE).run(async |simulation: Simulation| {
+        let plan = Plan::draw(
+            simulation.seed(),
+            &tier::pick(3..4, 3..7),
+            [Overlay::Mesh, Overlay::HyParView][simulation.seed() as usize % 2],
+        );
+        play(simulation, plan, Ledger::new()).await;
+        Outcome::Ok(())
+    });
+}

@@ -1,0 +1,375 @@
+//! A hand-over loses nothing, and errors say what has happened.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use partisan_proto::types::Failure;
+use partisan_sim::services::Simulation;
+use partisan_tokio::behaviour::{Protocol, ServerProcess};
+use partisan_tokio::{ExitReason, Keyed, KeyedError, KeyedOptions, LeaseOptions, StopCause};
+use tokio::join;
+use tokio::time::Instant;
+
+use super::lab::{Clerk, Job, Lab, NEVER_STARTS, Plan, neighbors};
+use super::sweep;
+use crate::support::{MINUTE, SECOND, ms, name, pass};
+
+const QUICK: Job = Job::Work(Duration::ZERO);
+const HANG: Job = Job::Work(Duration::from_secs(86_400));
+const KILLED: KeyedError = KeyedError::Failed(Failure::Exited(ExitReason::Killed));
+
+/// Runs a test on so many hosts.
+fn with_lab(hosts: usize, plan: Plan, test: impl AsyncFn(&Lab) + Sync) {
+    sweep(3).run(async |simulation: Simulation| {
+        let lab = Lab::start(&simulation, hosts, plan).await;
+        test(&lab).await;
+        lab.close();
+        Ok::<_, String>(())
+    });
+}
+
+fn keys(count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("key {number}")).collect()
+}
+
+/// Lets host 2 join, and later stops host 1.
+async fn replace_host(lab: &Lab) {
+    pass(SECOND / 2).await;
+    lab.add(2);
+    pass(2 * SECOND).await;
+    lab.simulation.stop(name(1).id()).await;
+}
+
+/// Repeats a step for this long.
+async fn repeat(span: Duration, mut step: impl AsyncFnMut()) {
+    let began = Instant::now();
+    while began.elapsed() < span {
+        step().await;
+    }
+}
+
+#[test]
+fn a_request_that_is_answered_later_or_by_another_process_survives_a_join_and_a_stop() {
+    with_lab(1, Plan::USUAL, async |lab| {
+        let clerks = lab.on(0).clerks;
+        let load = keys(8).into_iter().zip(0..).map(async |(key, number)| {
+            let mut host = None;
+            let call = (ms(150), number % 2 == 0);
+            repeat(4 * SECOND, async || host = Some(clerks.call(&key, &call).await.unwrap())).await;
+            assert_eq!(host, Some(name(2).id()));
+        });
+        join!(join_all(load), replace_host(lab));
+        assert_eq!(lab.on(1).clerks.counts().crashes(), 0);
+    });
+}
+
+#[test]
+fn shards_of_two_hosts_that_stop_together_serve_each_other_s_handlers() {
+    with_lab(3, Plan::USUAL, async |lab| {
+        let mut on = [Vec::new(), Vec::new()];
+        for key in keys(24) {
+            let (_, host) = lab.call(&key, QUICK, SECOND).await.unwrap();
+            (1..3).filter(|it| name(*it).id() == host).for_each(|it| on[it - 1].push(key.clone()));
+        }
+        // Each handler needs the shard of the other one.
+        let pairs = [(&on[0][0], &on[1][0]), (&on[1][0], &on[0][0])].map(async |(key, other)| {
+            let job = Job::Call(ms(300), neighbors(other).next().unwrap());
+            lab.call(key, job, 2 * SECOND).await.unwrap();
+            assert_eq!(lab.call(key, QUICK, SECOND).await, Ok((3, name(3).id())));
+        });
+        let stops = [1, 2].map(async |number| {
+            pass(ms(100)).await;
+            lab.simulation.stop(name(number).id()).await;
+        });
+        join!(join_all(pairs), join_all(stops));
+    });
+}
+
+#[test]
+fn a_handler_on_the_last_host_learns_at_once_that_no_host_is_left() {
+    with_lab(1, Plan::USUAL, async |lab| {
+        let stop = async {
+            pass(ms(100)).await;
+            lab.simulation.stop(name(1).id()).await;
+        };
+        let (outcome, ()) = join!(lab.call("a", Job::Call(ms(300), "b".into()), SECOND), stop);
+        assert_eq!(outcome, Err(KeyedError::NoHost));
+        assert_eq!(lab.book().causes, [StopCause::Shutdown], "its last write has run");
+    });
+}
+
+#[test]
+fn the_grace_ends_the_last_write_of_a_server_that_ends_by_itself() {
+    with_lab(1, Plan { last_write: 100 * MINUTE, ..Plan::USUAL }, async |lab| {
+        lab.call("a", Job::End, SECOND).await.unwrap();
+        let began = Instant::now();
+        assert_eq!(lab.call("a", QUICK, MINUTE).await, Ok((1, name(1).id())));
+        assert!((3 * SECOND..5 * SECOND).contains(&began.elapsed()), "{:?}", began.elapsed());
+    });
+}
+
+#[test]
+fn a_server_is_idle_only_when_its_requests_are_answered_or_given_up() {
+    with_lab(1, Plan { options: |it| it.idle(ms(50)), ..Plan::USUAL }, async |lab| {
+        let (clerks, host) = (lab.on(0).clerks, lab.on(1).clerks);
+        for by_helper in [false, true] {
+            assert!(clerks.call_with("a", &(6 * SECOND, by_helper), MINUTE).await.is_ok());
+            pass(ms(1_200)).await;
+            assert_eq!(host.counts().servers(), 0);
+        }
+        assert_eq!(clerks.call_with("a", &(MINUTE, false), SECOND).await, Err(KeyedError::Timeout));
+        pass(ms(1_200)).await;
+        assert_eq!((host.counts().servers(), host.counts().crashes()), (0, 0));
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_next_server_starts_after_the_last_write_which_knows_its_cause() {
+    let plan = Plan { last_write: ms(200), options: |it| it.idle(SECOND), ..Plan::USUAL };
+    with_lab(1, plan, async |lab| {
+        let load = keys(8).into_iter().map(async |key| {
+            let mut expected = 0;
+            let mut step = async || {
+                expected += 1;
+                assert_eq!(lab.call(&key, Job::Work(ms(50)), MINUTE).await.unwrap().0, expected);
+            };
+            repeat(4 * SECOND, &mut step).await;
+            // The server is in its last write.
+            pass(ms(1_100)).await;
+            step().await;
+        });
+        join!(join_all(load), replace_host(lab));
+        let causes = lab.book().causes.clone();
+        let all = [StopCause::Idle, StopCause::Move, StopCause::Shutdown];
+        assert!(all.iter().all(|cause| causes.contains(cause)), "{causes:?}");
+    });
+}
+
+#[test]
+fn a_join_waits_for_long_handlers_and_the_other_keys_do_not() {
+    with_lab(1, Plan::USUAL, async |lab| {
+        let pairs = keys(6).into_iter().map(async |key| {
+            let long = async {
+                lab.call(&key, Job::Work(8 * SECOND), MINUTE).await.unwrap();
+                lab.call(&key, QUICK, SECOND).await.unwrap();
+            };
+            let other = neighbors(&key).next().unwrap();
+            let short = repeat(9 * SECOND, async || {
+                lab.call(&other, Job::Work(ms(100)), ms(400)).await.unwrap();
+            });
+            join!(long, short);
+            lab.call(&key, QUICK, SECOND).await.unwrap().1
+        });
+        let newcomer = async {
+            pass(SECOND).await;
+            lab.add(2);
+            pass(5 * SECOND).await;
+            lab.on(1).workers.counts().moving()
+        };
+        let (hosts, moving) = join!(join_all(pairs), newcomer);
+        let moved = hosts.into_iter().filter(|host| *host == name(2).id()).count();
+        let counts = lab.on(1).workers.counts().clone();
+        assert!(moved > 0);
+        assert_eq!((moving, counts.moves(), counts.moving()), (moved, moved, 0));
+        assert_eq!(lab.book().starts, 12 + 2 * moved, "no server starts in vain");
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_shard_that_is_never_without_work_moves_in_the_end() {
+    // One key with long handlers; several keys whose handlers overlap; a handler that hangs.
+    for (servers, job, timeout, within) in [
+        (1, Job::Work(3 * SECOND), MINUTE, 7),
+        (3, Job::Work(ms(700)), MINUTE, 30),
+        (1, HANG, SECOND, 7),
+    ] {
+        with_lab(1, Plan::USUAL, async |lab| {
+            let all =
+                keys(4).into_iter().flat_map(|key| Vec::from_iter(neighbors(&key).take(servers)));
+            let load = all.zip(0..).map(async |(key, number)| {
+                pass(ms(233) * (number % 3)).await;
+                // Two callers, so that the next request always waits.
+                let caller = async || {
+                    let step = async || {
+                        let outcome = lab.call(&key, job.clone(), timeout).await;
+                        assert!(outcome.is_ok() || timeout == SECOND, "{outcome:?}");
+                    };
+                    repeat(within * SECOND, step).await;
+                };
+                join!(caller(), caller());
+            });
+            let newcomer = async {
+                pass(SECOND).await;
+                lab.add(2);
+                pass((within - 1) * SECOND).await;
+                let counts = lab.on(1).workers.counts().clone();
+                assert!(counts.moves() > 0 && counts.moving() == 0, "{job:?}: {counts:?}");
+            };
+            join!(join_all(load), newcomer);
+        });
+    }
+}
+
+#[test]
+fn a_handler_that_calls_a_key_of_its_own_shard_survives_a_join_and_a_stop() {
+    with_lab(1, Plan { last_write: ms(20), ..Plan::USUAL }, async |lab| {
+        let load = keys(8).into_iter().zip(0..).map(async |(key, number)| {
+            let other = neighbors(&key).next().unwrap();
+            let job = [Job::Call, Job::Route][number % 2](ms(200), other.clone());
+            let mut count = 0;
+            let step = async || count = lab.call(&key, job.clone(), 2 * SECOND).await.unwrap().0;
+            repeat(4 * SECOND, step).await;
+            assert_eq!(lab.call(&other, QUICK, SECOND).await, Ok((count + 1, name(2).id())));
+        });
+        join!(join_all(load), replace_host(lab));
+    });
+}
+
+#[test]
+fn the_grace_of_a_stop_can_be_set_and_ends_every_wait() {
+    let plan = Plan { last_write: 2 * SECOND, options: |it| it.grace(8 * SECOND), ..Plan::USUAL };
+    with_lab(1, plan, async |lab| {
+        let jobs = [("done", 5), ("cut in its last write", 7), ("cut", 50)];
+        let calls = jobs.map(|(key, seconds)| lab.call(key, Job::Work(seconds * SECOND), MINUTE));
+        let stop = async {
+            pass(ms(200)).await;
+            lab.add(2);
+            pass(ms(500)).await;
+            let began = Instant::now();
+            join!(lab.simulation.stop(name(1).id()), lab.call("cut", QUICK, MINUTE)).1.unwrap();
+            began.elapsed()
+        };
+        let (outcomes, span) = join!(join_all(calls), stop);
+        let done = Ok((1, name(1).id()));
+        assert_eq!(outcomes, [done.clone(), done, Err(KILLED)]);
+        assert!((8 * SECOND..9 * SECOND).contains(&span), "{span:?}");
+        assert_eq!(lab.on(1).workers.counts().crashes(), 2);
+        assert_eq!(lab.book().causes.len(), 1);
+    });
+}
+
+#[test]
+fn a_lost_lease_ends_a_last_write() {
+    let plan = Plan {
+        last_write: 10 * SECOND,
+        options: |it| it.idle(ms(50)).grace(MINUTE),
+        ..Plan::USUAL
+    };
+    with_lab(1, plan, async |lab| {
+        lab.call("a", QUICK, SECOND).await.unwrap();
+        pass(SECOND).await;
+        assert_eq!(lab.on(1).workers.counts().servers(), 1);
+        lab.simulation.network().cut(name(0).id(), name(1).id());
+        pass(plan.lease).await;
+        assert_eq!((lab.on(1).workers.counts().servers(), lab.book().causes.len()), (0, 0));
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_stop_holds_and_a_server_waits_for_its_caller_at_450_ms_of_delay() {
+    let plan = Plan { lease: 10 * SECOND, options: |it| it.idle(ms(10)), ..Plan::USUAL };
+    with_lab(2, plan, async |lab| {
+        _ = lab.simulation.network().clone().latency(ms(450), ms(450));
+        let all = keys(8);
+        let first = join_all(all.iter().map(|key| lab.call(key, QUICK, MINUTE))).await;
+        let hosts: BTreeSet<_> = first.into_iter().map(|outcome| outcome.unwrap().1).collect();
+        assert_eq!((hosts.len(), lab.book().starts), (2, 8));
+    });
+    for delay in [0, 300, 600] {
+        with_lab(2, Plan { options: |it| it.grace(15 * SECOND), ..plan }, async |lab| {
+            _ = lab.simulation.network().clone().latency(ms(450), ms(450));
+            let load = keys(12).into_iter().zip(0..).map(async |(key, number)| {
+                // Each third key is called by a handler, which must find it on the next host.
+                let job =
+                    if number % 3 == 0 { Job::Call(ms(100), format!("of {key}")) } else { QUICK };
+                pass(ms(75) * number).await;
+                let step = async || _ = lab.call(&key, job.clone(), MINUTE).await.unwrap();
+                repeat(30 * SECOND, step).await;
+            });
+            let stop = async {
+                pass(20 * SECOND + ms(delay)).await;
+                lab.simulation.stop(name(1).id()).await;
+            };
+            join!(join_all(load), stop);
+        });
+    }
+}
+
+#[test]
+fn a_handler_that_hangs_is_reported_and_a_limit_brings_its_key_back() {
+    with_lab(1, Plan { options: |it| it.hang_limit(7 * SECOND), ..Plan::USUAL }, async |lab| {
+        let host = lab.on(1);
+        let warnings = host.node.counters().reported_warnings;
+        assert_eq!(lab.call("a", HANG, 10 * SECOND).await, Err(KeyedError::Timeout));
+        assert_eq!(host.node.counters().reported_warnings, warnings, "its caller has waited");
+        let gone = Instant::now();
+        lab.call("a", QUICK, MINUTE).await.unwrap();
+        assert!((7 * SECOND..9 * SECOND).contains(&gone.elapsed()), "{:?}", gone.elapsed());
+        assert_eq!(host.node.counters().reported_warnings, warnings + 1);
+        assert_eq!(host.workers.counts().crashes(), 1);
+    });
+}
+
+/// A later version of the clerks, with calls that they do not know.
+struct Later;
+
+impl Protocol for Later {
+    type Call = u8;
+    type Reply = ();
+    type Cast = ();
+}
+
+#[test]
+fn an_error_says_whether_the_request_may_have_run() {
+    with_lab(1, Plan::USUAL, async |lab| {
+        let garbled = lab.call("a", Job::Garble, SECOND).await.unwrap_err();
+        assert!(garbled.may_have_run(), "{garbled}");
+        let later = async |job| {
+            pass(ms(50)).await;
+            lab.call("a", job, SECOND).await
+        };
+        let (_, crash, behind) =
+            join!(lab.call("a", Job::Work(ms(200)), SECOND), later(Job::Crash), async {
+                pass(ms(50)).await;
+                later(QUICK).await
+            });
+        assert!(crash.is_err_and(|error| error.may_have_run()) && behind.is_ok(), "{behind:?}");
+        assert_eq!(lab.on(1).workers.counts().crashes(), 1);
+
+        let node = lab.on(1).node;
+        let leases =
+            node.leases(LeaseOptions::new(&[name(0)]).length(Plan::USUAL.lease)).await.unwrap();
+        let options = KeyedOptions::new("others").unwrap();
+        Keyed::start(&leases, options.clone(), |_| ServerProcess::new(Clerk(None))).await.unwrap();
+        let node = lab.on(0).node;
+        let client = Keyed::<Later>::client(&node, options).await.unwrap();
+        let unknown = client.call("a", &99).await.unwrap_err();
+        assert_eq!(
+            (&unknown, unknown.may_have_run()),
+            (&KeyedError::Failed(Failure::NotUnderstood), false)
+        );
+        lab.simulation.stop(node.id()).await;
+        assert!(!client.call("a", &99).await.unwrap_err().may_have_run());
+    });
+}
+
+#[test]
+fn an_error_names_the_cause_of_the_wait() {
+    let plan = Plan { lease: 10 * SECOND, last_write: 2 * SECOND, options: |it| it.idle(ms(500)) };
+    with_lab(2, plan, async |lab| {
+        assert_eq!(lab.call(NEVER_STARTS, QUICK, SECOND).await, Err(KeyedError::Starting));
+        let (_, host) = lab.call("a", QUICK, SECOND).await.unwrap();
+        pass(ms(600)).await;
+        assert_eq!(lab.call("a", QUICK, SECOND).await, Err(KeyedError::Stopping));
+        let other = neighbors("a").next().unwrap();
+        lab.simulation.network().pause(host);
+        assert_eq!(lab.call(&other, QUICK, ms(2_500)).await, Err(KeyedError::Unreachable(host)));
+        lab.simulation.kill(host);
+        pass(ms(100)).await;
+        assert_eq!(lab.call(&other, QUICK, ms(500)).await, Err(KeyedError::Unreachable(host)));
+    });
+}

@@ -1,0 +1,188 @@
+//! A workload with the shape of a production service: thousands of keys that share a slow database.
+//!
+//! Servers load at their start, save at their end, set timers and call each other. The seed draws
+//! the size, the database and the habits of the callers. A run passes through a cold start, a load
+//! spike, a join, a drain, a shutdown and idleness, without any injected fault. It demands:
+//!
+//! - No confirmed write is lost, except by a kill at the deadline of a shutdown, which is counted.
+//! - Below capacity no call fails, and every timer fires.
+//! - At three times the capacity, 0.8 of the capacity is answered in time, and calls succeed again
+//!   one timeout after the spike.
+//!
+//! Every fifth seed has 10,000 keys, but not in the quick tier. `scenes` has one test for each rule.
+//!
+//! ```sh
+//! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
+//!   cargo test --profile sim -p partisan-tests --test services -- --nocapture of_real_size
+//! ```
+
+mod load;
+mod scenes;
+mod service;
+
+use std::time::Duration;
+
+use partisan_proto::processes::keyed::{KeyedCounts, STOP_TIMEOUT};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use tokio::join;
+
+use self::load::{Callers, Calls};
+use self::service::{Request, Service, Shape, scatter};
+use crate::ledger::{self, Ledger};
+use crate::support::{SECOND, ms, name, pass, range};
+
+/// The service of one run, and what its seed has drawn.
+struct Run {
+    service: Service,
+    /// Whether the grace covers all final writes of a host, as the manual advises.
+    is_grace_sized: bool,
+    spike_callers: Callers,
+    ledger: Ledger,
+}
+
+impl Run {
+    async fn start(simulation: &Simulation, ledger: Ledger) -> Self {
+        let mut draws = (0..).map(|number| scatter(simulation.seed() * 100 + number) as usize);
+        let mut pick = |choices: &[u64]| choices[draws.next().unwrap() % choices.len()];
+        let keys = if simulation.seed() % 5 == 4 { 10_000 } else { pick(&[500, 1_000, 3_000]) };
+        let keys = tier::pick(100, keys);
+        // A spike must find enough free keys to overload the database.
+        let capacity = pick(&[50, 100, 200, 500, 1_000, 5_000]).min(keys / 2);
+        let query = pick(&[20, 20, 40, 100, 200]);
+        let mut shape = Shape {
+            hosts: pick(&[3, 3, 4, 6]) as usize,
+            connections: capacity * query / 1_000,
+            query: ms(query),
+            jitter: ms(query * pick(&[0, 1, 2]) / 4),
+            latency: ms(pick(&[1, 1, 5, 25])),
+            ..Shape::with_keys(keys)
+        };
+        let time_for_all = ms(1_000 * keys / capacity);
+        let is_grace_sized = pick(&[0, 1]) == 1;
+        let grace = STOP_TIMEOUT + if is_grace_sized { time_for_all } else { Duration::ZERO };
+        shape.options = shape.options.grace(grace).idle(60 * SECOND + 3 * time_for_all);
+        shape.options = shape.options.restart_for_timers();
+        let spike_callers = Callers {
+            cancel_after: ms(pick(&[2_000, 60_000])),
+            retries: pick(&[0, 0, 1]) as usize,
+            ..Callers::DEFAULT
+        };
+        let service = Service::start(simulation, shape).await;
+        Self { service, is_grace_sized, spike_callers, ledger }
+    }
+
+    fn check_writes(&self, promise: &'static str, excused: usize) {
+        let lost = std::mem::take(&mut self.service.state().lost_writes);
+        self.ledger.check(promise, lost <= excused, || format!("{lost} final writes were lost"));
+    }
+
+    /// Keeps up ordinary traffic, well below capacity, until `until` completes.
+    async fn traffic(&self, until: impl Future<Output = ()>) -> Calls {
+        let shape = &self.service.shape;
+        let half = shape.keys / 2;
+        let choose = |random| match scatter(random) % 4 {
+            // Only the lower half calls the upper half, because a cycle would wait for itself.
+            0 => (random % half, Request::Forward(half + scatter(random + 1) % half)),
+            1 => (random % shape.keys, Request::Query),
+            _ => (random % shape.keys, Request::Deposit),
+        };
+        let rate = (shape.capacity() / 5).min(200);
+        Callers::DEFAULT.offer(&self.service, rate, choose, until).await
+    }
+
+    /// More callers than the database can serve retry until each account has got a deposit.
+    async fn cold_start(&self) {
+        let service = &self.service;
+        let keys = service.shape.keys;
+        let callers = Callers { retries: 100, ..Callers::DEFAULT };
+        let concurrency = 6 * service.shape.capacity();
+        let calls = callers.call_each(service, 0..keys, Request::Deposit, concurrency).await;
+        self.ledger.check_ok("cold start: no call fails", calls.check());
+        let starts = service.state().starts;
+        self.ledger.check("cold start: each key starts once", starts == keys, || {
+            format!("{starts} starts for {keys} keys")
+        });
+    }
+
+    async fn spike(&self) {
+        let shape = &self.service.shape;
+        let capacity = shape.capacity();
+        let choose = |random| (random % shape.keys, Request::Query);
+        let spike =
+            self.spike_callers.offer(&self.service, 3 * capacity, choose, pass(20 * SECOND));
+        let (spike, afterwards) = join!(spike, async {
+            pass(20 * SECOND).await;
+            self.traffic(pass(10 * SECOND)).await
+        });
+        let share = spike.goodput(0..20) / capacity as f64;
+        self.ledger.check("spike: the service does useful work", share >= 0.8, || {
+            format!("{share:.2} of the capacity was answered")
+        });
+        let recovery = afterwards.after(Callers::DEFAULT.timeout).check();
+        self.ledger.check_ok("spike: calls succeed one timeout after it", recovery);
+    }
+
+    async fn rebalance(&self) {
+        let service = &self.service;
+        let reminder = Request::Remind(30 * SECOND);
+        let calls = Callers::DEFAULT.call_each(service, 0..service.shape.keys / 10, reminder, 20);
+        self.ledger.check_ok("timers: are set", calls.await.check());
+
+        let join = async {
+            service.add(service.shape.hosts);
+            pass(3 * SECOND).await;
+            service.await_none(KeyedCounts::moving).await;
+        };
+        self.ledger.check_ok("join: no call fails", self.traffic(join).await.check());
+        self.check_writes("join: no write is lost", 0);
+
+        self.ledger.check_ok("drain: no call fails", self.traffic(service.drain(2)).await.check());
+        self.check_writes("drain: no write is lost", 0);
+
+        let shutdown = service.simulation.stop(name(1).id());
+        self.ledger.check_ok("shutdown: no call fails", self.traffic(shutdown).await.check());
+        let excused = if self.is_grace_sized { 0 } else { service.counts(1).killed() };
+        self.check_writes("shutdown: no write is lost", excused);
+    }
+
+    async fn go_idle(&self) {
+        let service = &self.service;
+        service.await_none(KeyedCounts::servers).await;
+        self.check_writes("idleness: no write is lost", 0);
+        let state = service.state();
+        let dropped = state.reminders.len();
+        self.ledger.check("timers: all fire", dropped == 0, || format!("{dropped} never fired"));
+        let is_wrong = |(key, deposits): &(&String, &u64)| {
+            !state.unsaved.contains(*key) && state.balances.get(*key) != Some(deposits)
+        };
+        let wrong = state.confirmed.iter().filter(is_wrong).count();
+        self.ledger.check("audit: all balances are right", wrong == 0, || {
+            format!("{wrong} balances are wrong")
+        });
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_service_of_real_size_keeps_its_promises() {
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 5..8));
+    ledger::sweep(Sweep::new(seeds).deadline(7_200 * SECOND), async |simulation, ledger| {
+        let run = Run::start(&simulation, ledger).await;
+        let Shape { hosts, keys, query, latency, .. } = *run.service.shape;
+        println!(
+            "seed {}: {hosts} hosts {latency:?} apart, {keys} keys, {} queries of {query:?} a second, \
+             sized grace: {}, {:?}",
+            simulation.seed(),
+            run.service.shape.capacity(),
+            run.is_grace_sized,
+            run.spike_callers,
+        );
+        run.cold_start().await;
+        run.spike().await;
+        run.rebalance().await;
+        run.go_idle().await;
+        run.service.close();
+        Ok(())
+    });
+}
