@@ -37,3 +37,9 @@ pub fn seeds(seeds: Range<u64>) -> Range<u64> {
     let count = (seeds.end.saturating_sub(seeds.start) / SEED_RATIO).max(1);
     pick(seeds.start..seeds.end.min(seeds.start.saturating_add(count)), seeds)
 }
+
+/// Returns what selects the present tier in a shell command, such as `PARTISAN_TESTS=long `.
+#[cfg(feature = "services")]
+pub(crate) fn selection() -> String {
+    env::var(VARIABLE).map(|tier| format!("{VARIABLE}={tier} ")).unwrap_or_default()
+}

@@ -120,6 +120,7 @@ impl Actor for Counting {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
     let mut net = small_pair();
     let (now, to) = (net.now(), net[1].id());

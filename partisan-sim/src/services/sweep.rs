@@ -18,6 +18,7 @@ use super::report::{Narrator, Verdict};
 use super::{Failure, FailureKind, Simulation, panics};
 use crate::run::shrink::minimize;
 use crate::run::{SEED, number_in, selected};
+use crate::tier;
 
 /// The variable with the name of the file for a picture of the failed run.
 const PICTURE: &str = "PARTISAN_SIM_PICTURE";
@@ -179,7 +180,7 @@ impl Sweep {
             let thread = thread::current();
             let name = thread.name().unwrap_or_default();
             let more = format!("for more, add: {PICTURE}=run.svg {LINES}=200 {LIBRARY}=1");
-            panic!("{failure}again: {SEED}={} cargo test {name}\n{more}", failure.seed);
+            panic!("{failure}again: {}\n{more}", command_to_repeat(name, failure.seed));
         }
     }
 
@@ -368,4 +369,12 @@ where
             },
         }
     }
+}
+
+/// The command that runs one seed of the present test again, in the same tier and even if it is ignored.
+fn command_to_repeat(test: &str, seed: u64) -> String {
+    let tier = tier::selection();
+    let runs_ignored = std::env::args_os().any(|it| it == "--ignored" || it == "--include-ignored");
+    let options = if runs_ignored { " -- --include-ignored" } else { "" };
+    format!("{tier}{SEED}={seed} cargo test {test}{options}")
 }

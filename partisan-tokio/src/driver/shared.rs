@@ -101,7 +101,7 @@ pub(crate) struct DriverCounters {
     pub(crate) runtime_lags: AtomicU64,
     /// The counts of each histogram that the application's recorder knows.
     #[cfg(feature = "metrics")]
-    pub(crate) recorded: Mutex<std::collections::BTreeMap<Series, Vec<u64>>>,
+    pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<Series, Vec<u64>>>,
 }
 
 /// The name of a metric, and its labels.

@@ -1,5 +1,5 @@
-//! The claims of the papers, one test each, in small clusters, and smaller ones in the quick tier. `partisan-sim
-//! paper` runs the full sizes.
+//! The claims of the papers, one test each, in small clusters, and smaller ones without
+//! `PARTISAN_TESTS=long`. `partisan-sim paper` runs the full sizes.
 
 use partisan_proto::Config;
 use partisan_proto::config::{HyParViewConfig, ManagerConfig};

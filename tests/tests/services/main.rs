@@ -18,7 +18,7 @@
 //!
 //! ```sh
 //! PARTISAN_SIM_SEEDS=0..2000 PARTISAN_SIM_NODES=3..9 \
-//!   cargo test --profile sim -p partisan-tests --test services -- --nocapture in_a_mesh
+//!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture in_a_mesh
 //! ```
 //!
 //! | selects | how |

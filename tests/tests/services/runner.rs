@@ -140,7 +140,7 @@ fn the_end_of_a_node_repeats_exactly() {
 }
 
 #[test]
-#[should_panic(expected = "again: PARTISAN_SIM_SEED=2 cargo test runner::a_failed_sweep")]
+#[should_panic(expected = " PARTISAN_SIM_SEED=2 cargo test runner::a_failed_sweep")]
 fn a_failed_sweep_says_how_to_repeat_the_run() {
     let fails = async |simulation: Simulation| match simulation.seed() {
         2.. => Err("wrong"),

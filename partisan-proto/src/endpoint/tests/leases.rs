@@ -157,6 +157,7 @@ fn a_holder_begins_no_step_after_its_lease_however_long_a_turn_takes() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_keyed_server_begins_and_resumes_no_handler_after_its_lease_however_long_a_turn_takes() {
     for ((has_clocks, is_careless), keys) in DRIVERS.into_iter().flat_map(|it| [(it, 1), (it, 150)])
     {

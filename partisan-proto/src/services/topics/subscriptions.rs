@@ -28,7 +28,7 @@ const MAX_ADDING: usize = 1 << 6;
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     pub(super) interests: Interests,
-    /// Boxed, because up to half of the slots of a B-tree are empty.
+    /// Boxed, because up to half of the slots of the map are empty.
     topics: OrderedMap<TopicName, Box<Topic>>,
     /// Each subscriber with the monitor on it, and its topics.
     subscribers: OrderedMap<Serial, (u64, OrderedSet<TopicName>)>,
@@ -182,7 +182,7 @@ impl Subscriptions {
             self.waiting -= topic.answer(cx, callers, &TopicReply::Done);
             topic.add_confirmed(cx);
             if topic.waiting == 0 && topic.adding.is_empty() {
-                // Emptied collections would keep about a kilobyte for each topic.
+                // Emptied collections would keep their memory for each topic.
                 topic.unconfirmed = OrderedMap::new();
                 topic.confirmed = OrderedMap::new();
                 topic.adding = VecDeque::new();

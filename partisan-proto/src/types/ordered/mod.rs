@@ -8,8 +8,8 @@
 //! the entries of one. An insertion moves the entries of one list at most.
 //!
 //! A split or a join also moves the handles of the later lists. Up to 100,000 entries that is negligible,
-//! and random inserts and removals take about as long as in a `BTreeMap`. With a million, they take twice
-//! as long.
+//! and the map is about as fast as a `BTreeMap`. With a million, random inserts and removals take twice as
+//! long, and `pop_first` six times.
 
 mod iter;
 mod set;

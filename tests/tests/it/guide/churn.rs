@@ -1,6 +1,6 @@
 //! The chat backend of the guide under HyParView, while nodes are replaced.
 //!
-//! `PARTISAN_CHAT_NODES=300` sets the size, and `--nocapture` shows the figures.
+//! Run it with `--include-ignored`. `PARTISAN_CHAT_NODES=300` sets the size, and `--nocapture` shows the figures.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

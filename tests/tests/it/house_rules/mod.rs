@@ -131,6 +131,33 @@ fn functions_fit_a_screen() {
     check(function_length);
 }
 
+/// The files of the core and the driver whose public types or serialized forms have B-trees.
+const WITH_B_TREES: [&str; 8] = [
+    "partisan-proto/src/config/broadcast.rs",
+    "partisan-proto/src/config/hyparview.rs",
+    "partisan-proto/src/services/groups/sending.rs",
+    "partisan-proto/src/types/channels.rs",
+    "partisan-tokio/src/api/tags.rs",
+    "partisan-tokio/src/service/control/perform.rs",
+    "partisan-tokio/src/service/control/requests.rs",
+    "partisan-tokio/src/telemetry/counters.rs",
+];
+
+fn b_trees(source: &Source) -> Complaints {
+    let folders = ["partisan-proto/src/", "partisan-tokio/src/"];
+    let is_checked = folders.iter().any(|folder| source.path.starts_with(folder));
+    if !is_checked || WITH_B_TREES.contains(&&*source.path) {
+        return Vec::new();
+    }
+    let advice = "use OrderedMap or OrderedSet, which build faster, unless users see the type";
+    ban(source, 0..source.tests_at, &["BTreeMap", "BTreeSet"], advice)
+}
+
+#[test]
+fn private_maps_are_no_b_trees() {
+    check(b_trees);
+}
+
 fn module_docs(source: &Source) -> Complaints {
     if source.text.starts_with("//! ") {
         return Vec::new();
@@ -172,7 +199,7 @@ fn purity(source: &Source) -> Complaints {
         return Vec::new();
     }
     let rules: [(&[&str], &str); 6] = [
-        (&["HashSet"], "use BTreeSet, whose order is the same everywhere"),
+        (&["HashSet"], "use OrderedSet, whose order is the same everywhere"),
         (
             &["Instant::now", "SystemTime", "println!", "eprintln!"],
             "the core has no I/O of its own",

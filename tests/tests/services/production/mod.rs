@@ -9,11 +9,11 @@
 //! - At three times the capacity, 0.8 of the capacity is answered in time, and calls succeed again
 //!   one timeout after the spike.
 //!
-//! Every fifth seed has 10,000 keys, but not in the quick tier. `scenes` has one test for each rule.
+//! Every fifth seed has 10,000 keys, but only with `PARTISAN_TESTS=long`. `scenes` has one test for each rule.
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
-//!   cargo test --profile sim -p partisan-tests --test services -- --nocapture of_real_size
+//!   cargo test --profile sim -p partisan-tests --test services -- --include-ignored --nocapture of_real_size
 //! ```
 
 mod load;

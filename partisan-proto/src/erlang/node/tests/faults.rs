@@ -136,6 +136,7 @@ fn no_exchange_of_plum_db_finds_its_server_missing() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn monitors_of_ended_watchers_go_and_those_of_running_ones_stay() {
     for mut run in Run::all(&Config::default(), &["calc"]) {
         run.under_faults(|erlang, _| {
@@ -162,6 +163,7 @@ fn monitors_of_ended_watchers_go_and_those_of_running_ones_stay() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn a_node_that_fills_the_table_of_monitors_loses_only_its_own() {
     for mut run in Run::all(&Config { max_monitors: 20, ..Config::default() }, &["calc"]) {
         run.under_faults(|erlang, _| drop(erlang.spawn(Task::End, rust("calc"), OTHER)));
@@ -179,6 +181,7 @@ fn a_node_that_fills_the_table_of_monitors_loses_only_its_own() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn long_messages_are_not_repeated_for_ever_and_break_nothing() {
     let long = Term::Binary(vec![0; 30_000]);
     for mut run in Run::all(&Config { max_frame: 20_000, ..Config::default() }, &["calc"]) {

@@ -378,7 +378,7 @@ fn a_change_costs_only_the_changed_entry() {
 
 /// Prints the table in the documentation of [`full`](crate::membership::pluggable::full). To see
 /// it:
-/// `cargo test -p partisan-proto the_cost_of_a_round -- --nocapture`.
+/// `cargo test -p partisan-proto the_cost_of_a_round -- --ignored --nocapture`.
 #[test]
 #[ignore = "long tier"]
 fn the_cost_of_a_round_does_not_grow_with_the_cluster() {

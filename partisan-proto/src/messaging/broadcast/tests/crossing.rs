@@ -88,6 +88,7 @@ fn three_nodes_with_crossing_messages() {
 }
 
 #[test]
+#[ignore = "long tier"]
 fn four_nodes_with_crossing_messages() {
     judge_all(4, 11);
 }

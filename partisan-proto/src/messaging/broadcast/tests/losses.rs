@@ -179,6 +179,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     /// Checks delivery and rest at the end. The net checks its invariants at every step.
     #[test]
+    #[ignore = "long tier"]
     fn every_message_is_delivered_exactly_once_whatever_sessions_end(
         steps in proptest::collection::vec(step(NODES, NODES * (NODES - 1) / 2), 1..60),
         heartbeats in any::<bool>(),
