@@ -32,7 +32,9 @@ unsafe extern "C" {
     ) -> c_int;
 }
 
+/// The benchmark counts its calls, so link-time optimization must not inline it.
 #[unsafe(no_mangle)]
+#[inline(never)]
 unsafe extern "C" fn clock_gettime(_clock: c_int, time: *mut Timespec) -> c_int {
     let now = advance(NANOS_PER_READ);
     // SAFETY: the caller passes a writable `timespec`, which has this layout on 64-bit Linux.
