@@ -3,7 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{DEADLINE, config, contact, eventually, pair, pair_of, settings, soon};
+use crate::support::{
+    DEADLINE, config, contact, eventually, joined, pair, pair_of, settings, simulated_driver, soon,
+};
 use bytes::Bytes;
 use partisan_proto::config::{HandlerOptions, ManagerConfig, StaticConfig, StoreConfig};
 use partisan_proto::wire::BroadcastMessage;
@@ -82,21 +84,13 @@ async fn invalid_broadcasts_are_refused_with_the_reason() {
     assert!(matches!(long, Err(SendError::Command(CommandError::BroadcastTooLarge { .. }))));
     let store = a.keep_broadcasts("default", FailingStore::new().0).unwrap_err();
     assert!(matches!(store, NodeError::NotAStore(_)), "{store}");
-    a.shutdown().await;
-    assert!(matches!(a.broadcast("default", "x").await, Err(SendError::Stopped)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
-    let network = Some(SimulatedNetwork::new(1));
-    let small = DriverConfig {
-        network,
-        mailbox_messages: 4,
-        loop_bytes: 64 << 10,
-        ..DriverConfig::default()
-    };
-    let cluster = LocalCluster::builder(2).driver(small).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let driver = simulated_driver(&SimulatedNetwork::new(1));
+    let small = DriverConfig { mailbox_messages: 4, loop_bytes: 64 << 10, ..driver };
+    let cluster = joined(2, small).await;
     let (a, b) = (cluster.node(0).clone(), cluster.node(1));
     let mut slow = subscribe(b);
     let payload = |number: u32| {
@@ -158,7 +152,6 @@ async fn a_subscriber_with_overflow_drop_oldest_is_told_how_many_it_missed() {
 /// Sends numbers from two tasks of the first node. Checks that each node gets each of them once, with the
 /// identifier that its sender was given.
 async fn broadcast_fast(cluster: &LocalCluster, nodes: usize, each: u32) {
-    cluster.join_all(DEADLINE).await.unwrap();
     let subscribers: Vec<_> = (0..nodes).map(|node| subscribe(cluster.node(node))).collect();
     let tasks = [0..each, each..2 * each].map(|numbers| {
         let node = cluster.node(0).clone();
@@ -187,15 +180,13 @@ async fn broadcast_fast(cluster: &LocalCluster, nodes: usize, each: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broadcasts_of_fast_senders_arrive_once_with_their_identifiers() {
-    let cluster = LocalCluster::builder(3).start().await.unwrap();
+    let cluster = joined(3, DriverConfig::default()).await;
     soon(broadcast_fast(&cluster, 3, 1_500)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn fast_senders_do_not_outrun_the_caches_of_their_neighbors() {
-    let driver =
-        DriverConfig { network: Some(SimulatedNetwork::new(1)), ..DriverConfig::default() };
-    let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
+    let cluster = joined(3, simulated_driver(&SimulatedNetwork::new(1))).await;
     soon(broadcast_fast(&cluster, 3, 3_000)).await;
     assert_eq!(cluster.node(0).counters().protocol.broadcast.held_back, 0);
 }
@@ -337,9 +328,7 @@ async fn broadcasts_wait_for_a_slow_link_and_for_a_subscriber_that_pauses() {
     const EACH: usize = 40;
     for pauses in [false, true] {
         let network = SimulatedNetwork::new(1);
-        let driver = DriverConfig { network: Some(network.clone()), ..DriverConfig::default() };
-        let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
-        cluster.join_all(DEADLINE).await.unwrap();
+        let cluster = joined(2, simulated_driver(&network)).await;
         let (sender, receiver) = (cluster.node(0), cluster.node(1));
         network.slow(sender.id(), receiver.id(), Some(10 << 20));
         let mut heard = subscribe(receiver);

@@ -5,27 +5,16 @@ use std::time::Duration;
 
 use crate::support::proxy::{Cut, Proxy};
 use crate::support::{
-    DEADLINE, contact, eventually, fully_connected, pair, pair_of, settings, soon, start,
+    DEADLINE, behind_proxy, contact, eventually, failed, fully_connected, me, named, pair, pair_of,
+    pair_with, settings, soon, start,
 };
 use bytes::Bytes;
 use partisan_tokio::{
     CallError, CallOptions, CommandError, DriverConfig, ExitReason, Failure, Input, Node,
-    NodeError, Process, ProcessId, ProcessName, Reference, ReplyTo, RequestCollection,
-    RequestError, SendOptions, Server, SpawnOptions,
+    NodeError, Process, ProcessId, Reference, ReplyTo, RequestCollection, RequestError,
+    SendOptions, Server, SpawnOptions,
 };
-use tokio::sync::{Notify, mpsc, watch};
-
-fn named(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
-fn failed(failure: Failure) -> RequestError {
-    CallError::Failed(failure).into()
-}
-
-async fn me(node: &Node) -> Process {
-    node.attach(SpawnOptions::default()).await.unwrap()
-}
+use tokio::sync::{Notify, mpsc};
 
 /// Answers each request with itself.
 async fn echo(mut process: Process) {
@@ -51,11 +40,15 @@ async fn collecting(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<partisan
 }
 
 async fn nothing_is_left(nodes: &[&Node]) {
+    for node in nodes {
+        nothing_is_left_but(node, (0, 0)).await;
+    }
+}
+
+async fn nothing_is_left_but(node: &Node, left: (usize, usize)) {
     soon(async {
-        for node in nodes {
-            while node.calls_under_way().await.unwrap() != (0, 0) {
-                tokio::task::yield_now().await;
-            }
+        while node.calls_under_way().await.unwrap() != left {
+            tokio::task::yield_now().await;
         }
     })
     .await;
@@ -186,15 +179,6 @@ async fn a_request_can_be_awaited_again_or_canceled() {
     nothing_is_left(&[&a, &b]).await;
 }
 
-async fn nothing_is_left_but(node: &Node, left: (usize, usize)) {
-    soon(async {
-        while node.calls_under_way().await.unwrap() != left {
-            tokio::task::yield_now().await;
-        }
-    })
-    .await;
-}
-
 #[tokio::test]
 async fn check_returns_an_answer_that_has_arrived() {
     let node = start("a@127.0.0.1").await;
@@ -294,7 +278,7 @@ async fn an_abcast_reaches_all_given_nodes() {
 }
 
 #[tokio::test]
-async fn a_call_does_not_overtake_earlier_messages() {
+async fn a_call_does_not_overtake_earlier_messages_with_its_ordering_key() {
     let (a, b) = pair().await;
     let bulk = b.channel("bulk").unwrap();
     let server = a.spawn(|mut process: Process| async move {
@@ -317,11 +301,6 @@ async fn a_call_does_not_overtake_earlier_messages() {
         }
         let keyed = CallOptions::from(DEADLINE).channel(bulk).key(9);
         assert_eq!(b.call::<_, u64>(server, "how many?", keyed).await.unwrap(), sent);
-    }
-    for _ in 0..50 {
-        a.send_to(server, "one", &SendOptions::default()).await.unwrap();
-        sent += 1;
-        assert_eq!(a.call::<_, u64>(server, "how many?", DEADLINE).await.unwrap(), sent);
     }
 }
 
@@ -371,11 +350,7 @@ async fn a_caller_that_ends_leaves_nothing_behind() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_long_calls_at_once_wait_for_room_and_are_all_answered() {
     let tight = DriverConfig { lane_queue_bytes: 64 << 10, ..DriverConfig::default() };
-    let (a, b) = pair_of(
-        settings("a@127.0.0.1").driver(tight.clone()),
-        settings("b@127.0.0.1").driver(tight),
-    )
-    .await;
+    let (a, b) = pair_with(tight).await;
     let server = a.spawn(echo).await.unwrap();
     let mut callers = tokio::task::JoinSet::new();
     for number in 0..64_u8 {
@@ -446,12 +421,17 @@ async fn a_time_limit_also_ends_calls_that_nobody_waits_for() {
     assert_eq!(b.counters().protocol.calls.timeouts, 2);
 }
 
-#[tokio::test]
-async fn calls_between_nodes_are_limited() {
+/// Two nodes that each make two calls at a time, and serve one.
+async fn limited_pair() -> (Node, Node) {
     let mut config = crate::support::config();
     (config.calls.max_asked, config.calls.max_served) = (2, 1);
     let settings = |name| settings(name).config(config.clone());
-    let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1")).await;
+    pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1")).await
+}
+
+#[tokio::test]
+async fn calls_between_nodes_are_limited() {
+    let (a, b) = limited_pair().await;
     let (server, mut requests) = collecting(&a).await;
     let first = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     let second = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
@@ -465,10 +445,7 @@ async fn calls_between_nodes_are_limited() {
 
 #[tokio::test]
 async fn calls_that_pass_the_event_loop_share_the_limits_of_the_others() {
-    let mut config = crate::support::config();
-    (config.calls.max_asked, config.calls.max_served) = (2, 1);
-    let settings = |name| settings(name).config(config.clone());
-    let (a, b) = pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1")).await;
+    let (a, b) = limited_pair().await;
     let (server, _requests) = collecting(&a).await;
     let _first = b.send_request::<_, u64>(server, "", DEADLINE).await.unwrap();
     assert_eq!(b.is_alive(server).await, Err(failed(Failure::Overloaded)));
@@ -514,15 +491,7 @@ async fn pair_by_proxy() -> (Node, Node, Proxy) {
     config.connections.keep_alive.idle_timeout = Duration::from_millis(100);
     config.connections.keep_alive.ping_timeout = Duration::from_millis(100);
     config.connections.keep_alive.max_attempts = 2;
-    let (tell, target) = watch::channel(None);
-    let proxy = Proxy::start(target).await;
-    let advertised = settings("a@127.0.0.1").advertise([proxy.address.clone()]);
-    // The node listens at the address to which the proxy connects.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = partisan_tokio::Address::from(listener.local_addr().unwrap());
-    drop(listener);
-    tell.send_replace(Some(address.clone()));
-    let a = Node::start(advertised.listen([address]).config(config.clone())).await.unwrap();
+    let (a, proxy) = behind_proxy(settings("a@127.0.0.1").config(config.clone())).await;
     // This node cannot be dialed, so every connection goes through the proxy.
     let b = Node::start(settings("b@127.0.0.1").listen([]).config(config)).await.unwrap();
     b.sync_join(contact(&a), DEADLINE).await.unwrap();

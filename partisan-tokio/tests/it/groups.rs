@@ -6,12 +6,12 @@ use partisan_proto::processes::behaviour::supervisor::{ChildSpec, Strategy};
 use partisan_proto::processes::behaviour::{Supervisor, SupervisorProcess};
 use partisan_proto::processes::groups::{GROUP_SERVER, GroupServer, NAME_LOST, Value, ValueError};
 use partisan_tokio::{
-    Config, DriverConfig, ExitReason, Group, GroupError, Input, LocalCluster, MemberChange, Node,
-    NodeError, Process, ProcessId, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
+    Config, DriverConfig, ExitReason, Group, GroupError, Input, MemberChange, Node, NodeError,
+    Process, ProcessId, SendOptions, Signal, SimulatedNetwork, SpawnOptions,
 };
 use tokio::sync::mpsc;
 
-use crate::support::{DEADLINE, eventually, pair, pass, soon};
+use crate::support::{DEADLINE, eventually, joined, pair, pass, simulated, soon};
 
 /// Spawns a process that reports the texts that it receives.
 async fn listener(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<String>) {
@@ -132,8 +132,7 @@ async fn a_sender_can_pass_over_a_member_that_does_not_read() {
 async fn a_node_gets_one_copy_and_a_deadline_ends_the_wait_for_it() {
     let network = Some(SimulatedNetwork::new(1));
     let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
-    let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let cluster = joined(2, driver).await;
     let (a, b) = (cluster.node(0), cluster.node(1));
     let (here, there) = (a.group("all").await.unwrap(), b.group("all").await.unwrap());
     let mut members = Vec::new();
@@ -224,13 +223,6 @@ async fn a_process_receives_the_broadcasts_that_it_subscribed_to() {
     assert_eq!(b.counters().unreceived, 0);
     a.shutdown().await;
     b.shutdown().await;
-}
-
-/// Starts nodes in a simulated network. They have not joined each other.
-pub(crate) async fn simulated(seed: u64, count: usize, config: Config) -> LocalCluster {
-    let network = Some(SimulatedNetwork::new(seed));
-    let driver = DriverConfig { network, ..DriverConfig::default() };
-    LocalCluster::builder(count).config(config).driver(driver).start().await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

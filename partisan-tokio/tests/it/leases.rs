@@ -11,7 +11,7 @@ use partisan_tokio::{
     SimulatedNetwork,
 };
 
-use crate::support::{DEADLINE, notified, pass, soon};
+use crate::support::{DEADLINE, joined, notified, pass, simulated_driver, soon};
 
 /// The time between two attempts.
 const MOMENT: Duration = Duration::from_millis(50);
@@ -40,21 +40,12 @@ async fn acquire(leases: &Leases, process: ProcessId) -> Result<Instant, LeaseEr
 /// In virtual time, since a busy machine could miss the end of a short lease.
 #[tokio::test(start_paused = true)]
 async fn a_lease_has_one_holder_which_does_not_outlive_its_votes() {
-    let network = Some(SimulatedNetwork::new(1));
-    let driver = DriverConfig { network, ..DriverConfig::default() };
-    let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
-    let nodes: Vec<Node> = (0..3).map(|number| cluster.node(number).clone()).collect();
-    for node in &nodes[1..] {
-        node.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
-    }
-    for (node, other) in [(0, 1), (0, 2), (1, 2), (1, 0), (2, 0), (2, 1)] {
-        let id = nodes[other].id();
-        nodes[node].wait_until(DEADLINE, |view| view.is_connected(id)).await.unwrap();
-    }
+    let cluster = joined(3, simulated_driver(&SimulatedNetwork::new(1))).await;
+    let nodes = cluster.nodes();
     let names: Vec<NodeName> = nodes.iter().map(Node::name).collect();
     let options = LeaseOptions::new(&names).length(Duration::from_secs(1));
     let mut leases = Vec::new();
-    for node in &nodes {
+    for node in nodes {
         leases.push(node.leases(options.clone()).await.unwrap());
     }
     let (first, second) = (worker(&nodes[0]).await, worker(&nodes[1]).await);
@@ -103,9 +94,7 @@ struct Voters {
 impl Voters {
     async fn start(seed: u64, count: usize) -> Self {
         let network = SimulatedNetwork::new(seed);
-        let driver = DriverConfig { network: Some(network.clone()), ..DriverConfig::default() };
-        let cluster = LocalCluster::builder(count).driver(driver).start().await.unwrap();
-        cluster.join_all(DEADLINE).await.unwrap();
+        let cluster = joined(count, simulated_driver(&network)).await;
         let names: Vec<NodeName> = cluster.nodes().iter().map(Node::name).collect();
         let (options, mut leases) = (LeaseOptions::new(&names).length(LENGTH), Vec::new());
         for node in cluster.nodes() {
@@ -298,8 +287,7 @@ async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its
 #[ignore = "long tier"]
 async fn a_lease_is_renewed_while_other_tasks_fill_the_run_queue() {
     let length = Duration::from_secs(6);
-    let cluster = LocalCluster::builder(2).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let cluster = joined(2, DriverConfig::default()).await;
     let options = LeaseOptions::new(&[cluster.node(1).name()]).length(length);
     cluster.node(1).leases(options.clone()).await.unwrap();
     let leases = cluster.node(0).leases(options).await.unwrap();

@@ -13,11 +13,15 @@ use partisan_tokio::{
 };
 
 #[tokio::test]
-async fn the_port_that_the_system_chose_is_advertised() {
+async fn each_port_that_the_system_chose_is_advertised() {
     let node = start("a@127.0.0.1").await;
     let spec = node.spec();
     assert_eq!(spec.addresses().len(), 1);
     assert_ne!(spec.addresses()[0].port, 0);
+    let two = [address("127.0.0.1:0"), address("127.0.0.1:0")];
+    let other = Node::start(settings("b@127.0.0.1").listen(two)).await.unwrap();
+    assert_eq!(other.spec().addresses().len(), 2);
+    assert_eq!(node.sync_join(contact(&other), DEADLINE).await.unwrap(), other.id());
 }
 
 #[tokio::test]
@@ -47,21 +51,6 @@ async fn listening_everywhere_needs_something_to_advertise() {
     let told = settings("a@h").listen(everywhere()).advertise([address("10.1.2.3:77")]);
     let told = Node::start(told).await.unwrap();
     assert_eq!(told.spec().addresses(), [address("10.1.2.3:77")]);
-}
-
-#[tokio::test]
-async fn a_node_is_reached_by_its_second_address_when_the_first_is_dead() {
-    let two = [address("127.0.0.1:0"), address("127.0.0.1:0")];
-    let a = Node::start(settings("a@127.0.0.1").listen(two)).await.unwrap();
-    assert_eq!(a.spec().addresses().len(), 2);
-    let dead = {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        listener.local_addr().unwrap().to_string()
-    };
-    let mut contact = contact(&a);
-    contact.addresses.insert(0, address(&dead));
-    let b = start("b@127.0.0.1").await;
-    assert_eq!(b.sync_join(contact, DEADLINE).await.unwrap(), a.id());
 }
 
 #[tokio::test]

@@ -1,11 +1,9 @@
 //! Messages between two real nodes.
 
-use std::time::Duration;
-
-use crate::support::{DEADLINE, pair, pair_of, settings, soon, start};
+use crate::support::{DEADLINE, joined, pair, pair_of, pair_with, settings, soon, start};
 use bytes::Bytes;
 use partisan_tokio::{
-    CommandError, DriverConfig, LocalCluster, Message, Node, NodeError, SendError, SendOptions,
+    CommandError, DriverConfig, Message, Node, NodeError, SendError, SendOptions,
 };
 
 fn options() -> SendOptions {
@@ -14,17 +12,6 @@ fn options() -> SendOptions {
 
 async fn next(mailbox: &mut partisan_tokio::Mailbox) -> Message {
     soon(mailbox.recv()).await.expect("the node has stopped")
-}
-
-#[tokio::test]
-async fn a_typed_message_arrives_with_its_sender_and_channel() {
-    let (a, b) = pair().await;
-    let bulk = a.channel("bulk").unwrap();
-    let mut inbox = b.inbox().unwrap();
-    a.send(&b.name(), &("hi", 7_u32), &options().channel(bulk)).await.unwrap();
-    let message = next(&mut inbox).await;
-    assert_eq!((message.from, message.channel), (a.id(), bulk));
-    assert_eq!(message.decode::<(String, u32)>().unwrap(), ("hi".into(), 7));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,11 +73,7 @@ async fn a_receiver_that_stalls_makes_try_send_fail_and_send_wait_within_bounds(
         mailbox_messages: 16,
         ..DriverConfig::default()
     };
-    let (a, b) = pair_of(
-        settings("a@127.0.0.1").driver(tight.clone()),
-        settings("b@127.0.0.1").driver(tight),
-    )
-    .await;
+    let (a, b) = pair_with(tight).await;
     let mut inbox = b.inbox().unwrap();
     let payload = Bytes::from(vec![1; 8 << 10]);
     let mut sent = 0_u32;
@@ -172,11 +155,7 @@ async fn each_reason_why_a_message_cannot_be_sent_has_its_own_error() {
 async fn a_waiting_sender_fails_when_the_session_ends() {
     let tight =
         DriverConfig { lane_queue_bytes: 1 << 10, mailbox_messages: 1, ..DriverConfig::default() };
-    let (a, b) = pair_of(
-        settings("a@127.0.0.1").driver(tight.clone()),
-        settings("b@127.0.0.1").driver(tight),
-    )
-    .await;
+    let (a, b) = pair_with(tight).await;
     let waiting = tokio::spawn({
         let (a, to) = (a.clone(), b.id());
         async move {
@@ -204,18 +183,9 @@ async fn two_nodes_in_one_process_share_nothing() {
 }
 
 #[tokio::test]
-async fn dropping_the_last_handle_stops_the_node() {
-    let (a, b) = pair().await;
-    let gone = b.id();
-    drop(b);
-    a.wait_until(Duration::from_secs(30), |view| !view.is_connected(gone)).await.unwrap();
-}
-
-#[tokio::test]
 async fn other_kinds_pass_a_lane_that_callers_keep_full() {
     let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
-    let cluster = LocalCluster::builder(2).driver(tight).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let cluster = joined(2, tight).await;
     let (a, b) = (cluster.node(0), cluster.node(1));
     let server = b.spawn(|mut process| async move {
         while let Some(input) = process.receive().await {

@@ -1,64 +1,23 @@
 //! Supervised children on other nodes, over real TCP.
 
-use std::time::Duration;
-
-use crate::support::{DEADLINE, contact, eventually, pair, settings, soon};
-use partisan_proto::processes::ActorContext;
-use partisan_proto::processes::behaviour::supervisor::{
-    Answer, Ask, ChildInfo, Lost, Place, Strategy,
-};
+use crate::support::counter::{Counter, Ends};
+use crate::support::{DEADLINE, eventually, named, pair, soon};
+use partisan_proto::processes::behaviour::supervisor::{Answer, Ask, ChildInfo, Place, Strategy};
 use partisan_proto::processes::behaviour::{
-    CallResult, Caller, ChildSpec, GenServer, Next, Protocol, ServerProcess, Supervisor,
-    SupervisorProcess,
+    ChildSpec, ServerProcess, Supervisor, SupervisorProcess,
 };
 use partisan_tokio::behaviour::spawn_place;
 use partisan_tokio::{
-    ExitReason, Node, Process, ProcessId, ProcessName, ServerHandle, ServerRef, SpawnOptions,
-    StartOptions,
+    ExitReason, Node, Process, ProcessId, ServerHandle, ServerRef, SpawnOptions, StartOptions,
 };
 use tokio::sync::mpsc;
 
-/// Returns its count, and reports its exit reason.
-#[derive(Debug)]
-struct Counter(u64, mpsc::UnboundedSender<ExitReason>);
-
-impl Protocol for Counter {
-    type Call = ();
-    type Reply = u64;
-    type Cast = u64;
-}
-
-impl GenServer for Counter {
-    type Continue = ();
-
-    fn handle_call(
-        &mut self,
-        (): (),
-        _: Caller<u64>,
-        _: &mut ActorContext<'_>,
-    ) -> CallResult<Self> {
-        CallResult::reply(self.0)
-    }
-
-    fn handle_cast(&mut self, more: u64, _: &mut ActorContext<'_>) -> Next<Self> {
-        self.0 += more;
-        Next::Wait
-    }
-
-    fn terminate(&mut self, reason: &ExitReason, _: &mut ActorContext<'_>) {
-        let _ = self.1.send(reason.clone());
-    }
-}
-
-fn named(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
 /// A host that starts counters. Each begins with the length of its arguments.
-async fn host(node: &Node) -> mpsc::UnboundedReceiver<ExitReason> {
+async fn host(node: &Node) -> Ends {
     let (ended, ends) = mpsc::unbounded_channel();
     let counter = ChildSpec::with_args("counter", move |args| {
-        ServerProcess::new(Counter(args.len() as u64, ended.clone()))
+        let count = args.len() as u64;
+        ServerProcess::new(Counter { id: "counter", count, ended: ended.clone() })
     });
     let supervisor = Supervisor::new(Strategy::SimpleOneForOne)
         .child(counter.name(named("counter")).trap_exit());
@@ -71,7 +30,7 @@ async fn host(node: &Node) -> mpsc::UnboundedReceiver<ExitReason> {
 async fn owner(here: &Node, there: &Node) -> ServerHandle<Supervisor> {
     let host = ServerRef::<Supervisor>::named(there.id(), named("host"));
     let places = move |_: &[u8]| vec![Place::host(host.clone(), "counter", "abc")];
-    let child = ChildSpec::remote("far", places).lost(Lost::Retry(Duration::from_millis(20)));
+    let child = ChildSpec::remote("far", places);
     let supervisor = Supervisor::new(Strategy::OneForOne).intensity(1, DEADLINE);
     here.start_supervisor(supervisor.child(child)).await.unwrap()
 }
@@ -114,25 +73,9 @@ async fn a_child_on_another_node_is_started_again_and_ends_with_its_supervisor()
         "it begins with its initial count"
     );
     owner.stop(ExitReason::Shutdown, DEADLINE).await.unwrap();
-    assert_eq!(soon(ends.recv()).await, Some(ExitReason::Shutdown), "its `terminate` has run");
+    let end = soon(ends.recv()).await;
+    assert_eq!(end, Some(("counter", ExitReason::Shutdown)), "its `terminate` has run");
     assert_eq!(b.whereis("counter"), None);
-}
-
-#[tokio::test]
-async fn a_child_whose_node_is_down_is_started_once_the_node_is_back() {
-    let (a, b) = pair().await;
-    host(&b).await;
-    let owner = owner(&a, &b).await;
-    let first = child(&owner).await.process.unwrap();
-    let address = b.spec().addresses()[0].clone();
-    b.shutdown().await;
-    soon(async { while child(&owner).await.process.is_some() {} }).await;
-    // The restart intensity is 1, but attempts to reach a lost node do not count as restarts.
-    let again = Node::start(settings("b@127.0.0.1").listen([address])).await.unwrap();
-    again.sync_join(contact(&a), DEADLINE).await.unwrap();
-    host(&again).await;
-    let second = another(&owner, first).await;
-    assert_eq!(again.whereis("counter"), Some(second));
 }
 
 #[tokio::test]

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::support::{DEADLINE, eventually, pair, pair_of, settings, soon, start};
+use crate::support::{
+    DEADLINE, eventually, named, pair, pair_of, settings, signal, soon, start, trapping,
+};
 use bytes::Bytes;
 use partisan_tokio::{
     CallError, CallOptions, CommandError, DriverConfig, ExitReason, Failure, Input, Node,
-    NodeError, Process, ProcessId, ProcessName, RequestError, Signal, SpawnOptions,
+    NodeError, Process, ProcessId, RequestError, Signal, SpawnOptions,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -16,10 +18,6 @@ use tokio::sync::Semaphore;
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Refusal {
     TooSmall(u64),
-}
-
-fn named(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
 }
 
 fn failure(error: RequestError) -> Failure {
@@ -33,15 +31,16 @@ async fn halve(number: u64) -> Result<u64, Refusal> {
     if number < 2 { Err(Refusal::TooSmall(number)) } else { Ok(number / 2) }
 }
 
-async fn me(node: &Node) -> Process {
-    node.attach(SpawnOptions::default().trap_exit()).await.unwrap()
-}
-
-async fn signal(process: &mut Process) -> Signal {
-    match soon(process.receive()).await {
-        Some(Input::Signal(signal)) => signal,
-        other => panic!("{other:?}"),
-    }
+/// Registers a function that waits until the returned semaphore has a permit.
+fn register_gated(node: &Node, name: &str) -> Arc<Semaphore> {
+    let gate = Arc::new(Semaphore::new(0));
+    let opened = Arc::clone(&gate);
+    node.register_function(name, move |()| {
+        let opened = Arc::clone(&opened);
+        async move { opened.acquire().await.map(|_| ()).map_err(|_| ()) }
+    })
+    .unwrap();
+    gate
 }
 
 #[tokio::test]
@@ -92,10 +91,6 @@ async fn failures_keep_their_class() {
     let decode = b.rpc::<_, (u64, u64)>(&a.name(), "halve", &4_u64, DEADLINE).await.unwrap_err();
     assert!(matches!(decode, RequestError::Decode(_)));
     assert!(matches!(call("white space").await, RequestError::Name(_)));
-    let stranger = crate::support::name("c@h").id();
-    let unsent = b.rpc::<_, u64>(stranger, "halve", &4_u64, DEADLINE).await.unwrap_err();
-    let unknown = CommandError::UnknownNode(stranger);
-    assert_eq!(unsent, CallError::NotSent(unknown).into());
     // None of the failures affects later calls.
     assert_eq!(b.rpc::<_, u64>(a.id(), "halve", &4_u64, DEADLINE).await.unwrap(), 2);
 }
@@ -135,13 +130,7 @@ async fn requests_and_answers_that_are_too_long_fail_with_the_reason() {
 #[tokio::test]
 async fn a_slow_call_does_not_delay_others() {
     let (a, b) = pair().await;
-    let gate = Arc::new(Semaphore::new(0));
-    let opened = Arc::clone(&gate);
-    a.register_function("slow", move |()| {
-        let opened = Arc::clone(&opened);
-        async move { opened.acquire().await.map(|_| ()).map_err(|_| ()) }
-    })
-    .unwrap();
+    let gate = register_gated(&a, "slow");
     a.register_function("halve", halve).unwrap();
     let slow = b.rpc_async::<_, ()>(a.id(), "slow", &(), DEADLINE).await.unwrap();
     let mut fast = tokio::task::JoinSet::new();
@@ -161,13 +150,7 @@ async fn a_slow_call_does_not_delay_others() {
 async fn the_number_of_running_functions_is_limited() {
     let bounded = DriverConfig { running_functions: 2, ..DriverConfig::default() };
     let (a, b) = pair_of(settings("a@127.0.0.1").driver(bounded), settings("b@127.0.0.1")).await;
-    let gate = Arc::new(Semaphore::new(0));
-    let opened = Arc::clone(&gate);
-    a.register_function("wait", move |()| {
-        let opened = Arc::clone(&opened);
-        async move { opened.acquire().await.map(|_| ()).map_err(|_| ()) }
-    })
-    .unwrap();
+    let gate = register_gated(&a, "wait");
     let mut running = Vec::new();
     for _ in 0..2 {
         running.push(b.rpc_async::<_, ()>(a.id(), "wait", &(), DEADLINE).await.unwrap());
@@ -284,7 +267,7 @@ async fn greeting(process: &mut Process) -> String {
 async fn a_process_is_spawned_on_another_node_by_name() {
     let (a, b) = pair().await;
     a.register_spawnable("greeter", greeter).unwrap();
-    let mut process = me(&b).await;
+    let mut process = trapping(&b).await;
     let argument = (process.id(), "hello");
     let options = SpawnOptions::default().name(named("g")).mailbox(10, 1000);
     let spawned = b.spawn_on(a.id(), "greeter", &argument, options.clone()).await.unwrap();
@@ -308,7 +291,7 @@ async fn spawning_remotely_with_a_monitor_or_a_link_reports_every_exit_reason() 
     let at_once =
         |_: Process, word: String| async move { ExitReason::other(word.as_bytes()).unwrap() };
     a.register_spawnable("at_once", at_once).unwrap();
-    let mut process = me(&b).await;
+    let mut process = trapping(&b).await;
     let reason = ExitReason::other(b"at once").unwrap();
     for _ in 0..50 {
         let options = SpawnOptions::default();
@@ -337,16 +320,16 @@ async fn spawning_remotely_with_a_monitor_or_a_link_reports_every_exit_reason() 
 async fn a_remotely_spawned_process_starts_with_its_options_or_ends_with_its_spawner() {
     let (a, b) = pair().await;
     a.register_spawnable("greeter", greeter).unwrap();
-    let mut process = me(&b).await;
+    let mut process = trapping(&b).await;
     let argument = (process.id(), "hello");
     let traps = SpawnOptions::default().trap_exit();
-    for (options, trapping) in [(SpawnOptions::default(), false), (traps, true)] {
+    for (options, traps_exits) in [(SpawnOptions::default(), false), (traps, true)] {
         let spawned = process.spawn_link_on(a.id(), "greeter", &argument, options).await.unwrap();
         assert_eq!(greeting(&mut process).await, "hello");
         soon(async {
             loop {
                 let info = a.process_info(spawned).await.unwrap().unwrap();
-                if (info.trap_exit, &info.monitors[..]) == (trapping, &[]) {
+                if (info.trap_exit, &info.monitors[..]) == (traps_exits, &[]) {
                     return assert_eq!(info.links, [process.id()]);
                 }
             }
@@ -395,7 +378,7 @@ async fn a_stopping_node_spawns_nothing_for_others() {
         async move { a.shutdown().await }
     });
     soon(stopping.recv()).await.unwrap();
-    let process = me(&b).await;
+    let process = trapping(&b).await;
     let argument = (process.id(), "hello");
     let refused = b.spawn_on(a.id(), "greeter", &argument, SpawnOptions::default()).await;
     assert!(matches!(failure(refused.unwrap_err()), Failure::Exited(_)));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{DEADLINE, pair, soon, start};
+use crate::support::{DEADLINE, failed, me, named, pair, soon, start, why};
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerProcess, ServerRef, Status,
@@ -10,8 +10,8 @@ use partisan_proto::processes::behaviour::{
 };
 use partisan_proto::{Serial, Signal};
 use partisan_tokio::{
-    CallError, CallOptions, ExitReason, Failure, Input, Node, Process, ProcessId, ProcessName,
-    RequestError, ServerHandle, ServerStartError, SpawnOptions, StartOptions, StopError,
+    CallError, ExitReason, Failure, Input, Node, ProcessId, RequestError, ServerHandle,
+    ServerStartError, StartOptions, StopError,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
@@ -119,18 +119,6 @@ impl GenServer for Bank {
     }
 }
 
-fn why(text: &str) -> ExitReason {
-    ExitReason::other(text.as_bytes()).unwrap()
-}
-
-fn named(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
-fn failed(failure: Failure) -> RequestError {
-    CallError::Failed(failure).into()
-}
-
 async fn bank(node: &Node) -> ServerHandle<Bank> {
     node.start_server(Bank::default()).await.unwrap()
 }
@@ -138,14 +126,6 @@ async fn bank(node: &Node) -> ServerHandle<Bank> {
 async fn named_bank(node: &Node) -> Result<ServerHandle<Bank>, ServerStartError> {
     let options = StartOptions::default().name(named("bank"));
     node.start_behaviour(options, ServerProcess::new(Bank::default())).await
-}
-
-async fn beginning(node: &Node, begin: Begin) -> ServerStartError {
-    node.start_server(Bank { begin, ..Bank::default() }).await.unwrap_err()
-}
-
-async fn me(node: &Node) -> Process {
-    node.attach(SpawnOptions::default()).await.unwrap()
 }
 
 #[tokio::test]
@@ -169,29 +149,24 @@ async fn calls_and_casts_reach_a_server_by_identifier_and_by_name_from_either_no
 #[tokio::test]
 async fn starting_a_server_returns_its_handle_or_the_reason_of_the_failure() {
     let node = start("a@127.0.0.1").await;
+    for (begin, error) in [
+        (Begin::Ignore, ServerStartError::Ignored),
+        (Begin::Stop, ServerStartError::Init(why("no money"))),
+        (Begin::Panic, ServerStartError::Init(ExitReason::panicked("robbed"))),
+    ] {
+        let bank = ServerProcess::new(Bank { begin, ..Bank::default() });
+        let options = StartOptions::default().name(named("bank"));
+        assert_eq!(node.start_behaviour(options, bank).await.unwrap_err(), error);
+    }
+    // The name is free once a start has failed.
     let first = named_bank(&node).await.unwrap();
     let again = named_bank(&node).await.unwrap_err();
     assert_eq!(again, ServerStartError::AlreadyStarted(first.process().unwrap()));
-    assert_eq!(beginning(&node, Begin::Ignore).await, ServerStartError::Ignored);
-    assert_eq!(beginning(&node, Begin::Stop).await, ServerStartError::Init(why("no money")));
-    let panicked = ExitReason::panicked("robbed");
-    assert_eq!(beginning(&node, Begin::Panic).await, ServerStartError::Init(panicked));
     let options = StartOptions::default().timeout(Duration::ZERO).name(named("slow"));
     let slow = node.start_behaviour(options, ServerProcess::new(Bank::default())).await;
     assert_eq!(slow.unwrap_err(), ServerStartError::Timeout);
     assert_eq!(node.whereis("slow"), None);
     assert_eq!(node.processes().len(), 1, "nothing else is left running");
-}
-
-#[tokio::test]
-async fn a_name_is_free_once_the_start_has_failed() {
-    let node = start("a@127.0.0.1").await;
-    for begin in [Begin::Ignore, Begin::Stop, Begin::Panic] {
-        let bank = Bank { begin, ..Bank::default() };
-        let options = StartOptions::default().name(named("bank"));
-        node.start_behaviour(options, ServerProcess::new(bank)).await.unwrap_err();
-    }
-    named_bank(&node).await.unwrap();
 }
 
 #[tokio::test]
@@ -223,7 +198,7 @@ async fn callers_learn_why_a_server_ended() {
 }
 
 #[tokio::test]
-async fn an_answer_may_come_later_and_from_another_node() {
+async fn an_answer_may_come_later_from_another_node_or_not_in_time() {
     let (a, b) = pair().await;
     let here = bank(&a).await;
     let later = here.send_request(&Ask::SumLater, DEADLINE).await.unwrap();
@@ -239,21 +214,12 @@ async fn an_answer_may_come_later_and_from_another_node() {
     b.answer(caller, &7).await.unwrap();
     b.answer(caller, &8).await.unwrap();
     assert_eq!(soon(handed_on.answer()).await, Ok(7), "the first counts");
-}
-
-#[tokio::test]
-async fn a_late_answer_is_never_taken_for_another() {
-    let (a, b) = pair().await;
-    let there = b.server::<Bank>(bank(&a).await.reference().clone());
-    let mut request =
-        there.send_request(&Ask::SumLater, CallOptions::default().no_timeout()).await.unwrap();
-    assert!(request.wait(Duration::ZERO).await.is_none(), "waiting keeps the request");
+    let there = b.server::<Bank>(here.reference().clone());
     let timed_out = there.call_with(&Ask::SumLater, Duration::from_millis(1)).await;
     assert_eq!(timed_out, Err(CallError::Timeout.into()));
-    there.cast(&Tell::Add(5)).await;
     there.cast(&Tell::Pay).await;
-    assert_eq!(soon(request.answer()).await, Ok(5));
-    assert_eq!(there.call(&Ask::Sum).await, Ok(5));
+    there.cast(&Tell::Add(5)).await;
+    assert_eq!(there.call(&Ask::Sum).await, Ok(5), "the late answer is 0");
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Actors whose receivers do not read, calls on full lanes, and the order of a stop.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,9 +9,7 @@ use partisan_proto::processes::host::{OUTPUT_BYTES_MAX, OUTPUT_PAUSE};
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::types::{CallError, ChannelId};
 use partisan_tokio::behaviour::supervisor::Strategy;
-use partisan_tokio::behaviour::{
-    CallResult, Caller, ChildSpec, GenServer, Next, Protocol, ServerProcess, Supervisor,
-};
+use partisan_tokio::behaviour::{ChildSpec, ServerProcess, Supervisor};
 use partisan_tokio::{
     CallOptions, ExitReason, Node, Process, ProcessId, ProcessName, SendOptions, Signal,
     SpawnOptions,
@@ -20,6 +17,7 @@ use partisan_tokio::{
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 
+use crate::support::counter::Counter;
 use crate::support::{eventually, pair, pair_of, settings, soon, start};
 
 const MOMENT: Duration = Duration::from_millis(5);
@@ -194,43 +192,20 @@ async fn a_deadline_does_not_refuse_a_message_on_a_monotonic_channel() {
     }
 }
 
-/// A child that notes its end.
-#[derive(Debug)]
-struct Child(usize, Arc<Mutex<Vec<usize>>>);
-
-impl Protocol for Child {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl GenServer for Child {
-    type Continue = ();
-
-    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
-        CallResult::reply(())
-    }
-
-    fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
-        Next::Wait
-    }
-
-    fn terminate(&mut self, _: &ExitReason, _: &mut ActorContext<'_>) {
-        self.1.lock().unwrap().push(self.0);
-    }
-}
-
 #[tokio::test]
 async fn a_node_that_stops_lets_supervisors_end_their_children_in_reverse_order() {
-    let (node, ended) = (start("a@127.0.0.1").await, Arc::new(Mutex::new(Vec::new())));
-    let tree = (0..5).fold(Supervisor::new(Strategy::OneForOne), |tree, number| {
-        let ended = Arc::clone(&ended);
-        let child = move || ServerProcess::new(Child(number, Arc::clone(&ended)));
-        tree.child(ChildSpec::new(format!("child {number}"), child).trap_exit())
-    });
+    let node = start("a@127.0.0.1").await;
+    let (ended, mut ends) = mpsc::unbounded_channel();
+    let mut tree = Supervisor::new(Strategy::OneForOne);
+    for id in ["a", "b", "c", "d", "e"] {
+        let ended = ended.clone();
+        let child = move || ServerProcess::new(Counter { id, count: 0, ended: ended.clone() });
+        tree = tree.child(ChildSpec::new(id, child).trap_exit());
+    }
     node.start_supervisor(tree).await.unwrap();
     node.shutdown().await;
-    assert_eq!(*ended.lock().unwrap(), [4, 3, 2, 1, 0]);
+    let order: Vec<_> = std::iter::from_fn(|| ends.try_recv().ok()).map(|(id, _)| id).collect();
+    assert_eq!(order, ["e", "d", "c", "b", "a"]);
     assert_eq!(node.counters().reported_errors, 0);
 }
 

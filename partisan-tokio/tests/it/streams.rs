@@ -40,6 +40,22 @@ fn data(length: usize) -> Vec<u8> {
     (0..length).map(|place| (place ^ (place >> 8) ^ (place >> 16)) as u8).collect()
 }
 
+/// Writes `length` bytes, and checks that the reader gets exactly those and confirms them.
+async fn transfer(mut writer: StreamWriter, mut reader: StreamReader, length: usize) {
+    let sent = data(length);
+    let mut received = Vec::new();
+    let send = async {
+        writer.write_all(&sent).await.unwrap();
+        writer.finish().await.unwrap();
+    };
+    let receive = async {
+        reader.read_to_end(&mut received).await.unwrap();
+        reader.confirm().unwrap();
+    };
+    soon(async { tokio::join!(send, receive) }).await;
+    assert!(received == sent);
+}
+
 #[tokio::test]
 async fn a_value_beyond_the_greatest_frame_arrives_whole() {
     let config = || {
@@ -51,23 +67,10 @@ async fn a_value_beyond_the_greatest_frame_arrives_whole() {
         pair_of(settings("a@127.0.0.1").config(config()), settings("b@127.0.0.1").config(config()))
             .await;
     for (from, to) in [(&a, &b), (&a, &a)] {
-        let sent = data(5_000_001);
-        let (mut writer, mut reader) = open(from, to).await;
+        let (writer, reader) = open(from, to).await;
         assert_eq!(reader.header::<String>().unwrap(), "header");
         assert_eq!(reader.sender().node, from.id());
-        let receive = async {
-            let mut received = Vec::new();
-            reader.read_to_end(&mut received).await.unwrap();
-            reader.confirm().unwrap();
-            received
-        };
-        let send = async {
-            writer.write_all(&sent).await.unwrap();
-            writer.finish().await
-        };
-        let (outcome, received) = tokio::join!(send, receive);
-        outcome.unwrap();
-        assert!(received == sent);
+        transfer(writer, reader, 5_000_001).await;
     }
 }
 
@@ -116,39 +119,17 @@ async fn a_stream_arrives_whole_if_a_node_allows_fewer_calls_than_its_window() {
         let (mut a, mut b) = (settings("a@127.0.0.1"), settings("b@127.0.0.1"));
         (a.config.calls.max_asked, b.config.calls.max_served) = (max_asked, max_served);
         let (a, b) = pair_of(a, b).await;
-        let (mut writer, mut reader) = open_with(&a, &b, StreamWindow::MAX).await;
-        let (sent, mut received) = (data(2_000_000), Vec::new());
-        let send = async {
-            writer.write_all(&sent).await.unwrap();
-            writer.finish().await.unwrap();
-        };
-        let receive = async {
-            reader.read_to_end(&mut received).await.unwrap();
-            reader.confirm().unwrap();
-        };
-        soon(async { tokio::join!(send, receive) }).await;
-        assert!(received == sent);
+        let (writer, reader) = open_with(&a, &b, StreamWindow::MAX).await;
+        transfer(writer, reader, 2_000_000).await;
     }
 }
 
 #[tokio::test]
 async fn a_node_runs_as_long_as_its_streams() {
     let (a, b) = pair().await;
-    let (mut writer, mut reader) = open(&a, &b).await;
+    let (writer, reader) = open(&a, &b).await;
     drop((a, b));
-    let send = async {
-        writer.write_all(&data(5_000_000)).await.unwrap();
-        writer.finish().await
-    };
-    let receive = async {
-        let mut received = Vec::new();
-        reader.read_to_end(&mut received).await.unwrap();
-        reader.confirm().unwrap();
-        received.len()
-    };
-    let (outcome, received) = soon(async { tokio::join!(send, receive) }).await;
-    outcome.unwrap();
-    assert_eq!(received, 5_000_000);
+    transfer(writer, reader, 5_000_000).await;
 }
 
 #[tokio::test]

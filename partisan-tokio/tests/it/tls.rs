@@ -8,14 +8,12 @@ use partisan_proto::config::Secret;
 use partisan_proto::wire::{FEATURE_TLS, Frame, Hello};
 use partisan_proto::{CloseReason, DialError, Refusal};
 use partisan_tokio::{
-    Address, Config, EncryptionMode, Node, Notification, Overflow, SendOptions, Settings, TlsConfig,
+    Config, EncryptionMode, Node, Notification, Overflow, SendOptions, Settings, TlsConfig,
 };
-use tokio::sync::watch;
 
-use crate::support::proxy::Proxy;
 use crate::support::{
-    DEADLINE, RawPeer, config, contact, eventually, fully_connected, name, notified, pair_of,
-    settings, soon,
+    DEADLINE, RawPeer, behind_proxy, config, contact, eventually, fully_connected, name, notified,
+    pair_of, settings, soon,
 };
 
 fn secret() -> Config {
@@ -25,19 +23,6 @@ fn secret() -> Config {
 /// Settings with the shared secret.
 fn with(text: &str, mode: EncryptionMode) -> Settings {
     settings(text).config(secret()).tls(TlsConfig::default().encryption(mode))
-}
-
-/// A node that others reach only through a proxy.
-async fn behind_proxy(settings: Settings) -> (Node, Proxy) {
-    let (tell, target) = watch::channel(None);
-    let proxy = Proxy::start(target).await;
-    // The node listens at the address to which the proxy connects.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = Address::from(listener.local_addr().unwrap());
-    drop(listener);
-    tell.send_replace(Some(address.clone()));
-    let settings = settings.listen([address]).advertise([proxy.address.clone()]);
-    (Node::start(settings).await.unwrap(), proxy)
 }
 
 fn failed_dial(expected: DialError) -> impl Fn(&Notification) -> bool {

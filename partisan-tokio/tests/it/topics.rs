@@ -11,9 +11,11 @@ use partisan_tokio::{
 };
 use tokio::time::timeout;
 
-use crate::groups::simulated;
-use crate::support::proxy::{Cut, Proxy};
-use crate::support::{DEADLINE, contact, eventually, pair, pair_of, pass, settings, soon};
+use crate::support::proxy::Cut;
+use crate::support::{
+    DEADLINE, behind_proxy, contact, eventually, joined, pair, pair_of, pass, settings, simulated,
+    soon,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -145,8 +147,7 @@ async fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it
 async fn a_subscriber_can_make_the_publishers_of_its_topic_wait() {
     let network = Some(SimulatedNetwork::new(1));
     let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
-    let cluster = LocalCluster::builder(2).driver(driver).start().await.unwrap();
-    cluster.join_all(DEADLINE).await.unwrap();
+    let cluster = joined(2, driver).await;
     let topic = async |node, name| cluster.node(node).topic::<u32>(name).await.unwrap();
     let (slow, other) = (topic(0, "slow").await, topic(0, "other").await);
     let options = SpawnOptions::default();
@@ -263,15 +264,8 @@ async fn a_node_that_uses_topics_stops_in_order_with_its_last_handle() {
 async fn a_node_whose_connections_stand_still_holds_up_no_publisher_and_no_subscription() {
     let mut config = crate::support::config();
     config.connections.keep_alive.idle_timeout = 10 * DEADLINE;
-    let (tell, target) = tokio::sync::watch::channel(None);
-    let proxy = Proxy::start(target).await;
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = partisan_tokio::Address::from(listener.local_addr().unwrap());
-    drop(listener);
-    tell.send_replace(Some(address.clone()));
-    let a = settings("a@127.0.0.1").advertise([proxy.address.clone()]).listen([address]);
-    let b = settings("b@127.0.0.1").listen([]).config(config.clone());
-    let (a, b) = (Node::start(a.config(config)).await.unwrap(), Node::start(b).await.unwrap());
+    let (a, proxy) = behind_proxy(settings("a@127.0.0.1").config(config.clone())).await;
+    let b = Node::start(settings("b@127.0.0.1").listen([]).config(config)).await.unwrap();
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
     let topic = a.topic::<String>("t").await.unwrap();
     let mut here = topic.subscribe().await.unwrap();

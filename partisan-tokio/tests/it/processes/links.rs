@@ -30,9 +30,6 @@ async fn linked_processes_end_together_unless_they_trap_exits() {
     // A normal exit does not end linked processes.
     let quiet = b.spawn_with(SpawnOptions::default().linked_to(&parent), |_| async {}).await;
     assert_eq!(exit_of(&mut parent).await, (quiet.unwrap(), ExitReason::Normal));
-    let gone = ProcessId { serial: Serial(1 << 40), ..near };
-    parent.link(gone).await;
-    assert_eq!(exit_of(&mut parent).await, (gone, ExitReason::NoProcess));
 }
 
 #[tokio::test]

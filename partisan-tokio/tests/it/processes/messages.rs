@@ -60,11 +60,7 @@ async fn selective_receive_keeps_skipped_messages_in_order() {
 #[tokio::test]
 async fn a_full_mailbox_makes_senders_wait_but_accepts_signals() {
     let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
-    let (a, b) = pair_of(
-        settings("a@127.0.0.1").driver(tight.clone()),
-        settings("b@127.0.0.1").driver(tight),
-    )
-    .await;
+    let (a, b) = pair_with(tight).await;
     let mut receiver = a.attach(SpawnOptions::default().mailbox(4, 1 << 20)).await.unwrap();
     let (id, other) = (receiver.id(), b.spawn(ends_as_told).await.unwrap());
     let number = receiver.monitor(other).await;

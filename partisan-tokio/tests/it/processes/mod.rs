@@ -10,45 +10,23 @@ mod timers;
 use std::time::Duration;
 
 use crate::support::{
-    DEADLINE, contact, eventually, fully_connected, pair, pair_of, settings, soon, start,
+    DEADLINE, contact, eventually, fully_connected, me, named, pair, pair_of, pair_with, settings,
+    signal, soon, start, trapping, why,
 };
 use bytes::Bytes;
 use partisan_proto::processes::{Actor, ActorContext};
 use partisan_proto::{CloseReason, Incarnation, Serial, processes};
 use partisan_tokio::{
     AliasUntil, CallOptions, CommandError, DriverConfig, ExitReason, Input, Lane, MonitorOptions,
-    Node, NodeChange, NodeError, NodeFilter, Process, ProcessId, ProcessName, Reference, SendError,
-    SendOptions, Signal, SpawnOptions, Target,
+    Node, NodeChange, NodeError, NodeFilter, Process, ProcessId, Reference, SendError, SendOptions,
+    Signal, SpawnOptions, Target,
 };
 use tokio::sync::{mpsc, oneshot};
-
-fn named(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
-fn why(text: &str) -> ExitReason {
-    ExitReason::other(text.as_bytes()).unwrap()
-}
-
-async fn me(node: &Node) -> Process {
-    node.attach(SpawnOptions::default()).await.unwrap()
-}
-
-async fn trapping(node: &Node) -> Process {
-    node.attach(SpawnOptions::default().trap_exit()).await.unwrap()
-}
 
 /// The text of the next message.
 async fn text(process: &mut Process) -> String {
     match soon(process.receive()).await {
         Some(Input::Message(message)) => message.decode().unwrap(),
-        other => panic!("{other:?}"),
-    }
-}
-
-async fn signal(process: &mut Process) -> Signal {
-    match soon(process.receive()).await {
-        Some(Input::Signal(signal)) => signal,
         other => panic!("{other:?}"),
     }
 }

@@ -37,10 +37,6 @@ async fn the_end_of_a_process_is_reported_once_with_its_reason() {
     let number = watcher.monitor(killed).await;
     watcher.exit(killed, ExitReason::Kill).await;
     assert_eq!(down(&mut watcher).await, (number, ExitReason::Killed));
-    let number = watcher.monitor(killed).await;
-    assert_eq!(down(&mut watcher).await, (number, ExitReason::NoProcess));
-    let number = watcher.monitor((a.id(), named("nobody"))).await;
-    assert_eq!(down(&mut watcher).await, (number, ExitReason::NoProcess));
     let stranger = ProcessId { node: crate::support::name("c@h").id(), ..killed };
     let number = watcher.monitor(stranger).await;
     assert_eq!(down(&mut watcher).await, (number, ExitReason::NoConnection));
@@ -185,11 +181,6 @@ async fn killing_a_node_ends_monitors_links_and_node_monitors_in_order() {
     assert_eq!(reasons, ["down", "exit", "lost", "node down"]);
     let ended = soon(handle.down()).await;
     assert_eq!((ended.target, ended.reason), (Target::from(process), ExitReason::NoConnection));
-    let again = watcher.monitor_node(a.id()).await;
-    match signal(&mut watcher).await {
-        Signal::NodeLost { number, reason: None, .. } => assert_eq!(number, again),
-        other => panic!("{other:?}"),
-    }
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 #![allow(dead_code, unreachable_pub, missing_docs)]
 
 pub mod authority;
+pub mod counter;
 pub mod dns;
 pub mod program;
 pub mod proxy;
@@ -11,18 +12,34 @@ use std::time::Duration;
 use partisan_proto::Epoch;
 use partisan_proto::wire::{self, Confirm, ControlMessage, Decoded, Frame, Hello};
 use partisan_tokio::{
-    Address, Channels, ClusterName, Config, Contact, Node, NodeName, NodeSpec, Notification,
-    Settings,
+    Address, CallError, Channels, ClusterName, Config, Contact, DriverConfig, ExitReason, Failure,
+    Input, LocalCluster, Node, NodeName, NodeSpec, Notification, Process, ProcessName,
+    RequestError, Settings, Signal, SimulatedNetwork, SpawnOptions,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::{Instant, advance, sleep_until};
+
+use self::proxy::Proxy;
 
 /// Long enough for any machine. A test that passes does not wait this long.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 pub fn name(text: &str) -> NodeName {
     NodeName::new(text).unwrap()
+}
+
+pub fn named(text: &str) -> ProcessName {
+    ProcessName::new(text).unwrap()
+}
+
+pub fn why(text: &str) -> ExitReason {
+    ExitReason::other(text.as_bytes()).unwrap()
+}
+
+pub fn failed(failure: Failure) -> RequestError {
+    CallError::Failed(failure).into()
 }
 
 pub fn address(text: &str) -> Address {
@@ -61,6 +78,12 @@ pub async fn pair() -> (Node, Node) {
     pair_of(settings("a@127.0.0.1"), settings("b@127.0.0.1")).await
 }
 
+/// As [`pair`], with these limits on both nodes.
+pub async fn pair_with(driver: DriverConfig) -> (Node, Node) {
+    let a = settings("a@127.0.0.1").driver(driver.clone());
+    pair_of(a, settings("b@127.0.0.1").driver(driver)).await
+}
+
 pub async fn pair_of(a: Settings, b: Settings) -> (Node, Node) {
     let (a, b) = (Node::start(a).await.unwrap(), Node::start(b).await.unwrap());
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
@@ -72,6 +95,55 @@ pub async fn pair_of(a: Settings, b: Settings) -> (Node, Node) {
 pub async fn fully_connected(here: &Node, there: &Node) {
     let id = there.id();
     here.wait_until(DEADLINE, |view| view.is_fully_connected(id)).await.unwrap();
+}
+
+/// A node that others reach only through a proxy.
+pub(crate) async fn behind_proxy(settings: Settings) -> (Node, Proxy) {
+    let (tell, target) = watch::channel(None);
+    let proxy = Proxy::start(target).await;
+    // The node listens at the address to which the proxy connects.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = Address::from(listener.local_addr().unwrap());
+    drop(listener);
+    tell.send_replace(Some(address.clone()));
+    let settings = settings.listen([address]).advertise([proxy.address.clone()]);
+    (Node::start(settings).await.unwrap(), proxy)
+}
+
+/// The default driver in a simulated network.
+pub fn simulated_driver(network: &SimulatedNetwork) -> DriverConfig {
+    DriverConfig { network: Some(network.clone()), ..DriverConfig::default() }
+}
+
+/// Starts nodes in a simulated network. They have not joined each other.
+pub async fn simulated(seed: u64, count: usize, config: Config) -> LocalCluster {
+    let driver = simulated_driver(&SimulatedNetwork::new(seed));
+    LocalCluster::builder(count).config(config).driver(driver).start().await.unwrap()
+}
+
+/// Starts nodes that have all joined each other.
+pub async fn joined(count: usize, driver: DriverConfig) -> LocalCluster {
+    let cluster = LocalCluster::builder(count).driver(driver).start().await.unwrap();
+    cluster.join_all(DEADLINE).await.unwrap();
+    cluster
+}
+
+/// A process that the test itself runs.
+pub async fn me(node: &Node) -> Process {
+    node.attach(SpawnOptions::default()).await.unwrap()
+}
+
+/// As [`me`], for a process that traps exits.
+pub async fn trapping(node: &Node) -> Process {
+    node.attach(SpawnOptions::default().trap_exit()).await.unwrap()
+}
+
+/// The next input of a process, which must be a signal.
+pub async fn signal(process: &mut Process) -> Signal {
+    match soon(process.receive()).await {
+        Some(Input::Signal(signal)) => signal,
+        other => panic!("{other:?}"),
+    }
 }
 
 /// Runs `future` within the time limit of all tests.
