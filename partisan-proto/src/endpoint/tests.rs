@@ -27,9 +27,6 @@ use crate::processes::streams::{
 };
 use crate::processes::testing::name;
 use crate::processes::{Actor, ActorContext, Input};
-use crate::services::groups::{GroupCall, GroupReply, GroupServer};
-use crate::services::leases::{LeaseCall, LeaseOptions, LeaseReply, LeaseServer};
-use crate::services::topics::{TopicCall, TopicEvent, TopicName, TopicServer, WhenFull};
 use crate::types::{
     ChannelId, ChannelOptions, Channels, CloseReason, Compression, Duration, ExitReason, OpenError,
     ProcessId, Target,
@@ -78,20 +75,6 @@ fn inbox(net: &mut Network, index: usize) -> Vec<Bytes> {
 fn attach(net: &mut Network, index: usize) -> ProcessId {
     let now = net.now();
     net[index].attach(now, SpawnOptions::default()).unwrap()
-}
-
-/// Calls a server of the library on the node of an attached process, and waits for the answer.
-fn call<P: Protocol>(
-    net: &mut Network,
-    (index, me): (usize, ProcessId),
-    service: &Service,
-    call: &P::Call,
-) -> P::Reply {
-    let (now, server) = (net.now(), ServerRef::<P>::named(me.node, service.name()));
-    let pending = net[index].act(now, me, |cx| server.call(cx, call, None).unwrap()).unwrap();
-    net.run_for(SECOND);
-    let Some(Input::Signal(signal)) = net[index].receive(me) else { panic!("no answer") };
-    pending.answer(&signal).unwrap().unwrap()
 }
 
 /// Sends the numbers below `end`, one for each message that it sends itself.
@@ -286,46 +269,12 @@ fn functions_of_the_application_and_built_in_ones_answer() {
 }
 
 #[test]
-fn groups_and_leases_work_between_endpoints() {
-    let mut net = cluster(3, |_, _| {});
-    let voters: Vec<_> = (0..3).map(|index| net[index].node().spec().name().clone()).collect();
-    let (now, leases) = (net.now(), Service::Leases(LeaseOptions::new(&voters).length(2 * SECOND)));
-    for index in 0..3 {
-        net[index].start_service(now, Service::Groups).unwrap();
-        net[index].start_service(now, leases.clone()).unwrap();
-    }
+fn a_second_start_of_a_service_is_refused() {
+    let mut net = cluster(1, |_, _| {});
+    let now = net.now();
+    net[0].start_service(now, Service::Groups).unwrap();
     let again = net[0].start_service(now, Service::Groups);
     assert!(matches!(again, Err(CommandError::NameTaken { .. })), "{again:?}");
-    net.run_for(3 * SECOND);
-    let (first, second) = ((1, attach(&mut net, 1)), (2, attach(&mut net, 2)));
-    call::<GroupServer>(&mut net, first, &Service::Groups, &GroupCall::Join(name("g"), first.1));
-    let members = GroupCall::Processes(name("g"));
-    let members = call::<GroupServer>(&mut net, second, &Service::Groups, &members);
-    assert_eq!(members, GroupReply::Processes(vec![first.1]));
-    let mut acquire = |by: (usize, ProcessId)| {
-        call::<LeaseServer>(&mut net, by, &leases, &LeaseCall::Acquire(name("l"), by.1))
-    };
-    assert!(matches!(acquire(first), LeaseReply::Held(_)));
-    assert_eq!(acquire(second), LeaseReply::Taken(first.1));
-}
-
-#[test]
-fn topics_work_between_endpoints() {
-    let (mut net, topic) = (cluster(2, |_, _| {}), TopicName::new("a b").unwrap());
-    let now = net.now();
-    for index in 0..2 {
-        net[index].start_service(now, Service::Groups).unwrap();
-        net[index].start_service(now, Service::Topics).unwrap();
-    }
-    net.run_for(SECOND);
-    let (publisher, subscriber) = ((0, attach(&mut net, 0)), (1, attach(&mut net, 1)));
-    let subscribe = TopicCall::Subscribe(topic.clone(), subscriber.1, WhenFull::Miss);
-    call::<TopicServer>(&mut net, subscriber, &Service::Topics, &subscribe);
-    let publish = TopicCall::publish(&topic, ChannelId::DEFAULT, &7_u8).unwrap();
-    call::<TopicServer>(&mut net, publisher, &Service::Topics, &publish);
-    let Some(Input::Message { from, payload, .. }) = net[1].receive(subscriber.1) else { panic!() };
-    let event = Some(("a b", TopicEvent::Message(7_u8)));
-    assert_eq!((from, TopicEvent::read(&payload)), (net[0].id(), event));
 }
 
 #[test]

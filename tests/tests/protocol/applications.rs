@@ -12,12 +12,14 @@ use partisan_sim::applications::actors::SiloOptions;
 use partisan_sim::applications::{
     Application, actors, cache, chat, groups, kv, leases, process, router, server_of, streams,
 };
-use partisan_sim::check::{ViolationKind, mesh};
+use partisan_sim::check::ViolationKind;
 use partisan_sim::draw::{Label, draw};
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load, Work};
 use partisan_sim::world::node_name;
 use partisan_sim::{InFlight, Scenario, Verdict, World, WorldOptions};
+
+use crate::setup::form_mesh;
 
 /// Runs a few seeds with all faults, each twice, and compares the hashes.
 fn sweep(load: Load) {
@@ -48,11 +50,7 @@ fn found<A: Application + 'static>(
     let mut world = World::new(WorldOptions { seed: 1, config, ..WorldOptions::default() });
     world.run_application(Rc::new(application), 3);
     world.add_nodes(3);
-    world.join(1, 0);
-    world.join(2, 0);
-    let groups = [vec![0, 1, 2]];
-    let formed = |world: &World| mesh::problem(world, &groups).is_none();
-    assert!(world.run_until(formed, Duration::from_secs(30)));
+    assert!(form_mesh(&mut world));
     world.rule(rule);
     use_it(&mut world);
     if world.violations().is_empty() {

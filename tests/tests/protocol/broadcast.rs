@@ -10,10 +10,12 @@ use partisan_proto::wire::{
 };
 use partisan_proto::{Action, Config, Duration, HandlerId, HandlerName, MessageId};
 use partisan_sim::check::broadcast::{self, Ledger, Watch, crooked, leak, problem};
-use partisan_sim::check::{self, Checker, ViolationKind, mesh};
+use partisan_sim::check::{self, Checker, ViolationKind};
 use partisan_sim::run::workload::{Notice, Work};
 use partisan_sim::world::{Happened, Step, store};
 use partisan_sim::{InFlight, Verdict, World, WorldOptions};
+
+use crate::setup::form_mesh;
 
 /// The number of nodes, which are all connected.
 const NODES: usize = 5;
@@ -36,10 +38,7 @@ fn cluster(config: Config) -> (World, Ledger) {
     check::watch_with(&mut world, &ledger);
     world.calm_applications();
     world.add_nodes(NODES);
-    (1..NODES).for_each(|node| _ = world.join(node, 0));
-    let groups = [Vec::from_iter(0..NODES)];
-    let formed = |world: &World| mesh::problem(world, &groups).is_none();
-    assert!(world.run_until(formed, Duration::from_secs(30)));
+    assert!(form_mesh(&mut world));
     storm(&mut world);
     assert_eq!(world.violations(), []);
     (world, ledger)

@@ -10,17 +10,15 @@ use partisan_proto::{CommandError, Config, Duration, Incarnation, Notification, 
 use partisan_sim::check::{self, mesh};
 use partisan_sim::{Death, Restart, World, WorldOptions, tier};
 
+use crate::setup::watched;
+
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 const KEPT: Restart = Restart { keep_state: true, new_address: false };
 
 fn world_with(seed: u64, pluggable: PluggableConfig) -> World {
-    let config = Config { manager: ManagerConfig::Pluggable(pluggable), ..Config::default() };
-    let mut world =
-        World::new(WorldOptions { seed, config: Arc::new(config), ..WorldOptions::default() });
-    check::watch(&mut world);
-    world
+    watched(seed, Config { manager: ManagerConfig::Pluggable(pluggable), ..Config::default() })
 }
 
 /// A cluster that has been fully connected for a while.

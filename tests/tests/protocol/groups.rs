@@ -15,7 +15,9 @@ use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::wire::{FEATURE_DIRECT_NEWS, Frame};
 use partisan_proto::{Config, Duration, NodeId, ProcessId, ProcessName};
 use partisan_sim::paper::config::hyparview;
-use partisan_sim::{Cut, InFlight, Restart, Verdict, World, WorldOptions, check, tier};
+use partisan_sim::{Cut, InFlight, Restart, Verdict, World, tier};
+
+use crate::setup::{count_frames, watched};
 
 const SECOND: Duration = Duration::from_secs(1);
 const NODES: usize = 14;
@@ -57,9 +59,7 @@ fn room() -> ProcessName {
 
 impl Cluster {
     fn bare(seed: u64, config: Config, prepare: impl FnOnce(&mut World)) -> Self {
-        let options = WorldOptions { seed, config: config.into(), ..WorldOptions::default() };
-        let mut world = World::new(options);
-        check::watch(&mut world);
+        let mut world = watched(seed, config);
         prepare(&mut world);
         world.add_nodes(NODES);
         for node in 1..NODES {
@@ -143,17 +143,6 @@ impl Cluster {
 
     fn peer_of(&self, node: usize) -> usize {
         (0..NODES).find(|other| *other != node && self.world.is_connected(node, *other)).unwrap()
-    }
-
-    /// Counts the frames that `is_counted` accepts from now on.
-    fn count(&mut self, is_counted: fn(&Frame) -> bool) -> Rc<Cell<usize>> {
-        let count = Rc::new(Cell::new(0));
-        let counted = count.clone();
-        self.world.rule(move |sent: &InFlight<'_>| {
-            counted.set(counted.get() + usize::from(is_counted(sent.frame)));
-            Verdict::Pass
-        });
-        count
     }
 }
 
@@ -268,7 +257,8 @@ fn the_news_of_a_part_that_was_cut_off_remove_no_member_within_the_other_part() 
 #[ignore = "long tier"]
 fn neighbors_fill_a_gap_that_all_nodes_have_without_a_relay() {
     for mut cluster in Cluster::each() {
-        let relayed = cluster.count(|frame| matches!(frame, Frame::Relayed { .. }));
+        let relayed =
+            count_frames(&mut cluster.world, |sent| matches!(sent.frame, Frame::Relayed { .. }));
         cluster.world.rule(|sent: &InFlight<'_>| match sent.frame {
             Frame::Broadcast(it) if it.payload.windows(4).any(|it| it == b"lost") => Verdict::Drop,
             _ => Verdict::Pass,
@@ -322,8 +312,10 @@ fn a_node_that_takes_no_direct_news_gets_them_along_the_tree() {
         });
     };
     let mut cluster = Cluster::bare(1, Config::default(), hide_feature).serving();
-    let listed =
-        cluster.count(|it| matches!(it, Frame::Broadcast(it) if it.key.len() == 1 + 4 * 8));
+    let listed = count_frames(
+        &mut cluster.world,
+        |sent| matches!(sent.frame, Frame::Broadcast(it) if it.key.len() == 1 + 4 * 8),
+    );
     cluster.set(0, "typing");
     cluster.await_agreement(SECOND / 2);
     assert!(listed.get() >= 2 * (NODES - 1), "{}", listed.get());

@@ -7,23 +7,13 @@ use partisan_proto::config::{HyParViewConfig, ManagerConfig, Secret};
 use partisan_proto::{
     CloseReason, ClusterName, CommandError, Config, Duration, JoinError, Misbehaviour, Refusal,
 };
-use partisan_sim::check::{self, mesh};
+use partisan_sim::check::mesh;
+use partisan_sim::{Death, Restart, World};
 
-use partisan_sim::{Death, Restart, World, WorldOptions};
+use crate::setup::{form_mesh, is_mesh, watched};
 
 const SEEDS: u64 = 60;
 const MINUTE: Duration = Duration::from_secs(60);
-
-fn world(seed: u64) -> World {
-    let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-    check::watch(&mut world);
-    world
-}
-
-/// Whether the first `count` nodes are members of one cluster and all connected.
-fn whole(count: usize) -> impl Fn(&World) -> bool {
-    move |world| mesh::problem(world, &[(0..count).collect()]).is_none()
-}
 
 /// Settings that keep a contact from accepting a node with the default settings, and the error of
 /// the join.
@@ -46,7 +36,7 @@ fn a_join_succeeds_when_the_settings_of_the_contact_are_corrected() {
     for seed in 0..SEEDS {
         let [first, second, third] = mistakes();
         let (mistake, answer) = [first, second, third][seed as usize % 3].clone();
-        let mut world = world(seed);
+        let mut world = watched(seed, Config::default());
         world.add_node_with(Arc::new(mistake), None);
         world.add_node();
         let asked = world.sync_join(1, 0, Duration::from_secs(8));
@@ -62,7 +52,7 @@ fn a_join_succeeds_when_the_settings_of_the_contact_are_corrected() {
         world.reconfigure(0, Arc::default());
         world.run_for(Duration::from_millis(300 * (seed % 5)));
         world.restart(0, Restart::default());
-        assert!(world.run_until(whole(2), Duration::from_secs(60)), "seed {seed}");
+        assert!(world.run_until(is_mesh, Duration::from_secs(60)), "seed {seed}");
         assert_eq!(world.violations(), [], "seed {seed}");
     }
 }
@@ -71,10 +61,9 @@ fn a_join_succeeds_when_the_settings_of_the_contact_are_corrected() {
 #[ignore = "long tier"]
 fn a_node_that_restarts_before_its_crash_is_noticed_is_back_within_two_seconds() {
     for seed in 0..SEEDS {
-        let mut world = world(seed);
+        let mut world = watched(seed, Config::default());
         world.add_nodes(5);
-        (1..5).for_each(|node| _ = world.join(node, 0));
-        assert!(world.run_until(whole(5), Duration::from_secs(30)), "seed {seed}");
+        assert!(form_mesh(&mut world), "seed {seed}");
         world.run_for(Duration::from_secs(seed % 7));
         let node = seed as usize % 5;
         world.crash_as(node, Death::Machine);
@@ -100,9 +89,7 @@ fn a_node_that_restarts_before_its_crash_is_noticed_is_back_within_two_seconds()
 fn a_join_by_a_name_that_stands_for_the_node_itself_ends_once_it_is_in_a_cluster() {
     let hyparview = ManagerConfig::HyParView(Arc::new(HyParViewConfig::default()));
     for (seed, manager) in [(0, ManagerConfig::default()), (1, hyparview)] {
-        let config = Arc::new(Config { manager, ..Config::default() });
-        let mut world = World::new(WorldOptions { seed, config, ..WorldOptions::default() });
-        check::watch(&mut world);
+        let mut world = watched(seed, Config { manager, ..Config::default() });
         // The name stands for nodes that advertise an address.
         world.tell_addresses(1, None);
         world.add_nodes(2);

@@ -13,8 +13,10 @@ use partisan_proto::processes::keyed::{
     Activation, KeyRouter, KeyedCall, KeyedError, KeyedOptions,
 };
 use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
-use partisan_proto::{Duration, NodeId, ProcessName};
-use partisan_sim::{World, WorldOptions, check, tier};
+use partisan_proto::{Config, Duration, NodeId, ProcessName};
+use partisan_sim::{World, tier};
+
+use crate::setup::watched;
 
 const LEASE: Duration = Duration::from_secs(2);
 
@@ -83,8 +85,7 @@ impl GenServer for Mute {
 
 #[test]
 fn a_server_is_not_idle_until_the_caller_of_its_open_request_has_gone() {
-    let mut world = World::new(WorldOptions::default());
-    check::watch(&mut world);
+    let mut world = watched(0, Config::default());
     world.add_nodes(1);
     let name = world.hosts()[0].name().clone();
     let (leases, spawn) =
@@ -107,8 +108,7 @@ fn a_server_is_not_idle_until_the_caller_of_its_open_request_has_gone() {
 #[test]
 fn a_key_moves_to_the_majority_with_a_greater_number() {
     for seed in tier::seeds(0..10) {
-        let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-        check::watch(&mut world);
+        let mut world = watched(seed, Config::default());
         world.add_nodes(3);
         (1..3).for_each(|node| _ = world.join(node, 0));
         let names: Vec<_> = world.hosts().iter().map(|host| host.name().clone()).collect();

@@ -1,5 +1,6 @@
 //! Tests in the protocol simulator: what it does, and what it finds.
 
+mod actors;
 mod addresses;
 mod applications;
 mod broadcast;
@@ -27,6 +28,7 @@ mod returning;
 mod scamp;
 mod servers;
 mod set_back;
+mod setup;
 mod silence;
 mod spans;
 mod supervisors;

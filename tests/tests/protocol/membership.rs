@@ -9,9 +9,9 @@ use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::behaviour::EventManagerProcess;
 use partisan_proto::processes::behaviour::gen_event::EventManager;
 use partisan_proto::processes::behaviour::membership::{Membership, OnMembers, Update};
-use partisan_proto::{Duration, NodeId};
-use partisan_sim::check::{self, mesh};
-use partisan_sim::{World, WorldOptions};
+use partisan_proto::{Config, Duration, NodeId};
+
+use crate::setup::{form_mesh, watched};
 
 const NODES: usize = 4;
 
@@ -39,19 +39,14 @@ fn bus(heard: &Heard) -> EventManager<Membership> {
 fn handlers_get_each_version_once_and_end_with_the_current_members() {
     for seed in 0..30 {
         let heard: Vec<Heard> = (0..NODES).map(|_| Heard::default()).collect();
-        let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-        check::watch(&mut world);
+        let mut world = watched(seed, Config::default());
         let of = heard.clone();
         world.set_program(Rc::new(move |node, _| {
             let manager = EventManagerProcess::new(bus(&of[node]));
             vec![(Box::new(manager), SpawnOptions::default())]
         }));
         world.add_nodes(NODES);
-        (1..NODES).for_each(|node| _ = world.join(node, 0));
-        let whole = |count: usize| {
-            move |world: &World| mesh::problem(world, &[(0..count).collect()]).is_none()
-        };
-        assert!(world.run_until(whole(NODES), Duration::from_secs(30)), "seed {seed}");
+        assert!(form_mesh(&mut world), "seed {seed}");
         // After this second all event managers have started. The cluster may form faster than that.
         world.run_for(Duration::from_secs(1));
         world.leave(NODES - 1);

@@ -1,6 +1,6 @@
 //! Sessions on demand: how they open, end, and move into and out of the overlay.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use partisan_proto::config::{
     HyParViewConfig, ManagerConfig, OnDemandConfig, PluggableConfig, ScampConfig, StaticConfig,
@@ -11,14 +11,17 @@ use partisan_proto::interface::{SendReliable, Server, SpawnOptions};
 use partisan_proto::processes::behaviour::ServerProcess;
 use partisan_proto::processes::keyed::{KeyRouter, KeyedOptions};
 use partisan_proto::processes::leases::{LEASE_SERVER, LeaseOptions, LeaseServer};
-use partisan_proto::processes::{Actor, ActorContext, Input};
+use partisan_proto::processes::{ActorContext, Input};
 use partisan_proto::types::{CallError, ChannelOptions, Channels, ReachError};
 use partisan_proto::wire::{ControlMessage, Frame, OnDemandMessage};
 use partisan_proto::{
     Answer, ChannelId, Command, CommandError, Config, Duration, ExitReason, NodeId, Notification,
     ProcessId, Signal,
 };
-use partisan_sim::{Cut, Death, InFlight, Restart, Verdict, World, WorldOptions, check, tier};
+use partisan_sim::{Cut, Death, InFlight, Restart, Verdict, World, tier};
+
+use crate::actors::{Log, Probe};
+use crate::setup::watched;
 
 const IDLE: Duration = Duration::from_millis(200);
 const SOON: Duration = Duration::from_secs(1);
@@ -33,8 +36,7 @@ fn config() -> Config {
 
 /// Nodes in a row, each a neighbor of the next.
 fn row(seed: u64, configs: impl IntoIterator<Item = Config>) -> World {
-    let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-    check::watch(&mut world);
+    let mut world = watched(seed, Config::default());
     for config in configs {
         let node = world.add_node_with(Arc::new(config), None);
         if node > 0 {
@@ -68,40 +70,16 @@ fn received(world: &World, from: usize, at: usize) -> Vec<u8> {
     all.map(|(_, it)| it.payload[0]).collect()
 }
 
-/// What a process has got, in order.
-type Log = Arc<Mutex<Vec<Input>>>;
-type Begin = Box<dyn FnOnce(&mut ActorContext<'_>) + Send>;
-
-/// Does something at its start, answers requests, and notes its inputs.
-struct Probe(Option<Begin>, Log);
-
-impl std::fmt::Debug for Probe {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Probe")
-    }
-}
-
-impl Actor for Probe {
-    fn start(&mut self, cx: &mut ActorContext<'_>) {
-        cx.trap_exit(true);
-        self.0.take().unwrap()(cx);
-    }
-
-    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        if let Input::Request { reply_to, payload } = &input {
-            cx.reply(*reply_to, Ok(payload.clone()));
-        }
-        self.1.lock().unwrap().push(input);
-    }
-}
-
+/// Spawns a probe that traps exits.
 fn probe(
     world: &mut World,
     node: usize,
     begin: impl FnOnce(&mut ActorContext<'_>) + Send + 'static,
 ) -> (ProcessId, Log) {
-    let log = Log::default();
-    (world.spawn(node, Probe(Some(Box::new(begin)), log.clone())).unwrap(), log)
+    Probe::spawn(world, node, move |cx| {
+        cx.trap_exit(true);
+        begin(cx);
+    })
 }
 
 #[test]
@@ -206,9 +184,7 @@ fn hyparview_forms_its_views_while_all_nodes_send_to_all() {
     const NODES: usize = 16;
     for seed in tier::seeds(0..20) {
         let config = Config { manager: HyParViewConfig::default().into(), ..config() };
-        let mut world =
-            World::new(WorldOptions { seed, config: config.into(), ..WorldOptions::default() });
-        check::watch(&mut world);
+        let mut world = watched(seed, config);
         world.add_nodes(NODES);
         let mut logs = Vec::new();
         for node in 1..NODES {
@@ -482,9 +458,8 @@ fn faults_reorder_nothing_and_leave_nothing_behind() {
     let hyparview = HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into();
     let managers = [hyparview, scamp, ManagerConfig::default()];
     for seed in tier::pick(0..3, 0..12) {
-        let config = Config { manager: managers[seed as usize % 3].clone(), ..config() }.into();
-        let mut world = World::new(WorldOptions { seed, config, ..WorldOptions::default() });
-        check::watch(&mut world);
+        let config = Config { manager: managers[seed as usize % 3].clone(), ..config() };
+        let mut world = watched(seed, config);
         world.add_nodes(NODES);
         let mut logs = Vec::new();
         (1..NODES).for_each(|node| _ = world.join(node, node / 2));

@@ -1,7 +1,7 @@
 //! Processes on simulated nodes.
 
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use partisan_proto::built_in::{self, SpawnRequest};
@@ -13,47 +13,12 @@ use partisan_proto::wire::Destination;
 use partisan_proto::{
     ChannelId, Command, Duration, ExitReason, ProcessId, ProcessName, Send, Serial, Signal, Target,
 };
-use partisan_sim::check::{self, mesh};
+use partisan_sim::check;
 use partisan_sim::world::process_host::SWEEP_MAILBOX;
 use partisan_sim::{Restart, World, WorldOptions};
 
-/// A process that runs a function when it starts and records its inputs.
-struct Probe {
-    begin: Option<Begin>,
-    told: Told,
-}
-
-type Begin = Box<dyn FnOnce(&mut ActorContext<'_>) + std::marker::Send>;
-type Told = Arc<Mutex<Vec<Input>>>;
-
-impl std::fmt::Debug for Probe {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Probe")
-    }
-}
-
-impl Actor for Probe {
-    fn start(&mut self, cx: &mut ActorContext<'_>) {
-        if let Some(begin) = self.begin.take() {
-            begin(cx);
-        }
-    }
-
-    fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        if let Input::Request { reply_to, payload } = &input {
-            cx.reply(*reply_to, Ok([&b"re: "[..], payload].concat().into()));
-        }
-        if matches!(&input, Input::Message { payload, .. } if payload == "end") {
-            cx.end(ExitReason::Shutdown);
-        }
-        self.told.lock().unwrap().push(input);
-    }
-}
-
-fn probe(begin: impl FnOnce(&mut ActorContext<'_>) + std::marker::Send + 'static) -> (Probe, Told) {
-    let told = Told::default();
-    (Probe { begin: Some(Box::new(begin)), told: told.clone() }, told)
-}
+use crate::actors::{Log, Probe};
+use crate::setup::{form_mesh, name};
 
 const MAILBOX: usize = SWEEP_MAILBOX.messages;
 
@@ -62,47 +27,12 @@ fn cluster() -> World {
     world.set_mailbox(SWEEP_MAILBOX);
     check::watch(&mut world);
     world.add_nodes(2);
-    world.join(1, 0);
-    let groups = [vec![0, 1]];
-    let formed = |world: &World| mesh::problem(world, &groups).is_none();
-    assert!(world.run_until(formed, Duration::from_secs(30)));
+    assert!(form_mesh(&mut world));
     world
 }
 
 fn second(world: &mut World) {
     world.run_for(Duration::from_secs(1));
-}
-
-/// One process has both names, so it sees the order of the connection.
-#[test]
-fn messages_that_wait_for_a_connection_keep_their_order_across_destinations() {
-    let mut world = cluster();
-    let names = ["one", "two"].map(|name| ProcessName::new(name).unwrap());
-    let own = names.clone();
-    let (receiver, told) = probe(|cx| own.into_iter().for_each(|name| cx.register(name)));
-    let node = world.spawn(1, receiver).unwrap().node;
-    world.clog(0, 1, true);
-    let (filler, _) = probe(move |cx| {
-        let nobody = (node, ProcessName::new("nobody").unwrap()).into();
-        (0..12).for_each(|_| cx.send(&nobody, vec![0; 1 << 20].into()));
-    });
-    world.spawn(0, filler);
-    second(&mut world);
-    let (sender, _) = probe(move |cx| {
-        for (number, name) in (0..).zip([0, 0, 0, 1, 0, 1]) {
-            cx.send(&(node, names[name].clone()).into(), vec![number].into());
-        }
-    });
-    world.spawn(0, sender);
-    second(&mut world);
-    world.clog(0, 1, false);
-    second(&mut world);
-    let number = |input: &Input| match input {
-        Input::Message { payload, .. } => payload[0],
-        other => panic!("{other:?}"),
-    };
-    let numbers: Vec<_> = told.lock().unwrap().iter().map(number).collect();
-    assert_eq!(numbers, Vec::from_iter(0..6));
 }
 
 fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
@@ -112,7 +42,7 @@ fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
     world.command(from, Command::Send(send));
 }
 
-fn signals(told: &Told) -> Vec<Signal> {
+fn signals(told: &Log) -> Vec<Signal> {
     let told = told.lock().unwrap();
     let signals = told.iter().filter_map(|input| match input {
         Input::Signal(signal) => Some(signal.clone()),
@@ -121,20 +51,16 @@ fn signals(told: &Told) -> Vec<Signal> {
     signals.collect()
 }
 
-fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
 #[test]
 fn a_crash_ends_all_processes_and_a_restart_starts_new_ones() {
     let mut world = cluster();
-    let told = Told::default();
+    let told = Log::default();
     let heard = told.clone();
     world.set_program(Rc::new(move |_, _| {
-        let probe = Probe { begin: None, told: heard.clone() };
+        let probe = Probe::new(heard.clone(), |_| {});
         vec![(Box::new(probe) as Box<dyn Actor>, SpawnOptions::default())]
     }));
-    let old = world.spawn(1, probe(|_| {}).0).unwrap();
+    let (old, _) = Probe::spawn(&mut world, 1, |_| {});
     second(&mut world);
     world.crash(1);
     assert_eq!(world.processes(1), []);
@@ -161,18 +87,16 @@ fn a_crash_ends_all_processes_and_a_restart_starts_new_ones() {
 #[test]
 fn a_full_mailbox_makes_senders_wait_refuses_requests_and_accepts_signals() {
     let mut world = cluster();
-    let (busy, told) = probe(|_| {});
-    let busy = world.spawn(1, busy).unwrap();
+    let (busy, told) = Probe::spawn(&mut world, 1, |_| {});
     second(&mut world);
     for _ in 0..=MAILBOX {
         tell(&mut world, 1, busy, b"x");
     }
     assert_eq!((world.process_traffic(1).delivered, world.waiting_sends(1)), (MAILBOX as u64, 1));
-    let (client, answers) = probe(move |cx| {
+    let (_, answers) = Probe::spawn(&mut world, 1, move |cx| {
         cx.call(Server::Process(busy.into()), "x".into(), None);
         cx.exit(busy, ExitReason::Shutdown);
     });
-    world.spawn(1, client);
     assert!(world.run_until(|world| world.processes(1).len() == 1, Duration::from_secs(1)));
     second(&mut world);
     let refused = Err(CallError::Failed(Failure::Overloaded));
@@ -190,10 +114,10 @@ fn a_full_mailbox_makes_senders_wait_refuses_requests_and_accepts_signals() {
 #[test]
 fn revoked_signals_are_removed_from_the_mailbox() {
     let mut world = cluster();
-    let server = world.spawn(0, probe(|_| {}).0).unwrap();
+    let (server, _) = Probe::spawn(&mut world, 0, |_| {});
     second(&mut world);
     // The node replies to both at once, so both signals are already in the mailbox.
-    let (client, told) = probe(move |cx| {
+    let (_, told) = Probe::spawn(&mut world, 0, move |cx| {
         let nobody = ProcessId { serial: Serial(99), ..server };
         let watched = cx.monitor(nobody);
         let asked = cx.call(Server::Process(nobody.into()), "x".into(), None);
@@ -201,7 +125,6 @@ fn revoked_signals_are_removed_from_the_mailbox() {
         cx.abandon(asked);
         cx.send_after(Duration::from_millis(1), server, "x".into());
     });
-    world.spawn(0, client);
     second(&mut world);
     assert_eq!(signals(&told), []);
 }
@@ -212,11 +135,10 @@ fn an_answer_waits_for_the_end_of_an_injected_partition() {
     let slow = Duration::from_millis(500);
     world.register_function(name("slow"), Rc::new(move |asked| (slow, Ok(asked.clone()))));
     let node = world.hosts()[1].name().id();
-    let (client, answers) = probe(move |cx| {
+    let (_, answers) = Probe::spawn(&mut world, 0, move |cx| {
         let server = Server::Function(node, ProcessName::new("slow").unwrap());
         cx.call(server, "x".into(), None);
     });
-    world.spawn(0, client);
     let asked = |world: &World| world.hosts()[1].node().is_some_and(|node| node.calls().1 == 1);
     assert!(world.run_until(asked, Duration::from_secs(1)));
     world.command(1, Command::InjectPartition { ttl: 0 });
@@ -269,14 +191,12 @@ fn the_output_of_an_actor_waits_for_a_full_mailbox_while_its_timers_go_on() {
     const COUNT: usize = 3 * MAILBOX;
     for node in [0, 1] {
         let mut world = cluster();
-        let (receiver, received) = probe(|_| {});
-        let receiver = world.spawn(node, receiver).unwrap();
+        let (receiver, received) = Probe::spawn(&mut world, node, |_| {});
         second(&mut world);
-        let (sender, signaled) = probe(move |cx| {
+        let (_, signaled) = Probe::spawn(&mut world, 0, move |cx| {
             (0..COUNT).for_each(|number| cx.send(&receiver.into(), number.to_string().into()));
             cx.send_after(Duration::from_millis(1), cx.me(), Bytes::new());
         });
-        world.spawn(0, sender);
         second(&mut world);
         assert_eq!(signals(&signaled).len(), 1);
         world.run_for(Duration::from_secs(120));
@@ -310,8 +230,7 @@ fn a_full_mailbox_holds_an_actor_of_another_node_until_its_process_goes_on() {
 
     const COUNT: usize = 2 * MAILBOX;
     let mut world = cluster();
-    let (receiver, received) = probe(|_| {});
-    let receiver = world.spawn(1, receiver).unwrap();
+    let (receiver, received) = Probe::spawn(&mut world, 1, |_| {});
     let destination = Destination::of(&receiver.into());
     world.pause_receiver(1, &destination);
     let sender = world.spawn(0, Counts(receiver, 0..COUNT)).unwrap();
@@ -337,8 +256,7 @@ fn a_node_without_processes_spawns_one_for_a_peer_and_ends_it_when_it_shuts_down
     let (worker, there) = (ProcessName::new("worker").unwrap(), world.hosts()[1].name().id());
     let call = |world: &mut World, function: &str, argument: Bytes| {
         let server = Server::Function(there, ProcessName::new(function).unwrap());
-        let (caller, told) = probe(move |cx| _ = cx.call(server, argument, None));
-        world.spawn(0, caller);
+        let (_, told) = Probe::spawn(world, 0, move |cx| _ = cx.call(server, argument, None));
         second(world);
         match signals(&told).pop() {
             Some(Signal::Answer { result, .. }) => result.unwrap(),
@@ -350,14 +268,16 @@ fn a_node_without_processes_spawns_one_for_a_peer_and_ends_it_when_it_shuts_down
     };
     assert_eq!(whereis(&mut world), None);
 
-    world.register_spawnable(worker.clone(), Arc::new(|_| Ok(Box::new(probe(|_| {}).0))));
+    world.register_spawnable(
+        worker.clone(),
+        Arc::new(|_| Ok(Box::new(Probe::new(Log::default(), |_| {})))),
+    );
     let request = SpawnRequest::new(worker.clone(), Vec::new());
     let request = write_whole(&SpawnRequest { name: Some(worker.clone()), ..request }).unwrap();
     let spawned: ProcessId = read_whole(&call(&mut world, built_in::SPAWN, request)).unwrap();
     assert_eq!((whereis(&mut world), world.processes(1)), (Some(spawned), vec![spawned]));
 
-    let (watcher, told) = probe(move |cx| _ = cx.monitor(spawned));
-    world.spawn(0, watcher);
+    let (_, told) = Probe::spawn(&mut world, 0, move |cx| _ = cx.monitor(spawned));
     second(&mut world);
     world.shut_down(1, Duration::from_secs(5));
     second(&mut world);

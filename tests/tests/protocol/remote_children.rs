@@ -9,16 +9,17 @@ use partisan_proto::processes::behaviour::supervisor::{
     Answer, Ask, Lost, Place, Restart, Strategy,
 };
 use partisan_proto::processes::behaviour::{
-    CallResult, Caller, ChildSpec, GenServer, Next, Protocol, ServerProcess, ServerRef, Supervisor,
-    SupervisorProcess,
+    ChildSpec, ServerProcess, ServerRef, Supervisor, SupervisorProcess,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName};
-use partisan_sim::check::{self, mesh};
+use partisan_proto::{Config, Duration, ExitReason, Instant, NodeId, ProcessId};
 use partisan_sim::draw::{Label, draw};
 use partisan_sim::run::fault::{FaultClass, draw_faults};
 use partisan_sim::world::node_name;
-use partisan_sim::{Restart as Again, World, WorldOptions, tier};
+use partisan_sim::{Restart as Again, World, tier};
+
+use crate::actors::{Killer, Worker};
+use crate::setup::{form_mesh, is_mesh, name, watched};
 
 /// The first node has the supervisor of the children. The others host the children.
 const NODES: usize = 4;
@@ -29,32 +30,6 @@ const SPAN: Duration = Duration::from_secs(60);
 /// after 30 s.
 const PEACE: Duration = Duration::from_secs(200);
 
-/// A server that does nothing.
-#[derive(Debug)]
-struct Worker;
-
-impl Protocol for Worker {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl GenServer for Worker {
-    type Continue = ();
-
-    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
-        CallResult::reply(())
-    }
-
-    fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
-        panic!("on request")
-    }
-}
-
-fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
-
 fn id(node: usize) -> NodeId {
     node_name(node).id()
 }
@@ -62,7 +37,7 @@ fn id(node: usize) -> NodeId {
 /// One kind of worker traps exits, so it ends through its `terminate`. The others are killed at
 /// once.
 fn worker(kind: &str) -> Option<ChildSpec> {
-    let child = ChildSpec::new(kind, || ServerProcess::new(Worker)).name(name(kind));
+    let child = ChildSpec::new(kind, || ServerProcess::new(Worker::default())).name(name(kind));
     CHILDREN.contains(&kind).then(|| if kind == "a" { child.trap_exit() } else { child })
 }
 
@@ -85,8 +60,7 @@ fn owner() -> Supervisor {
 }
 
 fn cluster(seed: u64) -> World {
-    let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-    check::watch(&mut world);
+    let mut world = watched(seed, Config::default());
     world.set_program(Rc::new(|node, _| {
         let (supervisor, called) = match node {
             0 => (owner(), name("owner")),
@@ -97,9 +71,7 @@ fn cluster(seed: u64) -> World {
         vec![(Box::new(SupervisorProcess::new(supervisor)), options)]
     }));
     world.add_nodes(NODES);
-    (1..NODES).for_each(|node| _ = world.join(node, 0));
-    let formed = |world: &World| mesh::problem(world, &[(0..NODES).collect()]).is_none();
-    assert!(world.run_until(formed, Duration::from_secs(30)), "seed {seed}");
+    assert!(form_mesh(&mut world), "seed {seed}");
     world
 }
 
@@ -124,22 +96,6 @@ fn known(world: &mut World) -> Vec<ProcessId> {
     known.take()
 }
 
-/// Kills a process, or makes it panic if the flag is set.
-#[derive(Debug)]
-struct Killer(ProcessId, bool);
-
-impl Actor for Killer {
-    fn start(&mut self, cx: &mut ActorContext<'_>) {
-        match self.1 {
-            true => ServerRef::<Worker>::new(self.0).cast(cx, &()).unwrap(),
-            false => cx.exit(self.0, ExitReason::Kill),
-        }
-        cx.end(ExitReason::Normal);
-    }
-
-    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
-}
-
 /// Plans faults, and meanwhile kills workers.
 fn trouble(world: &mut World, seed: u64) {
     let began = world.now();
@@ -151,7 +107,7 @@ fn trouble(world: &mut World, seed: u64) {
         let living = workers(world);
         if !living.is_empty() {
             let victim = living[dice as usize % living.len()];
-            world.spawn(dice as usize / 7 % NODES, Killer(victim, dice >> 40 & 1 == 0));
+            world.spawn(dice as usize / 7 % NODES, Killer(victim.into(), dice >> 40 & 1 == 0));
         }
         world.run_for(SPAN / 30);
     }
@@ -165,10 +121,9 @@ fn heal(world: &mut World) {
             world.restart(node, Again { keep_state: true, new_address: false });
         }
     }
-    let whole = |world: &World| mesh::problem(world, &[(0..NODES).collect()]).is_none();
     for _ in 0..20 {
         (1..NODES).for_each(|node| _ = world.join(node, 0));
-        if world.run_until(whole, Duration::from_secs(20)) {
+        if world.run_until(is_mesh, Duration::from_secs(20)) {
             break;
         }
     }

@@ -8,11 +8,12 @@ use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Pending, Protocol, ServerProcess, ServerRef,
 };
-use partisan_proto::{Duration, NodeId, ProcessName};
-use partisan_sim::check::{self, mesh};
+use partisan_proto::{Config, Duration, NodeId, ProcessName};
 use partisan_sim::draw::{Label, draw};
-use partisan_sim::{Restart, World, WorldOptions, tier};
+use partisan_sim::{Restart, World, tier};
 use serde::{Deserialize, Serialize};
+
+use crate::setup::{form_mesh, watched};
 
 const NODES: usize = 4;
 
@@ -130,8 +131,7 @@ fn name() -> ProcessName {
 
 /// Starts a bank on node 0 and a customer on each other node, again after each restart.
 fn cluster(seed: u64, ledger: &Arc<Mutex<Ledger>>) -> World {
-    let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-    check::watch(&mut world);
+    let mut world = watched(seed, Config::default());
     let ids: Arc<Mutex<Vec<NodeId>>> = Arc::default();
     let (ledger, known) = (Arc::clone(ledger), Arc::clone(&ids));
     world.set_program(std::rc::Rc::new(move |node, life| {
@@ -147,9 +147,7 @@ fn cluster(seed: u64, ledger: &Arc<Mutex<Ledger>>) -> World {
     world.add_nodes(1);
     ids.lock().unwrap().push(world.hosts()[0].name().id());
     world.add_nodes(NODES - 1);
-    (1..NODES).for_each(|node| _ = world.join(node, 0));
-    let formed = |world: &World| mesh::problem(world, &[(0..NODES).collect()]).is_none();
-    assert!(world.run_until(formed, Duration::from_secs(30)), "seed {seed}");
+    assert!(form_mesh(&mut world), "seed {seed}");
     world
 }
 
@@ -203,16 +201,4 @@ fn a_server_never_replies_a_sum_twice_while_nodes_and_links_fail() {
 
 fn others(victim: usize) -> Vec<usize> {
     (1..NODES).filter(|node| *node != victim).collect()
-}
-
-#[test]
-fn two_runs_of_servers_with_one_seed_are_equal() {
-    let run = || {
-        let ledger = Arc::default();
-        let mut world = cluster(7, &ledger);
-        world.run_for(Duration::from_secs(20));
-        let over = ledger.lock().unwrap().over;
-        (world.hash(), over)
-    };
-    assert_eq!(run(), run());
 }

@@ -6,13 +6,14 @@ use partisan_proto::config::{
     ClientServerConfig, ManagerConfig, PluggableConfig, ScampConfig, StrategyConfig,
 };
 use partisan_proto::{Config, Duration, Notification, Tag};
-use partisan_sim::{World, WorldOptions, check, tier};
+use partisan_sim::{World, WorldOptions, tier};
+
+use crate::setup::{pings_in_a_minute, watched};
 
 const NODES: usize = 30;
 
 fn mesh(seed: u64) -> World {
-    let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-    check::watch(&mut world);
+    let mut world = watched(seed, Config::default());
     world.add_nodes(NODES);
     (1..NODES).for_each(|node| _ = world.join(node, 0));
     let all: Vec<usize> = (0..NODES).collect();
@@ -59,13 +60,7 @@ fn all_nodes_of_a_mesh_notice_a_hanging_node_within_ten_seconds() {
 #[ignore = "long tier"]
 fn at_rest_a_node_pings_a_few_peers_often_and_the_others_rarely() {
     let mut world = mesh(1);
-    let pings = |world: &World| -> u64 {
-        let nodes = world.hosts().iter().filter_map(|host| host.node());
-        nodes.map(|node| node.counters().pings).sum()
-    };
-    let before = pings(&world);
-    world.run_for(Duration::from_secs(60));
-    let each = (pings(&world) - before) / NODES as u64;
+    let each = pings_in_a_minute(&mut world) / NODES as u64;
     // Each node watches four peers closely, and about every 3 s one end of such a pair pings the
     // other. In addition, one end pings each of the 29 peers, and as many other lanes, every 24 s.
     assert!((40..140).contains(&each), "{each} pings per node and minute");

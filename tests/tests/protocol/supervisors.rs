@@ -5,60 +5,21 @@ use std::sync::{Arc, Mutex};
 use partisan_proto::interface::SpawnOptions;
 use partisan_proto::processes::behaviour::supervisor::{Shutdown, Strategy};
 use partisan_proto::processes::behaviour::{
-    CallResult, Caller, ChildSpec, GenServer, Init, Next, Pending, Protocol, ServerProcess,
-    ServerRef, Supervisor, SupervisorProcess,
+    ChildSpec, Pending, ServerProcess, ServerRef, Supervisor, SupervisorProcess,
 };
 use partisan_proto::processes::{Actor, ActorContext, Input};
-use partisan_proto::{Duration, ExitReason, NodeId, ProcessName};
-use partisan_sim::check::{self, mesh};
+use partisan_proto::{Config, Duration, ExitReason, NodeId};
 use partisan_sim::draw::{Label, draw};
-use partisan_sim::{Restart, World, WorldOptions, tier};
+use partisan_sim::{Restart, World, tier};
+
+use crate::actors::{Killer, Worker};
+use crate::setup::{form_mesh, name, watched};
 
 /// The workers. The last three have a supervisor of their own.
 const WORKERS: [&str; 5] = ["a", "b", "x", "y", "z"];
 /// The number of workers and supervisors.
 const TREE: usize = WORKERS.len() + 2;
 const NODES: usize = 3;
-
-/// A server whose next starts fail as often as the test says.
-#[derive(Debug)]
-struct Worker {
-    /// How many of the next starts fail, on all nodes together.
-    failing: Arc<Mutex<u32>>,
-}
-
-impl Protocol for Worker {
-    type Call = ();
-    type Reply = ();
-    type Cast = ();
-}
-
-impl GenServer for Worker {
-    type Continue = ();
-
-    fn init(&mut self, _: &mut ActorContext<'_>) -> Init<Self> {
-        let mut failing = self.failing.lock().unwrap();
-        match failing.checked_sub(1) {
-            Some(left) => {
-                *failing = left;
-                Init::stop(ExitReason::SystemLimit)
-            }
-            None => Init::Run(Next::Wait),
-        }
-    }
-
-    fn handle_call(&mut self, (): (), _: Caller<()>, _: &mut ActorContext<'_>) -> CallResult<Self> {
-        CallResult::reply(())
-    }
-
-    fn handle_cast(&mut self, (): (), _: &mut ActorContext<'_>) -> Next<Self> {
-        panic!("on request")
-    }
-}
-
-fn name(text: &str) -> ProcessName {
-    ProcessName::new(text).unwrap()
-}
 
 fn worker(id: &'static str, failing: &Arc<Mutex<u32>>) -> ChildSpec {
     let failing = Arc::clone(failing);
@@ -80,23 +41,6 @@ fn tree(inner: Strategy, failing: &Arc<Mutex<u32>>) -> Supervisor {
         .iter()
         .fold(often(Strategy::OneForOne), |it, id| it.child(worker(id, failing)));
     top.child(below)
-}
-
-/// Kills a process, or makes it panic if the flag is set.
-#[derive(Debug)]
-struct Killer(NodeId, &'static str, bool);
-
-impl Actor for Killer {
-    fn start(&mut self, cx: &mut ActorContext<'_>) {
-        let Self(node, whom, panics) = *self;
-        match panics && whom != "below" {
-            true => ServerRef::<Worker>::named(node, name(whom)).cast(cx, &()).unwrap(),
-            false => cx.exit((node, name(whom)), ExitReason::Kill),
-        }
-        cx.end(ExitReason::Normal);
-    }
-
-    fn handle(&mut self, _: &mut ActorContext<'_>, _: Input) {}
 }
 
 /// Calls all workers of a node once and counts the replies.
@@ -132,8 +76,7 @@ impl Actor for Survey {
 }
 
 fn cluster(seed: u64, failing: &Arc<Mutex<u32>>) -> World {
-    let mut world = World::new(WorldOptions { seed, ..WorldOptions::default() });
-    check::watch(&mut world);
+    let mut world = watched(seed, Config::default());
     let strategies = [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne];
     let (inner, failing) = (strategies[(seed % 3) as usize], Arc::clone(failing));
     world.set_program(std::rc::Rc::new(move |_, _| {
@@ -142,9 +85,7 @@ fn cluster(seed: u64, failing: &Arc<Mutex<u32>>) -> World {
         vec![(Box::new(top), options)]
     }));
     world.add_nodes(NODES);
-    (1..NODES).for_each(|node| _ = world.join(node, 0));
-    let formed = |world: &World| mesh::problem(world, &[(0..NODES).collect()]).is_none();
-    assert!(world.run_until(formed, Duration::from_secs(30)), "seed {seed}");
+    assert!(form_mesh(&mut world), "seed {seed}");
     // After this time all trees have started.
     world.run_for(Duration::from_secs(5));
     world
@@ -161,7 +102,8 @@ fn a_supervision_tree_recovers_from_any_killed_process() {
             let whom = ["a", "b", "x", "y", "z", "below"][whom as usize % 6];
             let target = world.hosts()[node].name().id();
             let from = (dice >> 32) as usize % NODES;
-            world.spawn(from, Killer(target, whom, dice >> 40 & 1 == 0));
+            let panics = dice >> 40 & 1 == 0 && whom != "below";
+            world.spawn(from, Killer((target, name(whom)).into(), panics));
             if dice >> 44 & 7 == 0 {
                 *failing.lock().unwrap() = (dice >> 48) as u32 % 4;
             }

@@ -33,6 +33,8 @@ use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::Load;
 use partisan_sim::{InFlight, Restart, Scenario, Verdict, World, WorldOptions};
 
+use crate::setup::{count_frames, drop_frames};
+
 const SECOND: Duration = Duration::from_secs(1);
 const RESTART: Restart = Restart { keep_state: true, new_address: false };
 
@@ -347,9 +349,7 @@ fn the_loss_of_the_last_publications_is_told_and_the_checker_notices_until_it_is
     let (mut world, trial) = subscribed();
     trial.spawn(&mut world, 0, [1, 0], 3, false);
     world.run_for(SECOND / 2);
-    world.rule(
-        |flying: &InFlight<'_>| if is_publication(flying) { Verdict::Drop } else { Verdict::Pass },
-    );
+    drop_frames(&mut world, is_publication);
     world.run_for(SECOND / 2);
     assert!(trial.problem(&mut world).is_some_and(|(_, text)| text.contains("lacks")));
     world.run_for(5 * SECOND);
@@ -438,13 +438,11 @@ impl GenServer for Released {
 
 #[test]
 fn a_released_node_gets_one_call_about_topics_from_each_node_and_no_message_that_it_cannot_read() {
-    let ((mut world, trial), frames) = (subscribed(), Rc::new(Cell::new(0)));
-    let (counted, unknown) = (frames.clone(), Arc::default());
-    world.rule(move |flying: &InFlight<'_>| {
-        let is_for_topics = flying.to == 3
-            && (is_publication(flying) || format!("{:?}", flying.frame).contains(TOPIC_SERVER));
-        counted.set(counted.get() + u32::from(is_for_topics));
-        Verdict::Pass
+    let (mut world, trial) = subscribed();
+    let unknown = Arc::default();
+    let frames = count_frames(&mut world, |flying| {
+        flying.to == 3
+            && (is_publication(flying) || format!("{:?}", flying.frame).contains(TOPIC_SERVER))
     });
     world.set_program(Rc::new(|_, _| Vec::new()));
     let old = world.add_node();

@@ -10,6 +10,7 @@ use crate::interface::Snapshot;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
 use crate::services::client::{Keyed, Lease, Leases, ServiceError};
 use crate::services::keyed::KeyedOptions;
+use crate::services::leases::LeaseOptions;
 
 const LENGTH: Duration = Duration::from_secs(2);
 /// How long a slow step takes.

@@ -5,8 +5,9 @@ use alloc::string::String;
 use super::*;
 use crate::endpoint::group_sends::MAX_SENDS;
 use crate::services::client::{GlobalName, Group, Leases, Request, ServiceError, Topic};
-use crate::services::groups::MemberChange;
+use crate::services::groups::{GroupCall, GroupServer, MemberChange};
 use crate::services::leases::LeaseOptions;
+use crate::services::topics::{TopicEvent, WhenFull};
 
 /// Runs the network until a request has its outcome.
 pub(super) fn outcome<T: 'static>(
@@ -55,6 +56,11 @@ fn a_listener_gets_the_publications_of_another_node_until_it_is_dropped() {
     assert_eq!([(); 2].map(|()| net[0].take_outcome(&second)), [Some(Ok(())), None]);
     assert_eq!(net.events(1), [EndpointEvent::Inputs(prices.id())]);
     assert_eq!(events(&mut net[1], &mut prices), [1, 2].map(|it| Ok(TopicEvent::Message(it))));
+
+    ask(&mut net, 0, topic.publish(&3)).unwrap();
+    net.run_for(SECOND);
+    let Some(Input::Message { from, .. }) = net[1].receive(prices.id()) else { panic!() };
+    assert_eq!(from, net[0].id(), "the sender is the node of the publisher");
 
     let reserved = ask(&mut net, 0, topic.on(ChannelId::MEMBERSHIP).publish(&3));
     assert_eq!(reserved, Err(CommandError::ReservedChannel.into()));

@@ -4,6 +4,7 @@ use super::*;
 use crate::config::{HyParViewConfig, ManagerConfig, OnDemandConfig};
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
 use crate::services::keyed::KeyedOptions;
+use crate::services::leases::LeaseOptions;
 use crate::types::TraceParent;
 
 const LIMIT: usize = 1 << 17;

@@ -6,6 +6,7 @@ use partisan_proto::config::ManagerConfig;
 use partisan_sim::{World, tier};
 
 use super::{SECOND, cluster};
+use crate::setup::pings_in_a_minute;
 
 const NODES: usize = 20;
 
@@ -23,16 +24,6 @@ fn notice_in_time(world: &mut World, observers: &[usize], silent: &[usize]) -> b
         observers.iter().all(|a| silent.iter().all(|b| !world.is_connected(*a, *b)))
     };
     world.run_until(noticed, 10 * SECOND)
-}
-
-fn pings_in_a_minute(world: &mut World) -> u64 {
-    let pings = |world: &World| -> u64 {
-        let nodes = world.hosts().iter().filter_map(|host| host.node());
-        nodes.map(|node| node.counters().pings).sum()
-    };
-    let before = pings(world);
-    world.run_for(60 * SECOND);
-    pings(world) - before
 }
 
 #[test]

@@ -9,10 +9,11 @@ use partisan_proto::processes::host::Service;
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Config, Notification};
-use partisan_sim::{Cut, InFlight, Verdict, World, WorldOptions};
+use partisan_sim::{Cut, InFlight, World, WorldOptions};
 
 use super::disturbed::{events, publish, start_services, stop, subscribed};
 use super::{SECOND, Trial};
+use crate::setup::{count_frames, drop_frames};
 
 const NODES: usize = 20;
 /// The variants of the messages between servers.
@@ -48,14 +49,9 @@ fn is_of_groups(flying: &InFlight<'_>) -> bool {
 
 /// Counts the frames that relay a message on the link between two servers.
 fn relayed_syncs(world: &mut World) -> Rc<Cell<usize>> {
-    let count = Rc::new(Cell::new(0));
-    let counted = count.clone();
-    world.rule(move |flying: &InFlight<'_>| {
-        let is_relayed = matches!(flying.frame, Frame::Relayed { .. });
-        counted.set(counted.get() + usize::from(is_relayed && variant(flying) == Some(SYNC)));
-        Verdict::Pass
-    });
-    count
+    count_frames(world, |flying| {
+        matches!(flying.frame, Frame::Relayed { .. }) && variant(flying) == Some(SYNC)
+    })
 }
 
 /// Node 2 subscribes to topic 2. After `pause` each node publishes to it. Returns the numbers of messages
@@ -112,10 +108,7 @@ fn servers_that_no_round_reaches_get_messages_of_their_own_and_their_delay_is_a_
     for (lost, topic) in [(ROUND, 2), (REPORT, 2), (ROUND, 9)] {
         let (mut world, trial) = cluster();
         (0..NODES).for_each(|node| trial.spawn(&mut world, node, [1, topic], 1, false));
-        world.rule(move |flying: &InFlight<'_>| match variant(flying) == Some(lost) {
-            true => Verdict::Drop,
-            false => Verdict::Pass,
-        });
+        drop_frames(&mut world, move |flying| variant(flying) == Some(lost));
         let node = world.add_node();
         world.join(node, 7);
         world.run_for(10 * SECOND);
@@ -204,10 +197,7 @@ fn the_first_publication_of_a_node_reaches_a_subscriber_whose_server_has_just_st
 #[ignore = "long tier"]
 fn a_server_that_stops_before_the_answers_to_its_search_leaves_no_gap() {
     let (mut world, trial) = cluster();
-    world.rule(|flying: &InFlight<'_>| match variant(flying) == Some(REPORT) {
-        true => Verdict::Drop,
-        false => Verdict::Pass,
-    });
+    drop_frames(&mut world, |flying| variant(flying) == Some(REPORT));
     start_services(&mut world, &[|| Service::Groups]);
     let node = world.add_node();
     world.join(node, 7);
@@ -229,10 +219,7 @@ fn a_server_that_the_group_never_lists_is_given_up_with_a_gap() {
     let node = world.add_node();
     [(0, 1), (0, node), (node, 0)].into_iter().for_each(|(from, to)| _ = world.join(from, to));
     world.run_for(20 * SECOND);
-    world.rule(move |flying: &InFlight<'_>| match flying.from == node && is_of_groups(flying) {
-        true => Verdict::Drop,
-        false => Verdict::Pass,
-    });
+    drop_frames(&mut world, move |flying| flying.from == node && is_of_groups(flying));
     let (server, options) = Service::Topics.program();
     world.spawn_with(node, server, options);
     publish(&mut world, &trial, node, 2);
@@ -263,12 +250,9 @@ fn a_subscription_waits_for_a_former_neighbor() {
 #[ignore = "long tier"]
 fn a_newcomer_answers_no_round_from_before_its_time() {
     let (mut world, trial) = cluster();
-    let (node, answers) = (world.add_node(), Rc::new(Cell::new(0)));
-    let counted = answers.clone();
-    world.rule(move |flying: &InFlight<'_>| {
-        let is_report = flying.from == node && variant(flying) == Some(REPORT);
-        counted.set(counted.get() + usize::from(is_report));
-        Verdict::Pass
+    let node = world.add_node();
+    let answers = count_frames(&mut world, move |flying| {
+        flying.from == node && variant(flying) == Some(REPORT)
     });
     world.join(node, 7);
     world.run_for(10 * SECOND);

@@ -1,16 +1,14 @@
 //! Publications by sessions on demand.
 
-use std::cell::Cell;
-use std::rc::Rc;
-
 use partisan_proto::config::{HyParViewConfig, OnDemandConfig};
 use partisan_proto::processes::topics::TopicEvent::{Gap, Message, Missed};
 use partisan_proto::wire::Frame;
 use partisan_proto::{Config, HandlerId};
-use partisan_sim::{InFlight, Verdict, World};
+use partisan_sim::{InFlight, World};
 
 use super::disturbed::{events, publish, subscribed_with};
 use super::{SECOND, Trial, is_publication};
+use crate::setup::{count_frames, drop_frames};
 
 const NODES: usize = 12;
 
@@ -28,28 +26,18 @@ fn bounded_cluster(max_sessions: usize) -> (World, Trial, usize) {
     (world, trial, far)
 }
 
-fn count(world: &mut World, counts: fn(&Frame) -> bool) -> Rc<Cell<usize>> {
-    let count = Rc::new(Cell::new(0));
-    let counted = count.clone();
-    world.rule(move |flying: &InFlight<'_>| {
-        counted.set(counted.get() + usize::from(counts(flying.frame)));
-        Verdict::Pass
-    });
-    count
-}
-
-fn is_relayed_publication(frame: &Frame) -> bool {
-    matches!(frame, Frame::Relayed { payload, .. } if payload.first() == Some(&0x70))
+fn is_relayed_publication(sent: &InFlight<'_>) -> bool {
+    matches!(sent.frame, Frame::Relayed { payload, .. } if payload.first() == Some(&0x70))
 }
 
 #[test]
 #[ignore = "long tier"]
 fn publications_need_no_relay_and_no_question_for_an_address_and_idle_ends_lose_none() {
     let (mut world, trial, far) = cluster();
-    let relayed = count(&mut world, is_relayed_publication);
-    let broadcasts = count(
+    let relayed = count_frames(&mut world, is_relayed_publication);
+    let broadcasts = count_frames(
         &mut world,
-        |frame| matches!(frame, Frame::Broadcast(it) if it.handler == HandlerId::of(&"partisan.addresses".parse().unwrap())),
+        |sent| matches!(sent.frame, Frame::Broadcast(it) if it.handler == HandlerId::of(&"partisan.addresses".parse().unwrap())),
     );
     publish(&mut world, &trial, far, 6);
     world.run_for(5 * SECOND);
@@ -63,7 +51,7 @@ fn a_publisher_that_crashes_after_its_session_has_ended_leaves_a_gap() {
     let (mut world, trial, far) = cluster();
     trial.spawn(&mut world, far, [1, 0], 2, false);
     world.run_for(SECOND / 2);
-    world.rule(|it: &InFlight<'_>| if is_publication(it) { Verdict::Drop } else { Verdict::Pass });
+    drop_frames(&mut world, is_publication);
     world.run_for(SECOND * 3 / 4);
     let sessions = |node: usize| world.hosts()[node].node().unwrap().routes().on_demand().count();
     assert_eq!((sessions(1), events(&trial)), (0, vec![Message(0)]));
@@ -84,7 +72,7 @@ fn publications_are_relayed_while_their_node_cannot_be_dialed() {
     assert!(got[1..].iter().all(|it| matches!(it, Message(_))), "{got:?}");
     world.network_mut().refuse_dials(1, false);
     world.run_for(25 * SECOND);
-    let relayed = count(&mut world, is_relayed_publication);
+    let relayed = count_frames(&mut world, is_relayed_publication);
     world.run_for(15 * SECOND);
     assert_eq!((relayed.get(), events(&trial).pop()), (0, Some(Message(69))));
     assert_eq!(trial.problem(&mut world), None);
@@ -94,7 +82,7 @@ fn publications_are_relayed_while_their_node_cannot_be_dialed() {
 #[ignore = "long tier"]
 fn the_server_relays_publications_whose_session_has_no_room() {
     let (mut world, trial, far) = bounded_cluster(1);
-    let relayed = count(&mut world, is_relayed_publication);
+    let relayed = count_frames(&mut world, is_relayed_publication);
     publish(&mut world, &trial, far, 6);
     world.run_for(5 * SECOND);
     assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
