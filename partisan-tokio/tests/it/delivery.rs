@@ -33,6 +33,30 @@ async fn numbers(inbox: &mut partisan_tokio::Mailbox, count: u32) -> Vec<u32> {
     got
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reliable_messages_arrive_once_even_if_connections_are_lost() {
+    let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1")).await;
+    let mut inbox = b.inbox().unwrap();
+    let sending: Vec<_> = (0..200).map(|number| (a.clone(), message(&b, number))).collect();
+    let sent: Vec<_> = sending
+        .into_iter()
+        .map(|(a, message)| tokio::spawn(async move { a.send_reliable(message).await }))
+        .collect();
+    for _ in 0..3 {
+        // An error means that the nodes are not connected at the moment, so there is nothing to
+        // close.
+        let _ = a.disconnect(b.id()).await;
+        a.wait_until(DEADLINE, |view| view.is_fully_connected(b.id())).await.unwrap();
+    }
+    for sent in sent {
+        soon(sent).await.unwrap().unwrap();
+    }
+    let mut got = numbers(&mut inbox, 200).await;
+    got.sort_unstable();
+    assert_eq!(got, (0..200).collect::<Vec<_>>());
+    assert_eq!(inbox.try_recv(), None, "none comes twice");
+}
+
 #[tokio::test]
 async fn one_task_has_many_messages_on_their_way_and_learns_the_end_of_each() {
     let mut here = labelled("a@127.0.0.1");

@@ -4,7 +4,7 @@
 //! key and value. The three libraries have some hundred such types, so they use these unless a public
 //! signature names the standard ones. Not part of the API: add a method when the libraries need it.
 //!
-//! The entries stand in sorted lists of at most [`MAX_CHUNK`]. A search halves first the lists, then
+//! The entries stand in sorted lists of at most `MAX_CHUNK`. A search halves first the lists, then
 //! the entries of one. An insertion moves the entries of one list at most.
 //!
 //! A split or a join also moves the handles of the later lists. Up to 100,000 entries that is negligible,
