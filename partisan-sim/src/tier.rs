@@ -4,11 +4,15 @@
 //! `PARTISAN_TESTS=long`, which `.ci/run` sets, the same tests run in their long form.
 //! `PARTISAN_TESTS=nightly` is the long tier, with still more seeds for its slowest tests.
 
-use std::env;
 use std::ops::Range;
+use std::{env, thread};
 
 /// The environment variable that selects the tier.
 const VARIABLE: &str = "PARTISAN_TESTS";
+/// The environment variable that selects one seed of a sweep.
+pub(crate) const SEED: &str = "PARTISAN_SIM_SEED";
+/// The variables that change the run of a seed.
+const SIZE_VARIABLES: [&str; 3] = [VARIABLE, "PARTISAN_SIM_NODES", "PARTISAN_CHAT_NODES"];
 /// The quick tier runs one of this many seeds.
 const SEED_RATIO: u64 = 20;
 
@@ -38,8 +42,30 @@ pub fn seeds(seeds: Range<u64>) -> Range<u64> {
     pick(seeds.start..seeds.end.min(seeds.start.saturating_add(count)), seeds)
 }
 
-/// Returns what selects the present tier in a shell command, such as `PARTISAN_TESTS=long `.
-#[cfg(feature = "services")]
-pub(crate) fn selection() -> String {
-    env::var(VARIABLE).map(|tier| format!("{VARIABLE}={tier} ")).unwrap_or_default()
+/// Returns the command that runs one seed of the present test again, with the same tier and sizes.
+pub fn command_to_repeat(seed: u64) -> String {
+    let set = SIZE_VARIABLES.into_iter().filter_map(|name| Some((name, env::var(name).ok()?)));
+    let runs_ignored = env::args_os().any(|it| it == "--ignored" || it == "--include-ignored");
+    command(&Vec::from_iter(set), seed, thread::current().name().unwrap_or_default(), runs_ignored)
+}
+
+fn command(variables: &[(&str, String)], seed: u64, test: &str, runs_ignored: bool) -> String {
+    let variables: String =
+        variables.iter().map(|(name, value)| format!("{name}={value} ")).collect();
+    let options = if runs_ignored { " -- --include-ignored" } else { "" };
+    format!("{variables}{SEED}={seed} cargo test {test}{options}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_keeps_the_tier_and_runs_ignored_tests() {
+        assert_eq!(command(&[], 7, "a::b", false), "PARTISAN_SIM_SEED=7 cargo test a::b");
+        assert_eq!(
+            command(&[(VARIABLE, "long".into())], 7, "a::b", true),
+            "PARTISAN_TESTS=long PARTISAN_SIM_SEED=7 cargo test a::b -- --include-ignored"
+        );
+    }
 }

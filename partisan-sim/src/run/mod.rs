@@ -34,9 +34,9 @@ mod sweep;
 pub mod workload;
 
 pub use custom::{CheckOverlay, CreateManager, CustomOverlay};
-#[cfg(feature = "services")]
-pub(crate) use sweep::{SEED, number_in, selected};
 pub use sweep::{Swept, sweep};
+#[cfg(feature = "services")]
+pub(crate) use sweep::{number_in, selected};
 
 /// Clusters above this size are checked by samples only, since the cost of checking a full mesh is
 /// quadratic.

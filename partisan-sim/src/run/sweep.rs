@@ -8,9 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::{env, thread, time};
 
 use super::Report;
-
-/// The variable that selects one seed of a sweep.
-pub(crate) const SEED: &str = "PARTISAN_SIM_SEED";
+use crate::tier::SEED;
 
 /// The result of a [`sweep`].
 #[derive(Clone, Debug, Default)]

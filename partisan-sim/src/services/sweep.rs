@@ -17,7 +17,7 @@ use super::recording::{Recording, Scope};
 use super::report::{Narrator, Verdict};
 use super::{Failure, FailureKind, Simulation, panics};
 use crate::run::shrink::minimize;
-use crate::run::{SEED, number_in, selected};
+use crate::run::{number_in, selected};
 use crate::tier;
 
 /// The variable with the name of the file for a picture of the failed run.
@@ -177,10 +177,8 @@ impl Sweep {
                 let written = std::fs::write(&file, failure.picture.standalone());
                 written.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
             }
-            let thread = thread::current();
-            let name = thread.name().unwrap_or_default();
             let more = format!("for more, add: {PICTURE}=run.svg {LINES}=200 {LIBRARY}=1");
-            panic!("{failure}again: {}\n{more}", command_to_repeat(name, failure.seed));
+            panic!("{failure}again: {}\n{more}", tier::command_to_repeat(failure.seed));
         }
     }
 
@@ -369,12 +367,4 @@ where
             },
         }
     }
-}
-
-/// The command that runs one seed of the present test again, in the same tier and even if it is ignored.
-fn command_to_repeat(test: &str, seed: u64) -> String {
-    let tier = tier::selection();
-    let runs_ignored = std::env::args_os().any(|it| it == "--ignored" || it == "--include-ignored");
-    let options = if runs_ignored { " -- --include-ignored" } else { "" };
-    format!("{tier}{SEED}={seed} cargo test {test}{options}")
 }

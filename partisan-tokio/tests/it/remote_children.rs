@@ -1,8 +1,12 @@
 //! Supervised children on other nodes, over real TCP.
 
+use std::time::Duration;
+
 use crate::support::counter::{Counter, Ends};
-use crate::support::{DEADLINE, eventually, named, pair, soon};
-use partisan_proto::processes::behaviour::supervisor::{Answer, Ask, ChildInfo, Place, Strategy};
+use crate::support::{DEADLINE, contact, eventually, named, pair, settings, soon};
+use partisan_proto::processes::behaviour::supervisor::{
+    Answer, Ask, ChildInfo, Lost, Place, Strategy,
+};
 use partisan_proto::processes::behaviour::{
     ChildSpec, ServerProcess, Supervisor, SupervisorProcess,
 };
@@ -30,7 +34,7 @@ async fn host(node: &Node) -> Ends {
 async fn owner(here: &Node, there: &Node) -> ServerHandle<Supervisor> {
     let host = ServerRef::<Supervisor>::named(there.id(), named("host"));
     let places = move |_: &[u8]| vec![Place::host(host.clone(), "counter", "abc")];
-    let child = ChildSpec::remote("far", places);
+    let child = ChildSpec::remote("far", places).lost(Lost::Retry(Duration::from_millis(20)));
     let supervisor = Supervisor::new(Strategy::OneForOne).intensity(1, DEADLINE);
     here.start_supervisor(supervisor.child(child)).await.unwrap()
 }
@@ -76,6 +80,23 @@ async fn a_child_on_another_node_is_started_again_and_ends_with_its_supervisor()
     let end = soon(ends.recv()).await;
     assert_eq!(end, Some(("counter", ExitReason::Shutdown)), "its `terminate` has run");
     assert_eq!(b.whereis("counter"), None);
+}
+
+#[tokio::test]
+async fn a_child_whose_node_is_down_is_started_once_the_node_is_back() {
+    let (a, b) = pair().await;
+    host(&b).await;
+    let owner = owner(&a, &b).await;
+    let first = child(&owner).await.process.unwrap();
+    let address = b.spec().addresses()[0].clone();
+    b.shutdown().await;
+    soon(async { while child(&owner).await.process.is_some() {} }).await;
+    // The restart intensity is 1, but attempts to reach a lost node do not count as restarts.
+    let again = Node::start(settings("b@127.0.0.1").listen([address])).await.unwrap();
+    again.sync_join(contact(&a), DEADLINE).await.unwrap();
+    host(&again).await;
+    let second = another(&owner, first).await;
+    assert_eq!(again.whereis("counter"), Some(second));
 }
 
 #[tokio::test]

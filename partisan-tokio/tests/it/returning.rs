@@ -1,4 +1,5 @@
-//! A node that restarts is found by its cluster again, and joins go on until they succeed.
+//! Nodes that restart or move to other addresses find their cluster again, and joins go on until
+//! they succeed.
 
 use std::time::Duration;
 
@@ -58,6 +59,23 @@ async fn a_hyparview_seed_that_lost_its_state_is_found_by_its_cluster() {
     let newcomer = Node::start(hyparview(NODES)).await.unwrap();
     newcomer.sync_join(contact(&nodes[0]), DEADLINE).await.unwrap();
     nodes.push(newcomer);
+    all_are_neighbors(&nodes).await;
+}
+
+#[tokio::test]
+async fn hyparview_nodes_that_return_at_each_others_addresses_find_each_other() {
+    let directories: Vec<_> = (0..NODES).map(|_| tempfile::tempdir().unwrap()).collect();
+    let stored = |number: usize| hyparview(number).state_dir(directories[number].path());
+    let nodes = cluster((0..NODES).map(stored)).await;
+    let mut addresses: Vec<Address> = nodes.iter().map(address_of).collect();
+    addresses.rotate_left(1);
+    for node in nodes {
+        soon(node.shutdown()).await;
+    }
+    let mut nodes = Vec::new();
+    for (number, address) in addresses.into_iter().enumerate() {
+        nodes.push(Node::start(stored(number).listen([address])).await.unwrap());
+    }
     all_are_neighbors(&nodes).await;
 }
 

@@ -152,8 +152,12 @@ pub(crate) fn sweep(seeds: Sweep, workload: impl AsyncFn(Simulation, Ledger) -> 
         for (seed, lines) in failed_seeds.iter().take(MAX_DESCRIBED_SEEDS) {
             lines.iter().for_each(|line| println!("{:>22}seed {seed}: {line}", ""));
         }
-        if !failed_seeds.is_empty() {
-            broken.push(format!("{promise}, with the seeds {:?}", failed_seeds.keys()));
+        if let Some(first) = failed_seeds.keys().next() {
+            let again = partisan_sim::tier::command_to_repeat(*first);
+            broken.push(format!(
+                "{promise}, with the seeds {:?}\nagain: {again}",
+                failed_seeds.keys()
+            ));
         }
     }
     assert!(broken.is_empty(), "broken promises:\n{}", broken.join("\n"));

@@ -149,7 +149,8 @@ fn b_trees(source: &Source) -> Complaints {
     if !is_checked || WITH_B_TREES.contains(&&*source.path) {
         return Vec::new();
     }
-    let advice = "use OrderedMap or OrderedSet, which build faster, unless users see the type";
+    let advice =
+        "use OrderedMap or OrderedSet, which build faster, or list the file in WITH_B_TREES";
     ban(source, 0..source.tests_at, &["BTreeMap", "BTreeSet"], advice)
 }
 

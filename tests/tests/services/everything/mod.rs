@@ -211,7 +211,6 @@ fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
 }
 
 #[test]
-#[ignore = "long tier"]
 fn the_promises_hold_in_a_mesh() {
     sweep(Overlay::Mesh, 0..tier::pick_with_nightly(1, 3, 6), tier::pick(3..5, 3..7));
 }
