@@ -69,7 +69,8 @@ impl Endpoint {
     /// # Errors
     /// [`ServiceError::Ended`] if the lease is lost or given back. [`ServiceError::Suspended`] after a suspend
     /// of the machine, until the next renewal; only an endpoint with
-    /// [clocks](super::EndpointOptions::set_clocks) notices that.
+    /// [clocks](super::EndpointOptions::set_clocks) notices that. A
+    /// [single node](LeaseOptions::single_node) needs no renewal.
     pub fn check_lease(&mut self, now: Instant, lease: &Lease) -> Result<Duration, ServiceError> {
         self.set_time(now);
         let (trusted_from, holder) = (self.trusted_from(), lease.holder());

@@ -2,15 +2,45 @@
 
 use std::time::Duration;
 
+use partisan_proto::processes::leases::LEASE_SERVER;
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::{
-    Activation, Keyed, KeyedOptions, Lease, LeaseError, LeaseOptions, Leases, LocalCluster, Node,
+    Activation, ExitReason, Keyed, KeyedOptions, Lease, LeaseError, LeaseOptions, Leases,
+    LocalCluster, Node, NodeId, ProcessName,
 };
 
-use crate::support::{Constant, MINUTE, cluster, pass, set_clock_back};
+use crate::support::{Constant, MILLISECOND, MINUTE, SECOND, cluster, idle, pass, set_clock_back};
 
 const LENGTH: Duration = Duration::from_secs(10);
+const HOUR: Duration = Duration::from_secs(60 * 60);
+
+/// The ways in which a node sees its clocks jump.
+#[derive(Clone, Copy, Debug)]
+enum Jump {
+    Forward,
+    Backward,
+    /// Only the wall clock runs while the machine sleeps.
+    Suspend,
+    /// Both clocks run while the machine sleeps.
+    Pause,
+}
+
+impl Jump {
+    async fn perform(self, simulation: &Simulation, node: NodeId, span: Duration) {
+        // Otherwise a renewal could have the same virtual time as the jump, and count as a later one.
+        pass(SECOND).await;
+        let network = simulation.network();
+        match self {
+            Self::Forward => return network.set_wall_clock(node, network.wall_clock(node) + span),
+            Self::Backward => return set_clock_back(simulation, node, span),
+            Self::Suspend => network.suspend(node),
+            Self::Pause => network.pause(node),
+        }
+        pass(span).await;
+        network.resume(node);
+    }
+}
 
 fn sweep() -> Sweep {
     Sweep::new(0..tier::pick(1, 5)).once()
@@ -99,6 +129,70 @@ fn a_short_suspend_or_a_backward_jump_only_waits_for_a_renewal() {
         set_clock_back(&simulation, node, 60 * MINUTE);
         assert!(!lease.is_valid());
         lease.check().await
+    });
+}
+
+#[test]
+fn a_single_node_keeps_its_holders_and_servers_whatever_its_clocks_do() {
+    sweep().deadline(3 * HOUR).run(async |simulation: Simulation| {
+        let cluster = cluster(&simulation, 1).await.unwrap();
+        let node = cluster.node(0);
+        let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+        let mut lease = hold(node, &leases).await;
+        let rival = node.spawn(idle).await.unwrap();
+        let holder = leases.holder("writer").await.unwrap().unwrap();
+        let kind = KeyedOptions::new("witness").unwrap().idle(100 * HOUR);
+        let servers =
+            Keyed::start(&leases, kind, |it: Activation| Constant(it.fence)).await.unwrap();
+        let server_token = servers.call("key", &()).await.unwrap();
+        let mut token = 0;
+        for span in [8 * SECOND, SECOND, MINUTE, HOUR] {
+            for jump in [Jump::Forward, Jump::Backward, Jump::Suspend, Jump::Pause] {
+                jump.perform(&simulation, node.id(), span).await;
+                let began = simulation.elapsed();
+                let refusal = leases.hold("writer", rival).await.unwrap_err();
+                assert_eq!(refusal, LeaseError::Taken(holder), "{jump:?} of {span:?}");
+                assert_eq!(lease.check().await, Ok(()), "{jump:?} of {span:?}");
+                assert_eq!(
+                    servers.call("key", &()).await,
+                    Ok(server_token),
+                    "{jump:?} of {span:?}"
+                );
+                servers.call(&format!("{jump:?} of {span:?}"), &()).await.unwrap();
+                let next = lease.fence().await.unwrap();
+                assert!(next > std::mem::replace(&mut token, next));
+                assert!(simulation.elapsed() < began + SECOND / 4, "{jump:?} of {span:?} delays");
+            }
+        }
+        pass(LENGTH).await;
+        assert_eq!(node.counters().named()["leases_lost"], 0);
+        lease.release().await?;
+
+        // A new lease server would vote at once, so no holder may outlive the old one.
+        let mut lease = leases.hold("writer", rival).await?;
+        node.exit((node.id(), LEASE_SERVER.parse::<ProcessName>()?), ExitReason::Kill)
+            .await
+            .unwrap();
+        pass(MILLISECOND).await;
+        assert_eq!(lease.check().await, Err(LeaseError::Ended(rival)));
+        Ok::<_, LeaseError>(())
+    });
+}
+
+/// Unlike a single node, it also votes for others, and may be replaced by a change of the voters.
+#[test]
+fn the_only_voter_of_a_cluster_loses_its_leases_in_a_long_jump() {
+    sweep().run(async |simulation: Simulation| {
+        let cluster = cluster(&simulation, 1).await.unwrap();
+        let node = cluster.node(0);
+        let leases = node.leases(LeaseOptions::new(&[node.name()])).await.unwrap();
+        for jump in [Jump::Forward, Jump::Suspend, Jump::Pause] {
+            pass(LENGTH * 9 / 8).await;
+            let mut lease = hold(node, &leases).await;
+            jump.perform(&simulation, node.id(), LENGTH).await;
+            assert!(lease.check().await.is_err(), "{jump:?}");
+        }
+        Ok::<_, String>(())
     });
 }
 

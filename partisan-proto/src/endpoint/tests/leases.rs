@@ -212,6 +212,28 @@ fn a_lease_that_has_expired_during_a_suspend_is_never_valid_again() {
 }
 
 #[test]
+fn the_lease_of_a_single_node_is_valid_right_after_any_jump_of_its_clocks() {
+    let machine = Arc::<Machine>::default();
+    let mut net = cluster(1, |_, options| machine.lend_clocks(options));
+    machine.set(net.now());
+    let now = net.now();
+    let me = attach(&mut net, 0);
+    let options = LeaseOptions::single_node(net[0].node().spec().name()).length(LENGTH);
+    let leases = net[0].leases(now, options.clone()).unwrap();
+    let lease = ask(&mut net, 0, leases.hold("writer", me)).unwrap();
+    // The wall clock jumps forward, then backward, and then both clocks jump forward.
+    for (ahead_millis, pause) in [(60_000, Duration::ZERO), (0, Duration::ZERO), (0, 30 * LENGTH)] {
+        machine.suspended_millis.store(ahead_millis, Relaxed);
+        machine.set(machine.now() + pause);
+        for _ in 0..10 {
+            assert_eq!(net[0].check_lease(machine.now(), &lease), Ok(options.working_time()));
+            machine.run_alone(&mut net[0], false);
+            machine.set(machine.now() + LENGTH / 10);
+        }
+    }
+}
+
+#[test]
 fn a_turn_ends_at_its_steps_or_its_time() {
     for (turn_steps, turn_time, expected) in
         [(3, SECOND, 3), (100, 5 * STEP, 5), (9, Duration::ZERO, 1)]

@@ -175,7 +175,8 @@ impl Leasing {
     }
 
     fn set_timer(&self, cx: &mut Context<'_>) {
-        match self.by_time.first() {
+        // A driver may be unable to represent the deadline of a lease that never expires.
+        match self.by_time.first().filter(|(at, ..)| *at < Instant::FAR_FUTURE) {
             Some((at, ..)) => cx.timers.set(Timer::Lease, cx.now.max(*at)),
             None => _ = cx.timers.cancel(Timer::Lease),
         }

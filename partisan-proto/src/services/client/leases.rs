@@ -128,14 +128,16 @@ impl Lease {
     }
 
     /// Like [`Lease::remaining`], but derives the latest renewal from the time at which the node
-    /// would kill the holder.
+    /// would kill the holder. A lease that never expires counts as renewed just now.
     pub(crate) fn remaining_by(
         &self,
         kill_at: Instant,
         now: Instant,
         trusted_from: Instant,
     ) -> Duration {
-        self.times.remaining(earlier(kill_at, self.times.kill), now, trusted_from)
+        let can_expire = kill_at < Instant::FAR_FUTURE;
+        let renewed = if can_expire { earlier(kill_at, self.times.kill) } else { now };
+        self.times.remaining(renewed, now, trusted_from)
     }
 
     /// The escaped name, under which the node tracks the lease.

@@ -58,6 +58,8 @@
 //!   monotonic clock may stop while a machine is suspended, so the deadline also applies by the time of day.
 //! - Votes are kept in memory. A voter therefore gives none for one length after its start, until those that it
 //!   has forgotten have expired. Only a [single node](LeaseOptions::single_node) does not wait.
+//! - The leases of a single node never expire. It votes for no other node, and its lease server admits one local
+//!   claim for each name, so no other process can have held a lease meanwhile, whatever the clocks did.
 //!
 //! # Guarantees
 //!
@@ -81,6 +83,7 @@
 //!   time with that of [`LeaseReply::Held`] in each step that must not happen twice. A driver must also check
 //!   for a suspend ([`Clocks`]).
 //! - A forward jump of the time of day looks like a suspend, and kills the holders whose deadline it passes.
+//!   A [single node](LeaseOptions::single_node) sets no deadline.
 //! - A node loses its leases when it is cut off from the voters for some seconds.
 //! - Votes are not relayed. Outside a full mesh, holders reach the voters by sessions on demand.
 //! - A node without [`FEATURE_LEASES`](crate::wire::FEATURE_LEASES) votes on the default channel, and the

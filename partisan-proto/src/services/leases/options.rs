@@ -60,8 +60,9 @@ impl LeaseOptions {
     }
 
     /// Makes `node` the only voter, and the only node whose processes may hold leases. No vote is
-    /// outstanding when such a node starts, so it votes at once. Use this for development, and for a service
-    /// on one machine.
+    /// outstanding when such a node starts, so it votes at once. Its leases never expire, so their holders
+    /// survive a suspend of the machine and a step of its clock. Use this for development, and for a service on
+    /// one machine.
     ///
     /// These options conflict with those of every other node, so they cannot be part of a
     /// [reconfiguration](Self::previous). To grow into a cluster, first restart the node with
@@ -167,10 +168,26 @@ impl LeaseOptions {
     /// How long after its last successful request for votes a holder is killed. That leaves a
     /// running handler an eighth of the length to finish within the working time.
     pub(crate) fn kill_after(&self) -> Duration {
-        self.min_length() * 3 / 4
+        if self.can_expire() { self.min_length() * 3 / 4 } else { Duration::MAX }
     }
 
-    /// The time at which a holder is killed whose last round began at `renewed`.
+    /// Until when a holder may work that asks at the time `now`, and whose last round began at `renewed`.
+    pub(super) fn work_until(&self, renewed: Instant, now: Instant) -> Instant {
+        let from = if self.can_expire() { renewed } else { now };
+        from + self.working_time()
+    }
+
+    /// Whether the passing of time can give a lease to another process. On a single node it cannot: the voter
+    /// refuses all other nodes, and the lease server refuses local rivals for as long as the holder has its claim.
+    ///
+    /// It is not enough to be the only voter. That one also votes for other nodes, and a reconfiguration may
+    /// replace it while it is suspended.
+    const fn can_expire(&self) -> bool {
+        !self.is_single_node
+    }
+
+    /// The time at which a holder is killed whose last round began at `renewed`. It is
+    /// [`Instant::FAR_FUTURE`] if the lease never expires.
     pub(super) fn kill_at(&self, renewed: Instant) -> Instant {
         renewed + self.kill_after()
     }

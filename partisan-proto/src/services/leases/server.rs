@@ -300,7 +300,7 @@ impl LeaseServer {
             State::Candidate { .. } => return None,
             State::Holder { renewed } if now < options.kill_at(renewed.monotonic) => {
                 if asking == Some(claim.process) {
-                    LeaseReply::Held(renewed.monotonic + options.working_time())
+                    LeaseReply::Held(options.work_until(renewed.monotonic, now))
                 } else {
                     LeaseReply::Taken(claim.process)
                 }
