@@ -128,7 +128,8 @@ impl Node {
         // So that it ends the holders before the node stops.
         let start = StartOptions::default().name(name.clone()).trap_exit();
         match self.start_behaviour(start, server).await {
-            Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => {}
+            Ok(_) => self.driver.set_max_stall(options.max_stall()),
+            Err(ServerStartError::AlreadyStarted(_)) => {}
             Err(error) => return Err(error.into()),
         }
         let reading = self.driver.machine.read_clocks();
@@ -236,7 +237,7 @@ impl Leases {
 impl Lease {
     /// Returns when the holder may take a step. That is at once while the lease [is valid](Lease::is_valid).
     /// Otherwise this asks the lease server, and after a short suspend it waits for a renewal. A lease that has
-    /// expired during a suspend is lost.
+    /// expired during a suspend is lost. That of a [single node](LeaseOptions::single_node) never expires.
     ///
     /// # Errors
     /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost; [`LeaseError::Request`].

@@ -2,7 +2,7 @@
 //! actions.
 
 use std::collections::HashMap;
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -31,6 +31,7 @@ use crate::driver::reliable::Begun;
 use crate::driver::status::Status;
 use crate::io::files::store::Store;
 use crate::io::network::stream::Stream;
+use crate::io::priority::sleep_until;
 use crate::io::tls::secret::NewSecrets;
 use crate::types::entrance::Guarded;
 use crate::types::id_hasher::BuildIdHasher;
@@ -523,12 +524,5 @@ fn report_panic(ended: Result<(), tokio::task::JoinError>) {
         && error.is_panic()
     {
         tracing::error!(%error, "a task of the driver panicked; please report this");
-    }
-}
-
-async fn sleep_until(at: Option<tokio::time::Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => pending().await,
     }
 }

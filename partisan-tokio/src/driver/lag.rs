@@ -58,6 +58,11 @@ impl Driver {
         })
     }
 
+    /// Sets for how long the helper thread covers for a runtime that shows no sign of life.
+    pub(crate) fn set_max_stall(&self, max_stall: Duration) {
+        self.services.priority.set_max_stall(max_stall);
+    }
+
     fn start_helper_thread(self: &Arc<Self>) {
         let driver = Arc::downgrade(self);
         let span = Span::current();

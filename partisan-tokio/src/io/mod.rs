@@ -11,6 +11,7 @@ pub(crate) mod files;
 mod machine;
 pub(crate) mod network;
 pub(crate) mod priority;
+mod progress;
 pub(crate) mod simulated;
 mod steady_clock;
 pub(crate) mod tls;

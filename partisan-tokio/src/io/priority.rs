@@ -5,33 +5,47 @@
 //! priority task for as long as that task is stuck in the run queue. At all other times the task runs on
 //! its runtime, which avoids a thread switch for each wake-up.
 //!
-//! The runtime still drives timers and sockets. If all its threads are blocked, nothing is renewed.
+//! A busy runtime also polls its timers and sockets too rarely, and then the tasks are not even woken. So
+//! while it lags, the helper thread wakes them itself, and lets them read the clock and their sockets
+//! directly: see [`or_on_helper_thread`].
+//!
+//! The helper thread must not keep the leases of a node whose runtime is blocked for good. It polls nothing
+//! once the runtime has shown no [progress](super::progress) for the length of a lease.
 
 use std::any::Any;
-use std::future::poll_fn;
+use std::cell::Cell;
+use std::future::{pending, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 use std::{fmt, io, mem, thread};
 
 use futures_util::future::BoxFuture;
+use partisan_proto::processes::leases::LeaseOptions;
 use tokio::runtime::Handle;
+use tokio::task::coop;
 
+use super::progress::Progress;
 use crate::types::sync::Mutex;
 
 /// The interval between two checks. A task is stuck once it has waited in the run queue for a whole one.
+/// The runtime lags once it has not polled its timers and sockets for a whole one.
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// Replaces that interval while a task is stuck.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+thread_local! {
+    static IS_HELPER_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
 /// The priority tasks of one node.
-#[derive(Default)]
 pub(crate) struct PriorityTasks {
     tasks: Arc<Mutex<Vec<Weak<Shared>>>>,
     has_thread: AtomicBool,
+    max_stall: Arc<Mutex<Duration>>,
 }
 
 /// The future that the runtime polls. Dropping it drops the task.
@@ -57,11 +71,22 @@ enum State {
 struct Wakeups(Mutex<Queueing>);
 
 struct Queueing {
-    runtime_waker: Waker,
+    /// `None` until the first poll. Only the runtime starts a task, because it may never be spawned.
+    runtime_waker: Option<Waker>,
     /// Whether the task was woken since either thread last polled it.
     is_woken: bool,
     /// When the helper thread first saw the task wait. The runtime's next poll clears this.
     waiting_since: Option<Instant>,
+}
+
+/// What the helper thread does for each priority task in one check.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Help {
+    /// The runtime is blocked, so the node must fall silent.
+    Nothing,
+    PollIfStuck,
+    /// The runtime lags, so any task may have a timer or a socket that is ready.
+    WakeAndPoll,
 }
 
 impl PriorityTasks {
@@ -71,9 +96,7 @@ impl PriorityTasks {
         task: BoxFuture<'static, ()>,
         has_priority: impl Fn() -> bool + Send + Sync + 'static,
     ) -> PriorityTask {
-        // Only the runtime starts a task, because it may never be spawned.
-        let queueing =
-            Queueing { runtime_waker: Waker::noop().clone(), is_woken: false, waiting_since: None };
+        let queueing = Queueing { runtime_waker: None, is_woken: false, waiting_since: None };
         let wakeups = Arc::new(Wakeups(Mutex::new(queueing)));
         let shared = Arc::new(Shared {
             state: Mutex::new(State::Running(task)),
@@ -89,6 +112,11 @@ impl PriorityTasks {
         PriorityTask { shared }
     }
 
+    /// Sets for how long the helper thread goes on while the runtime shows no sign of life.
+    pub(crate) fn set_max_stall(&self, max_stall: Duration) {
+        *self.max_stall.lock() = max_stall;
+    }
+
     /// Starts the helper thread for the current runtime, unless it runs already. It ends with the last
     /// task. While a task is stuck, it calls `on_lag` with the time that the task has waited.
     pub(crate) fn start_thread(
@@ -99,14 +127,28 @@ impl PriorityTasks {
             return Ok(());
         }
         let all = Arc::clone(&self.tasks);
+        let max_stall = Arc::clone(&self.max_stall);
         let runtime = Handle::current();
         let run = move || {
+            IS_HELPER_THREAD.set(true);
+            let mut progress = Progress::new(runtime.clone());
+            let mut woken_at = Instant::now();
             loop {
                 let tasks: Vec<_> = all.lock().iter().filter_map(Weak::upgrade).collect();
                 if tasks.is_empty() {
                     return;
                 }
-                let lag = tasks.into_iter().filter_map(|task| task.poll_if_stuck(&runtime)).max();
+                let delays = progress.sample();
+                let help = if delays.stall >= *max_stall.lock() {
+                    Help::Nothing
+                } else if delays.events.min(woken_at.elapsed()) >= CHECK_INTERVAL {
+                    woken_at = Instant::now();
+                    progress.probe();
+                    Help::WakeAndPoll
+                } else {
+                    Help::PollIfStuck
+                };
+                let lag = tasks.into_iter().filter_map(|task| task.help(help, &runtime)).max();
                 lag.into_iter().for_each(&mut on_lag);
                 thread::park_timeout(if lag.is_some() { POLL_INTERVAL } else { CHECK_INTERVAL });
             }
@@ -115,18 +157,31 @@ impl PriorityTasks {
     }
 }
 
+impl Default for PriorityTasks {
+    fn default() -> Self {
+        // For a lease server that the application spawns itself, whose options the driver does not see.
+        let max_stall = Arc::new(Mutex::new(LeaseOptions::new(&[]).max_stall()));
+        Self { tasks: Arc::default(), has_thread: AtomicBool::new(false), max_stall }
+    }
+}
+
 impl Shared {
-    /// Polls the task if it is stuck and has been woken. Returns for how long it has been stuck.
-    fn poll_if_stuck(&self, runtime: &Handle) -> Option<Duration> {
+    /// Polls the task if it needs that and has been woken. Returns for how long it has been stuck.
+    fn help(&self, help: Help, runtime: &Handle) -> Option<Duration> {
+        if help == Help::WakeAndPoll && (*self.has_priority)() {
+            self.waker.wake_by_ref();
+        }
         let mut queueing = self.wakeups.0.lock();
         if queueing.is_woken {
             queueing.waiting_since.get_or_insert_with(Instant::now);
         }
         let lag = queueing.waiting_since?.elapsed();
-        if lag < CHECK_INTERVAL || !(*self.has_priority)() {
+        let is_stuck = lag >= CHECK_INTERVAL;
+        if !(is_stuck || help == Help::WakeAndPoll) || !(*self.has_priority)() {
             return None;
         }
-        if queueing.is_woken
+        if help != Help::Nothing
+            && queueing.is_woken
             && let Some(mut state) = self.state.try_lock()
         {
             queueing.is_woken = false;
@@ -138,7 +193,7 @@ impl Shared {
                 *state = State::Panicked(panic);
             }
         }
-        Some(lag)
+        is_stuck.then_some(lag)
     }
 }
 
@@ -163,8 +218,10 @@ impl Wake for Wakeups {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let mut queueing = self.0.lock();
-        if !mem::replace(&mut queueing.is_woken, true) {
-            let waker = queueing.runtime_waker.clone();
+        if !queueing.is_woken
+            && let Some(waker) = queueing.runtime_waker.clone()
+        {
+            queueing.is_woken = true;
             drop(queueing);
             waker.wake();
         }
@@ -177,7 +234,7 @@ impl Future for PriorityTask {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Shared { state, wakeups, waker, .. } = &*self.shared;
         let mut queueing = wakeups.0.lock();
-        queueing.runtime_waker.clone_from(cx.waker());
+        queueing.runtime_waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
         queueing.is_woken = false;
         queueing.waiting_since = None;
         drop(queueing);
@@ -198,13 +255,95 @@ impl fmt::Debug for PriorityTasks {
     }
 }
 
+/// Sleeps until a time, or forever. On the helper thread this does not depend on the runtime's timers.
+pub(crate) async fn sleep_until(at: Option<tokio::time::Instant>) {
+    let Some(at) = at else { return pending().await };
+    let mut sleep = pin!(tokio::time::sleep_until(at));
+    poll_fn(|cx| {
+        let polled = sleep.as_mut().poll(cx);
+        or_on_helper_thread(polled, cx, || (tokio::time::Instant::now() >= at).then_some(()))
+    })
+    .await;
+}
+
+/// Returns what tokio has `polled` from a timer or a socket. If that is pending on the helper thread, the runtime
+/// may not have noticed the event yet, so this makes an `attempt` without the runtime.
+#[inline]
+pub(super) fn or_on_helper_thread<T>(
+    polled: Poll<T>,
+    cx: &mut Context<'_>,
+    attempt: impl FnOnce() -> Option<T>,
+) -> Poll<T> {
+    if polled.is_ready() || !IS_HELPER_THREAD.get() {
+        return polled;
+    }
+    // Without a budget, a socket that always has data would keep the thread from the other tasks.
+    let budget = ready!(coop::poll_proceed(cx));
+    attempt().inspect(|_| budget.made_progress()).map_or(Poll::Pending, Poll::Ready)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;
 
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::sync::oneshot;
 
     use super::*;
+    use crate::io::network::tcp::Tcp;
+
+    const DEADLINE: Duration = Duration::from_secs(60);
+
+    /// Starts a priority task and the helper thread. The caller then blocks the runtime's only thread.
+    async fn start(max_stall: Duration, task: impl Future<Output = ()> + Send + 'static) {
+        let tasks = PriorityTasks::default();
+        tasks.set_max_stall(max_stall);
+        tokio::spawn(tasks.add(Box::pin(task), || true));
+        tokio::task::yield_now().await;
+        tasks.start_thread(|_| {}).unwrap();
+    }
+
+    #[tokio::test]
+    async fn the_timers_and_sockets_of_a_priority_task_work_while_its_runtime_is_busy() {
+        // More than the buffers of the sockets hold, so that the writer has to wait too.
+        const BYTES: usize = 8 << 20;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut from = Tcp(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+        let mut to = Tcp(listener.accept().await.unwrap().0);
+        let (report, reports) = mpsc::channel();
+        let task = async move {
+            sleep_until(Some(tokio::time::Instant::now() + CHECK_INTERVAL * 2)).await;
+            let write = async move { to.write_all(&vec![7; BYTES]).await.unwrap() };
+            let mut bytes = Vec::new();
+            let ((), read) = tokio::join!(write, from.read_to_end(&mut bytes));
+            report.send(read.unwrap()).unwrap();
+        };
+        start(DEADLINE, task).await;
+        assert_eq!(reports.recv_timeout(DEADLINE), Ok(BYTES));
+    }
+
+    #[tokio::test]
+    async fn the_helper_thread_falls_silent_while_the_runtime_makes_no_progress() {
+        let (tick, ticks) = mpsc::channel();
+        let task = async move {
+            while tick.send(thread::current().id()).is_ok() {
+                sleep_until(Some(tokio::time::Instant::now() + CHECK_INTERVAL)).await;
+            }
+        };
+        let max_stall = CHECK_INTERVAL * 8;
+        start(max_stall, task).await;
+        let began = Instant::now();
+        while ticks.recv_timeout(max_stall).is_ok() {
+            assert!(began.elapsed() < DEADLINE);
+        }
+        // It helps again after any progress. A loaded machine may need several attempts.
+        let is_helper = |id| id != thread::current().id();
+        while !ticks.recv_timeout(max_stall).is_ok_and(is_helper) {
+            assert!(began.elapsed() < DEADLINE);
+            tokio::task::yield_now().await;
+        }
+    }
 
     #[tokio::test]
     async fn only_a_priority_task_runs_while_its_runtime_is_busy_and_its_panic_is_reported() {
@@ -224,7 +363,7 @@ mod tests {
         tasks.start_thread(|_| {}).unwrap();
         // Dropping the senders wakes both tasks, and `recv_timeout` blocks the runtime's only thread.
         let [ordinary, urgent] = spawned.map(|(_, task)| task);
-        assert_eq!(reports.recv_timeout(Duration::from_secs(60)), Ok(true));
+        assert_eq!(reports.recv_timeout(DEADLINE), Ok(true));
         assert!(urgent.await.unwrap_err().is_panic());
         ordinary.await.unwrap();
     }

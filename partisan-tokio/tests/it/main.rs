@@ -5,6 +5,7 @@ mod addresses;
 mod async_servers;
 mod behaviours;
 mod broadcasts;
+mod busy_runtime;
 mod calls;
 mod cli;
 mod delivery;

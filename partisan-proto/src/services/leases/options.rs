@@ -126,6 +126,13 @@ impl LeaseOptions {
         self.min_length() * 7 / 8
     }
 
+    /// Returns for how long a driver may keep renewing leases while the node's other processes make no progress;
+    /// for drivers. After that the node must fall silent, so that its leases fail over.
+    #[must_use]
+    pub fn max_stall(&self) -> Duration {
+        self.min_length()
+    }
+
     pub(super) const fn of(current: VoterSet) -> Self {
         Self { current, previous: None, is_single_node: false, names: Vec::new() }
     }

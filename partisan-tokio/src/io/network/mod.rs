@@ -9,3 +9,4 @@ pub(crate) mod records;
 pub(crate) mod resolve;
 mod socket;
 pub(crate) mod stream;
+pub(super) mod tcp;

@@ -10,6 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::either::Either;
 
 use super::socket::prepare;
+use super::tcp::Tcp;
 use crate::io::simulated::{SimulatedListener, SimulatedStream};
 
 /// The pause after the first failure to accept. It doubles with each further one.
@@ -35,7 +36,7 @@ impl Stream {
         match self {
             Self::Tcp(stream) => {
                 let (from, to) = stream.split();
-                (Either::Left(from), Either::Left(to))
+                (Either::Left(Tcp(from)), Either::Left(Tcp(to)))
             }
             Self::Simulated(stream) => {
                 let (from, to) = tokio::io::split(stream);
@@ -61,9 +62,9 @@ impl Stream {
     }
 
     /// The socket, for TLS. Simulated connections are never encrypted.
-    pub(in crate::io) fn into_tcp(self) -> io::Result<TcpStream> {
+    pub(in crate::io) fn into_tcp(self) -> io::Result<Tcp> {
         match self {
-            Self::Tcp(stream) => Ok(stream),
+            Self::Tcp(stream) => Ok(Tcp(stream)),
             Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }

@@ -8,7 +8,6 @@ use partisan_proto::wire::Role;
 use partisan_proto::{CloseReason, NodeName};
 use rustls::crypto::CryptoProvider;
 use tokio::io::BufReader;
-use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::config::TlsConfig;
@@ -16,6 +15,7 @@ use super::files::Files;
 use super::identity::Identity;
 use super::validity::Session;
 use crate::io::network::stream::Stream;
+use crate::io::network::tcp::Tcp;
 use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use crate::types::watch;
@@ -25,7 +25,7 @@ use crate::types::watch;
 const READ_CHUNK: usize = 32 << 10;
 
 /// An encrypted connection.
-pub(crate) type Encrypted = TlsStream<BufReader<TcpStream>>;
+pub(crate) type Encrypted = TlsStream<BufReader<Tcp>>;
 
 /// Turns the connections of a node to TLS.
 pub(crate) struct Tls {

@@ -1,0 +1,70 @@
+//! Watches from another thread whether a tokio runtime polls its timers and sockets, and whether it runs at all.
+//!
+//! A busy worker polls timers and sockets once in 61 tasks (`event_interval`), and publishes its metrics at the
+//! same moment. With long tasks that is rarer than the renewal of a lease, so it cannot be the only sign of life.
+//! The other sign is a task that leaves the global queue, which a busy worker checks once in 31 tasks on a
+//! current-thread runtime. A multi-thread runtime tunes that interval, down to 2 once it has seen long tasks.
+//! Tokio shows nothing between these moments.
+
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Handle;
+
+/// Samples the metrics of a runtime. It leaves a runtime alone that keeps up.
+#[derive(Debug)]
+pub(super) struct Progress {
+    runtime: Handle,
+    /// The busy time that all workers had published at the last sample.
+    busy: Duration,
+    /// The length of the global queue after the last sample.
+    queued: usize,
+    /// When timers and sockets were last seen to be polled.
+    polled_at: Instant,
+    /// When the runtime last showed any sign of life.
+    advanced_at: Instant,
+}
+
+/// For how long a runtime has not done its work.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Delays {
+    /// The time since it polled its timers and sockets.
+    pub(super) events: Duration,
+    /// The time since its last sign of life.
+    pub(super) stall: Duration,
+}
+
+impl Progress {
+    pub(super) fn new(runtime: Handle) -> Self {
+        let now = Instant::now();
+        Self { runtime, busy: Duration::ZERO, queued: 0, polled_at: now, advanced_at: now }
+    }
+
+    pub(super) fn sample(&mut self) -> Delays {
+        let now = Instant::now();
+        let metrics = self.runtime.metrics();
+        let mut workers = 0..metrics.num_workers();
+        let busy = workers.clone().map(|it| metrics.worker_total_busy_duration(it)).sum();
+        // An odd count means that the worker is parked. All must be, because a worker that wakes up for a long
+        // task may leave the timers and sockets to nobody.
+        let is_idle = workers.all(|it| metrics.worker_park_unpark_count(it) % 2 == 1);
+        let has_polled = is_idle || busy != self.busy;
+        let queued = metrics.global_queue_depth();
+        if has_polled {
+            self.polled_at = now;
+        }
+        if has_polled || queued < self.queued {
+            self.advanced_at = now;
+        }
+        self.busy = busy;
+        self.queued = queued;
+        Delays { events: now - self.polled_at, stall: now - self.advanced_at }
+    }
+
+    /// Makes sure that the global queue has a task, so that a later sample can see the runtime take one.
+    pub(super) fn probe(&mut self) {
+        if self.queued == 0 {
+            self.runtime.spawn(async {});
+            self.queued = 1;
+        }
+    }
+}
