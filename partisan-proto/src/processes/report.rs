@@ -163,8 +163,8 @@ pub enum Report {
         /// How many were killed since the last such report. Their final writes may be lost.
         servers: usize,
     },
-    /// Keyed servers get more work than their threads or their database can do, and shed load. One report
-    /// stands for ten seconds.
+    /// Keyed servers get more work than their threads or their database can do, and an automatic limit
+    /// sheds load. One report stands for ten seconds.
     KeysOverloaded {
         /// The kind of the servers.
         kind: String,
@@ -172,6 +172,19 @@ pub enum Report {
         waiting: usize,
         /// Whether handlers block their threads for so long that the runtime would lag.
         are_threads_busy: bool,
+    },
+    /// Keyed servers get more work than their stated limit admits, and shed load. One report stands for
+    /// ten seconds.
+    #[non_exhaustive]
+    KeysAtLimit {
+        /// The kind of the servers.
+        kind: String,
+        /// The name of the pool, if several kinds share the limit.
+        pool: Option<String>,
+        /// How many starts and handlers may run at once.
+        limit: usize,
+        /// How many wait for admission.
+        waiting: usize,
     },
     /// A node stops before it could restart all keys that had a timer set.
     TimersDropped {
@@ -214,6 +227,7 @@ impl Report {
             | Self::OutputFailed { .. }
             | Self::KeyHangs { .. }
             | Self::KeysOverloaded { .. }
+            | Self::KeysAtLimit { .. }
             | Self::TimersDropped { .. }
             | Self::ShardWaits { .. } => Severity::Warning,
             Self::ChildEnded { reason, .. } if reason.is_orderly() => Severity::Warning,
@@ -242,6 +256,7 @@ impl Report {
             Self::KeyHangs { .. } => "key_hangs",
             Self::KeysKilled { .. } => "keys_killed",
             Self::KeysOverloaded { .. } => "keys_overloaded",
+            Self::KeysAtLimit { .. } => "keys_at_limit",
             Self::TimersDropped { .. } => "timers_dropped",
             Self::ShardMoved { .. } => "shard_moved",
             Self::ShardWaits { .. } => "shard_waits",
@@ -262,6 +277,7 @@ impl Report {
             | Self::KeyHangs { kind, .. }
             | Self::KeysKilled { kind, .. }
             | Self::KeysOverloaded { kind, .. }
+            | Self::KeysAtLimit { kind, .. }
             | Self::TimersDropped { kind, .. }
             | Self::ShardMoved { kind, .. }
             | Self::ShardWaits { kind, .. } => Some(kind),
@@ -301,9 +317,19 @@ impl Report {
             Self::KeysOverloaded { kind, waiting, are_threads_busy } => {
                 let cause = match are_threads_busy {
                     true => "they block their threads; add threads, or use `spawn_blocking`",
-                    false => "what they await is saturated, such as a database",
+                    false => {
+                        "an automatic limit is at work, because their calls were timing out; if they \
+                         share a database, state its limit with `KeyedOptions::max_concurrency`"
+                    }
                 };
                 write!(f, "`{kind}` sheds load while {waiting} starts and handlers wait: {cause}")
+            }
+            Self::KeysAtLimit { kind, pool, limit, waiting } => {
+                write!(f, "`{kind}` sheds load while {waiting} starts and handlers wait: ")?;
+                match pool {
+                    Some(pool) => write!(f, "the pool {pool:?} is at its stated limit of {limit}"),
+                    None => write!(f, "it is at its stated limit of {limit}"),
+                }
             }
             Self::TimersDropped { kind, keys } => write!(
                 f,
@@ -384,6 +410,7 @@ impl fmt::Display for Report {
             | Self::KeyHangs { .. }
             | Self::KeysKilled { .. }
             | Self::KeysOverloaded { .. }
+            | Self::KeysAtLimit { .. }
             | Self::TimersDropped { .. }
             | Self::ShardMoved { .. }
             | Self::ShardWaits { .. } => self.fmt_keyed(f),

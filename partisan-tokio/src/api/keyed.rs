@@ -316,6 +316,7 @@ fn spawn_router<'a>(
     let guards = Arc::downgrade(&node.driver.ready_guards);
     let router = router.standby_until(move || guards.strong_count() <= 1);
     let router = router.not_counting(node.driver.own.id);
+    let router = router.sharing_limits(&node.driver.keyed_limits);
     let counts = router.counts();
     let spawn = SpawnOptions::default().name(options.router_name().clone()).trap_exit();
     let router = node.spawn_actor_with(spawn, router.sharing(locations.clone()));

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use partisan_proto::built_in::Tags;
 use partisan_proto::driver::services::RttEstimator;
 use partisan_proto::interface::HeldSenders;
 use partisan_proto::processes::host::ReportLimit;
+use partisan_proto::processes::keyed::SharedLimits;
 use partisan_proto::readiness::Readiness;
 use partisan_proto::{
     CloseReason, Config, Counters, Instance, Instant, NodeId, NodeName, Notification, ProcessId,
@@ -173,6 +175,8 @@ pub(crate) struct Driver {
     pub(crate) readiness: Mutex<Readiness>,
     /// Each [`ReadyGuard`](crate::ReadyGuard) holds a clone.
     pub(crate) ready_guards: Arc<()>,
+    /// The stated limits that kinds of keyed servers share.
+    pub(crate) keyed_limits: AssertUnwindSafe<SharedLimits>,
     pub(crate) recovered: Option<Recovered>,
     pub(crate) names: Names,
     pub(crate) erlang: ErlangConnections,
@@ -246,6 +250,7 @@ impl Driver {
             traffic: Arc::default(),
             readiness: Mutex::new(readiness),
             ready_guards: Arc::default(),
+            keyed_limits: AssertUnwindSafe::default(),
             recovered,
             names: Names::of(&core.members()),
             erlang: ErlangConnections::default(),

@@ -17,6 +17,7 @@ mod guests;
 mod hostile;
 mod idle;
 mod keyed;
+mod keyed_limits;
 mod leases;
 mod life;
 mod managers;

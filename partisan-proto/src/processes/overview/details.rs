@@ -29,6 +29,21 @@ pub struct KeyedDetails {
     pub vote_waits: usize,
     /// The servers that crashed, failed to start or were killed.
     pub crashes: usize,
+    /// What admission control has shed. `None` in the overview of another node.
+    #[serde(skip)]
+    pub shed: Option<ShedCounts>,
+}
+
+/// How many requests and starts each limit of admission control has shed on one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShedCounts {
+    /// By a [stated limit](crate::processes::keyed::KeyedOptions::max_concurrency).
+    pub stated: usize,
+    /// By the automatic limit of a method.
+    pub automatic: usize,
+    /// Because handlers blocked all threads.
+    pub threads: usize,
 }
 
 /// The problems, and the details of each kind of keyed servers.

@@ -27,7 +27,7 @@ mod services;
 mod tests;
 
 pub use calls::{CallStats, FailingKey, KeyedCalls, SlowKey};
-pub use details::KeyedDetails;
+pub use details::{KeyedDetails, ShedCounts};
 pub use mailboxes::{Mailbox, Mailboxes, Receiver, Total};
 pub(crate) use services::Losses;
 pub use services::{Group, Groups, Keyed, Leases, Loss, Role, Router, Topic, Topics, Voter};

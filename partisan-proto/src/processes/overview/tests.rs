@@ -165,8 +165,14 @@ fn an_overview_keeps_its_encoding() {
 fn details_follow_only_for_a_node_that_asks_for_them() {
     let (old, mut new) = (troubled(), troubled());
     new.problems.push("p".into());
-    new.keyed[0].details =
-        Some(KeyedDetails { is_drained: true, moving: 2, moves: 3, vote_waits: 4, crashes: 5 });
+    new.keyed[0].details = Some(KeyedDetails {
+        is_drained: true,
+        moving: 2,
+        moves: 3,
+        vote_waits: 4,
+        crashes: 5,
+        shed: None,
+    });
     let (short, full) = (new.write(OVERVIEW).unwrap(), new.write(FULL_OVERVIEW).unwrap());
     assert_eq!(short, write_whole(&old).unwrap());
     let of_0_1_3 = [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat();

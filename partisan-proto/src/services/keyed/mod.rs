@@ -88,8 +88,9 @@
 //! The router caches the server in its [`Locations`], so later calls take only the last step. A
 //! driver may share that cache, and call the server without the router.
 //!
-//! **Admission control.** The servers of a kind share a database and a few threads. So each host limits how
-//! many of them start, work and stop at once, and adapts those limits to their latency.
+//! **Admission control.** The servers of a kind often share a database. Each host paces their stops, and
+//! limits their starts and handlers: to a [stated limit](KeyedOptions::max_concurrency), or
+//! [automatically](KeyedOptions::automatic_limits) once an overload has made all calls of a method fail.
 //!
 //! **There are no casts.** A location may be out of date, and only the answer to a call tells the
 //! caller so. A cast to a server that has stopped would be lost silently. So every request costs a
@@ -121,6 +122,7 @@ mod standing;
 mod tests;
 mod work;
 
+pub use admission::SharedLimits;
 pub(super) use declaration::DECLARATION;
 pub use error::KeyedError;
 pub(crate) use host_list::HOST_HANDLER;
@@ -181,6 +183,10 @@ pub struct KeyedOptions {
     grace: Duration,
     hang_limit: Option<Duration>,
     restarts_for_timers: bool,
+    max_concurrency: Option<usize>,
+    /// The name under which kinds share `max_concurrency`.
+    pool: Option<String>,
+    has_automatic_limits: bool,
     clocks: ReadClocks,
 }
 
@@ -277,6 +283,9 @@ impl KeyedOptions {
             grace: STOP_TIMEOUT,
             hang_limit: None,
             restarts_for_timers: false,
+            max_concurrency: None,
+            pool: None,
+            has_automatic_limits: true,
             clocks: ReadClocks::default(),
         };
         options.lease_name(ShardId::MAX)?;
@@ -299,7 +308,8 @@ impl KeyedOptions {
     /// When the node stops or leaves, all servers share one grace period, counted from the start of
     /// the shutdown. So it must cover the final writes of all of them. In other cases servers stop
     /// a few at a time, and each has its own grace period. It begins at the server's turn to stop,
-    /// or when the last caller of a running request stops waiting.
+    /// or when the last caller of a running request stops waiting. It is extended while the server's
+    /// final write may be queueing behind those of others, at most to a hundred times its length.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace.max(Duration::from_millis(10));
@@ -326,6 +336,69 @@ impl KeyedOptions {
     #[must_use]
     pub const fn hang_limit(mut self, limit: Duration) -> Self {
         self.hang_limit = Some(limit);
+        self
+    }
+
+    /// Limits how many starts and handlers of this kind run at once on each host, at least one. If
+    /// they use a connection pool, give its size.
+    ///
+    /// The excess of each method waits in the order of arrival, so a burst that drains in time loses nothing. Once
+    /// a caller has waited in vain, the newest requests go first, and the others fail with
+    /// [`Overloaded`](crate::types::Failure::Overloaded) after 1/32 of their timeout. A call whose
+    /// server waits to start fails with [`KeyedError::Starting`] at its timeout.
+    ///
+    /// A handler counts until it ends, even after its caller has gone. So give queries a timeout.
+    ///
+    /// Three kinds of work do not count:
+    /// - A call that a handler or `before_start` makes to another key, and the start that it causes.
+    ///   These run in the place of their caller, so they cannot deadlock. Limit the calling kind too.
+    /// - Methods that have never awaited anything, such as reads from memory.
+    /// - `terminate`. Stops are paced separately, and keep to the part of the limit that is spare.
+    ///
+    /// A call from a spawned task does count, so all running handlers may be waiting for calls that
+    /// are queued. If no start or handler has begun or ended for half a second, a method that has none
+    /// running therefore gets one beyond the limit. That does not help a method that calls itself
+    /// through tasks: use `join_all` for that.
+    ///
+    /// ```
+    /// use partisan_proto::processes::keyed::KeyedOptions;
+    ///
+    /// let accounts = KeyedOptions::new("accounts")?.max_concurrency(10);
+    /// # Ok::<_, partisan_proto::types::NameError>(())
+    /// ```
+    #[doc(alias("bulkhead", "concurrency_limit"))]
+    #[must_use]
+    pub fn max_concurrency(mut self, limit: usize) -> Self {
+        self.max_concurrency = Some(limit.max(1));
+        self.pool = None;
+        self
+    }
+
+    /// As [`KeyedOptions::max_concurrency`], but all kinds that name the same `pool` share the limit
+    /// on each host. If they state different limits, the lowest applies.
+    ///
+    /// Without the tokio driver, also call [`KeyRouter::sharing_limits`].
+    ///
+    /// ```
+    /// use partisan_proto::processes::keyed::KeyedOptions;
+    ///
+    /// let accounts = KeyedOptions::new("accounts")?.shared_concurrency("postgres", 10);
+    /// let orders = KeyedOptions::new("orders")?.shared_concurrency("postgres", 10);
+    /// # Ok::<_, partisan_proto::types::NameError>(())
+    /// ```
+    #[must_use]
+    pub fn shared_concurrency(self, pool: &str, limit: usize) -> Self {
+        Self { pool: Some(pool.into()), ..self.max_concurrency(limit) }
+    }
+
+    /// Turns the automatic limits on starts and handlers on or off. They are on by default.
+    ///
+    /// A host limits a method, or the starts of a kind, once their callers time out and none of them
+    /// succeeds any more. It also delays handlers that block all threads. With `false` it does neither.
+    /// A stated limit still applies, and stops are still paced.
+    #[must_use]
+    pub const fn automatic_limits(mut self, are_on: bool) -> Self {
+        self.has_automatic_limits = are_on;
         self
     }
 

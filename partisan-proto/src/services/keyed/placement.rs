@@ -119,7 +119,7 @@ impl Placement {
         if !mem::replace(&mut self.is_leaving, true)
             && let Some(kind) = &self.kind
         {
-            kind.admission.set_shutdown(true);
+            kind.admission.set_shutdown(cx.now(), Some(kind.counts.servers()));
             self.serves_until = Some(cx.now() + kind.options.serving_time());
             self.shards.values().for_each(|shard| cx.exit(*shard, ExitReason::Shutdown));
         }
@@ -127,11 +127,11 @@ impl Placement {
 
     /// Resets the shutdown state after the node has left its cluster, because it may join again. It
     /// becomes a host once it reaches a quorum of voters.
-    pub(super) fn on_left(&mut self) {
+    pub(super) fn on_left(&mut self, now: Instant) {
         self.is_leaving = false;
         self.serves_until = None;
         self.standing = Standing::default();
-        self.kind.iter().for_each(|kind| kind.admission.set_shutdown(false));
+        self.kind.iter().for_each(|kind| kind.admission.set_shutdown(now, None));
     }
 
     /// Returns the process to ask first about a shard.

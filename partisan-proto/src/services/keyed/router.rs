@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem;
 
-use super::admission::Admission;
+use super::admission::{Admission, SharedLimits};
 use super::agenda::Alarm;
 use super::local::{RESTART, as_nested};
 use super::messages::{HostRequest, Question, Request, answer, unpack_error};
@@ -24,7 +24,7 @@ use crate::interface::Signal;
 use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::description::Description;
 use crate::processes::host::Notice;
-use crate::processes::overview::{self, KeyedDetails, Overview};
+use crate::processes::overview::{self, KeyedDetails, Overview, ShedCounts};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{Duration, ExitReason, Failure, Instant, ProcessId, ReplyTo};
 
@@ -66,7 +66,7 @@ pub struct KeyRouter {
     /// The counts of killed servers and of shed requests at the last check, so that only increases
     /// are reported.
     reported_kills: usize,
-    reported_shed: usize,
+    reported_shed: ShedCounts,
     next_overload_report: Instant,
     alarm: Alarm,
 }
@@ -79,7 +79,7 @@ impl KeyRouter {
             Box::<Behaviour<E>>::new(create(activation).into()) as Box<dyn Hosted>
         });
         let describe = Description::of_protocol::<E::Protocol>;
-        let admission = Admission::new(&options);
+        let admission = Admission::new(&options, &SharedLimits::default());
         let kind = Kind { options, counts: router.counts(), admission, create, describe };
         Self { kind: Some(Arc::new(kind)), ..router }
     }
@@ -101,7 +101,7 @@ impl KeyRouter {
             drains: VecDeque::new(),
             restarts: Restarts::default(),
             reported_kills: 0,
-            reported_shed: 0,
+            reported_shed: ShedCounts::default(),
             next_overload_report: Instant::ZERO,
             alarm: Alarm::default(),
         }
@@ -111,6 +111,17 @@ impl KeyRouter {
     #[must_use]
     pub fn sharing(mut self, locations: impl SharedLocations + 'static) -> Self {
         self.requests.locations = Box::new(locations);
+        self
+    }
+
+    /// Lets this kind share a limit with the other kinds on its node that name the same
+    /// [pool](KeyedOptions::shared_concurrency). Give all routers of one node the same `limits`.
+    /// Without this, each kind has the whole limit to itself.
+    #[must_use]
+    pub fn sharing_limits(mut self, limits: &SharedLimits) -> Self {
+        if let Some(kind) = self.kind.as_mut().and_then(Arc::get_mut) {
+            kind.admission = Admission::new(&kind.options, limits);
+        }
         self
     }
 
@@ -211,7 +222,7 @@ impl KeyRouter {
             placement.leave(cx);
             self.notice = Some((notice, cx.now()));
         } else if self.ending_since.is_none() {
-            placement.on_left();
+            placement.on_left(cx.now());
             self.notice = None;
         }
     }
@@ -257,17 +268,26 @@ impl KeyRouter {
     /// Drives the timers of admission control, and reports load shedding at a limited rate.
     fn poll_admission(&mut self, cx: &mut ActorContext<'_>) {
         let Some(admission) = self.kind.as_ref().map(|kind| &kind.admission) else { return };
-        let Some(next_poll) = admission.poll(cx) else { return };
-        self.alarm.is_due(cx, next_poll);
-        let shed = self.counts.shed();
-        if mem::replace(&mut self.reported_shed, shed) != shed
-            && self.next_overload_report <= cx.now()
-        {
-            self.next_overload_report = cx.now() + Duration::from_secs(REPORT_INTERVAL as u64);
-            let (waiting, are_threads_busy) = admission.backlog();
-            let kind = self.options.kind().into();
-            cx.report(Report::KeysOverloaded { kind, waiting, are_threads_busy });
+        if let Some(next_poll) = admission.poll(cx) {
+            self.alarm.is_due(cx, next_poll);
         }
+        let shed = self.counts.shed_by_limit();
+        let before = mem::replace(&mut self.reported_shed, shed);
+        if before == shed || cx.now() < self.next_overload_report {
+            return;
+        }
+        self.next_overload_report = cx.now() + Duration::from_secs(REPORT_INTERVAL as u64);
+        let kind = self.options.kind().into();
+        let (waiting, limit) = admission.backlog();
+        cx.report(match limit.filter(|_| shed.stated != before.stated) {
+            Some(limit) => {
+                Report::KeysAtLimit { kind, pool: self.options.pool.clone(), limit, waiting }
+            }
+            None => {
+                let are_threads_busy = shed.threads != before.threads;
+                Report::KeysOverloaded { kind, waiting, are_threads_busy }
+            }
+        });
     }
 
     /// Reports how many servers were killed since the last report. Deferred during a handover, so
@@ -355,6 +375,7 @@ impl Actor for KeyRouter {
                 moves: self.counts.moves(),
                 vote_waits: self.counts.vote_waits(),
                 crashes: self.counts.crashes(),
+                shed: Some(self.counts.shed_by_limit()),
             }),
         };
         self.requests.stats.add_to(now, &mut keyed);

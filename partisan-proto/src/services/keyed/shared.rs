@@ -11,12 +11,13 @@ use core::fmt;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use core::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
 
-use super::admission::Admission;
+use super::admission::{Admission, Limit};
 use super::error::undecodable;
 use super::{Activation, KeyedError, KeyedOptions, ShardId, StopCause};
 use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::call::CallClass;
 use crate::processes::description::Description;
+use crate::processes::overview::ShedCounts;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::services::leases::Offset;
 use crate::types::{Duration, Instant, NodeId, ReplyTo};
@@ -44,7 +45,8 @@ struct Totals {
     is_alone: AtomicBool,
     crashes: AtomicUsize,
     killed: AtomicUsize,
-    shed: AtomicUsize,
+    /// Indexed by [`Limit`].
+    shed: [AtomicUsize; 3],
     /// The earliest time, in seconds, of the next [`Report::ShardWaits`].
     next_wait_report: AtomicUsize,
 }
@@ -203,7 +205,14 @@ impl KeyedCounts {
     /// the servers together overloaded their threads or their database.
     #[must_use]
     pub fn shed(&self) -> usize {
-        self.totals.shed.load(Relaxed)
+        self.totals.shed.iter().map(|count| count.load(Relaxed)).fold(0, usize::wrapping_add)
+    }
+
+    /// Returns how many of the [shed](Self::shed) requests and starts each limit has held back.
+    #[must_use]
+    pub fn shed_by_limit(&self) -> ShedCounts {
+        let [stated, automatic, threads] = self.totals.shed.each_ref().map(|it| it.load(Relaxed));
+        ShedCounts { stated, automatic, threads }
     }
 
     /// Whether no other host could take a shard.
@@ -233,8 +242,8 @@ impl KeyedCounts {
         self.totals.killed.fetch_add(usize::from(is_after_grace), Relaxed);
     }
 
-    pub(super) fn note_shed(&self) {
-        self.totals.shed.fetch_add(1, Relaxed);
+    pub(super) fn note_shed(&self, limit: Limit) {
+        self.totals.shed[limit as usize].fetch_add(1, Relaxed);
     }
 
     /// Counts a wait for votes. The report is rate-limited across all shards, because each retries

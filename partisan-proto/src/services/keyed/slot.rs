@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::KeyedError;
-use super::admission::Ticket;
+use super::admission::{Outcome, Ticket};
 use super::messages::{Found, QUESTION_TIMEOUT, answer};
+use super::shard::EXPLAIN_AFTER;
 use super::shared::Activity;
 use crate::processes::ActorContext;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo, TraceParent};
@@ -29,8 +30,8 @@ pub(super) struct Slot {
     pub(super) is_evicted: bool,
     /// The routers that wait for this server to accept requests, or to exit so that its successor can start.
     pub(super) waiters: Waiters,
-    /// When a router last learned of the server.
-    located_at: Instant,
+    /// When a router last learned of the server, or asked for it while it was starting.
+    pub(super) located_at: Instant,
     /// The admission ticket of its start or stop. A running server has one only while its stop is queued.
     pub(super) ticket: Option<Ticket>,
 }
@@ -108,6 +109,22 @@ impl Slot {
             _ => return None,
         };
         Some(ExitReason::from_text(text))
+    }
+
+    /// Ends the start or the stop that holds the ticket.
+    pub(super) fn finish_job(&mut self, cx: &mut ActorContext<'_>) {
+        let Some(ticket) = self.ticket.take() else { return };
+        let is_late = match self.state {
+            // It has reached the timeout for starts.
+            State::Starting if cx.now() >= self.due => true,
+            // A router that still has a caller asks again after each `EXPLAIN_AFTER`.
+            State::Starting => {
+                self.waiters.is_empty() && cx.now().since(self.located_at) > 2 * EXPLAIN_AFTER
+            }
+            state => state == State::Aborted,
+        };
+        let timeout = self.located_at.since(ticket.since()) + EXPLAIN_AFTER;
+        ticket.finish(cx, if is_late { Outcome::Late { timeout } } else { Outcome::InTime });
     }
 
     /// Whether a caller waits for the start of the server, or for a request that it has begun.

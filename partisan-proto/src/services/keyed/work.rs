@@ -23,10 +23,10 @@ pub(super) struct Work {
 
 /// A request that waits for its handler.
 #[derive(Clone, Copy, Debug)]
-struct Queued {
-    request: ReplyTo,
-    arrived: Instant,
-    is_nested: bool,
+pub(super) struct Queued {
+    pub(super) request: ReplyTo,
+    pub(super) arrived: Instant,
+    pub(super) is_nested: bool,
 }
 
 /// An async handler that is suspended at an `await`.
@@ -70,21 +70,21 @@ impl Work {
     /// Updates the state after the server has handled an input. `deferred` is the number of requests that it
     /// still has queued, so all older ones have begun. `handler` identifies its suspended handler.
     ///
-    /// Returns the last request that has just begun and is still unanswered, and whether it is nested.
+    /// Returns the last request that has just begun and is still unanswered.
     #[inline]
     pub(super) fn on_step(
         &mut self,
         now: Instant,
         deferred: usize,
         handler: Option<u64>,
-    ) -> Option<(ReplyTo, bool)> {
+    ) -> Option<Queued> {
         let mut last_begun = None;
         while self.queued.len() > deferred
-            && let Some(Queued { request, is_nested, .. }) = self.queued.pop_front()
+            && let Some(queued) = self.queued.pop_front()
         {
-            last_begun = Some((request, is_nested));
-            self.begun.insert(request, now);
-            self.by_age.insert((now, request));
+            last_begun = Some(queued);
+            self.begun.insert(queued.request, now);
+            self.by_age.insert((now, queued.request));
         }
         if self.handler.map(|handler| handler.number) != handler {
             self.handler =

@@ -16,6 +16,7 @@ pub(crate) fn sums(overview: &Overview) -> Vec<Metric> {
     all.extend(overview.topics.iter().flat_map(topics));
     all.extend(overview.leases.iter().flat_map(|it| leases(it, &overview.problems)));
     let keyed = keyed(&overview.keyed).into_iter().chain(details(&overview.keyed));
+    let keyed = keyed.chain([shed(&overview.keyed)]);
     all.extend(keyed.filter(|metric| !metric.values.is_empty()));
     all
 }
@@ -146,6 +147,23 @@ fn keyed(kinds: &[Keyed]) -> [Metric; 7] {
             it.calls.as_ref().map_or(0.0, |calls| calls.canceled as f64)
         }),
     ]
+}
+
+fn shed(kinds: &[Keyed]) -> Metric {
+    let kinds = kinds.iter().filter_map(|keyed| Some((&keyed.kind, keyed.details?.shed?)));
+    let values = kinds.flat_map(|(kind, shed)| {
+        let limits =
+            [("stated", shed.stated), ("automatic", shed.automatic), ("threads", shed.threads)];
+        limits.map(|(limit, count)| {
+            (vec![("kind", Cow::Owned(kind.clone())), ("limit", limit.into())], count as f64)
+        })
+    });
+    Metric::new(
+        Kind::Counter,
+        "keyed_shed",
+        "Requests and starts that were shed.",
+        values.collect(),
+    )
 }
 
 fn details(kinds: &[Keyed]) -> [Metric; 5] {

@@ -9,7 +9,8 @@ use futures_util::{StreamExt, stream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::service::{Request, Service, key, scatter};
+use super::service::{Request, Service, key};
+use super::store::scatter;
 use crate::support::{SECOND, ms, pass};
 
 /// How callers behave.
@@ -26,6 +27,7 @@ pub(super) struct Callers {
 pub(super) struct Calls(Vec<Call>);
 
 struct Call {
+    account: u64,
     began: Duration,
     ended: Duration,
     outcome: Result<(), String>,
@@ -58,10 +60,12 @@ impl Callers {
             calls.spawn(async move {
                 let began = start.elapsed();
                 let outcome = self.call(&service, account, &request).await;
-                Call { began, ended: start.elapsed(), outcome }
+                Call { account, began, ended: start.elapsed(), outcome }
             });
         }
-        Calls(calls.join_all().await)
+        let mut calls = calls.join_all().await;
+        calls.sort_by_key(|call| (call.began, call.account));
+        Calls(calls)
     }
 
     /// Calls each account once, `concurrency` at a time.
@@ -76,7 +80,7 @@ impl Callers {
         let calls = stream::iter(accounts).map(async |account| {
             let began = start.elapsed();
             let outcome = self.call(service, account, &request).await;
-            Call { began, ended: start.elapsed(), outcome }
+            Call { account, began, ended: start.elapsed(), outcome }
         });
         Calls(calls.buffer_unordered(concurrency as usize).collect().await)
     }
@@ -93,7 +97,7 @@ impl Callers {
             let call = accounts.call_with(&key, request, self.timeout);
             let error = match timeout(self.cancel_after, call).await {
                 Ok(Ok(true)) => return Ok(()),
-                Ok(Ok(false)) => "the nested call failed".into(),
+                Ok(Ok(false)) => "the handler failed".into(),
                 Ok(Err(error)) => format!("{error:?}"),
                 Err(_) => "canceled".into(),
             };
@@ -115,6 +119,26 @@ impl Calls {
     pub(super) fn after(mut self, time: Duration) -> Self {
         self.0.retain(|call| call.began >= time);
         self
+    }
+
+    /// Keeps the calls to these accounts.
+    pub(super) fn to(mut self, is_kept: impl Fn(u64) -> bool) -> Self {
+        self.0.retain(|call| is_kept(call.account));
+        self
+    }
+
+    /// Keeps the calls that have succeeded within `max` in `reference`, a run with the same calls.
+    pub(super) fn quick_in(self, reference: &Self, max: Duration) -> Self {
+        let is_quick = |(call, other): &(Call, &Call)| {
+            assert_eq!((call.account, call.began), (other.account, other.began));
+            other.outcome.is_ok() && other.ended - other.began < max
+        };
+        Self(self.0.into_iter().zip(&reference.0).filter(is_quick).map(|(call, _)| call).collect())
+    }
+
+    /// The longest time that a call has taken, whether it has succeeded or failed.
+    pub(super) fn max_latency(&self) -> Duration {
+        self.0.iter().map(|call| call.ended - call.began).max().unwrap_or_default()
     }
 
     /// Describes the failures, if there are any.

@@ -1,15 +1,18 @@
 //! A workload with the shape of a production service: thousands of keys that share a slow database.
 //!
 //! Servers load at their start, save at their end, set timers and call each other. The seed draws
-//! the size, the database and the habits of the callers. A run passes through a cold start, a load
-//! spike, a join, a drain, a shutdown and idleness, without any injected fault. It demands:
+//! the size, the database, the habits of the callers, and whether the service states its limit. A run
+//! passes through a cold start, a load spike, a join, a drain, a shutdown and idleness, without any
+//! injected fault. It demands:
 //!
 //! - No confirmed write is lost, except by a kill at the deadline of a shutdown, which is counted.
 //! - Below capacity no call fails, and every timer fires.
-//! - At three times the capacity, 0.8 of the capacity is answered in time, and calls succeed again
-//!   one timeout after the spike.
+//! - At three times the capacity, 0.9 of the capacity is answered in time under a stated limit.
+//!   Under the automatic limit it is 0.7, from [`DRAIN_TIME`] on.
+//! - Calls succeed again one timeout after the spike.
 //!
-//! Every fifth seed has 10,000 keys, but only with `PARTISAN_TESTS=long`. `scenes` has one test for each rule.
+//! Every fifth seed has 10,000 keys, but only with `PARTISAN_TESTS=long`. `uneven` is the same service on
+//! stores that differ, and `scenes` has one test for each rule.
 //!
 //! ```sh
 //! PARTISAN_TESTS=long PARTISAN_SIM_SEEDS=0..50 \
@@ -19,6 +22,8 @@
 mod load;
 mod scenes;
 mod service;
+mod store;
+mod uneven;
 
 use std::time::Duration;
 
@@ -28,36 +33,45 @@ use partisan_sim::tier;
 use tokio::join;
 
 use self::load::{Callers, Calls};
-use self::service::{Request, Service, Shape, scatter};
+use self::service::{Request, Service, Shape};
+use self::store::{Draws, Spread, Store, scatter};
 use crate::ledger::{self, Ledger};
 use crate::support::{SECOND, ms, name, pass, range};
+
+/// The seconds from the start of a spike until the work that was admitted before the automatic
+/// limit has drained: six timeouts.
+const DRAIN_TIME: u32 = 30;
 
 /// The service of one run, and what its seed has drawn.
 struct Run {
     service: Service,
     /// Whether the grace covers all final writes of a host, as the manual advises.
     is_grace_sized: bool,
+    has_stated_limit: bool,
     spike_callers: Callers,
     ledger: Ledger,
 }
 
 impl Run {
     async fn start(simulation: &Simulation, ledger: Ledger) -> Self {
-        let mut draws = (0..).map(|number| scatter(simulation.seed() * 100 + number) as usize);
-        let mut pick = |choices: &[u64]| choices[draws.next().unwrap() % choices.len()];
+        let mut draws = Draws::new(simulation.seed());
+        let mut pick = |choices: &[u64]| draws.pick(choices);
         let keys = if simulation.seed() % 5 == 4 { 10_000 } else { pick(&[500, 1_000, 3_000]) };
         let keys = tier::pick(100, keys);
         // A spike must find enough free keys to overload the database.
         let capacity = pick(&[50, 100, 200, 500, 1_000, 5_000]).min(keys / 2);
         let query = pick(&[20, 20, 40, 100, 200]);
+        let spread = Spread::Uniform(ms(query * pick(&[0, 1, 2]) / 4));
+        let store = Store { spread, ..Store::pooled(capacity * query / 1_000, ms(query)) };
         let mut shape = Shape {
             hosts: pick(&[3, 3, 4, 6]) as usize,
-            connections: capacity * query / 1_000,
-            query: ms(query),
-            jitter: ms(query * pick(&[0, 1, 2]) / 4),
             latency: ms(pick(&[1, 1, 5, 25])),
-            ..Shape::with_keys(keys)
+            ..Shape::new(keys, store)
         };
+        let has_stated_limit = pick(&[0, 1]) == 1;
+        if has_stated_limit {
+            shape = shape.with_stated_limit();
+        }
         let time_for_all = ms(1_000 * keys / capacity);
         let is_grace_sized = pick(&[0, 1]) == 1;
         let grace = STOP_TIMEOUT + if is_grace_sized { time_for_all } else { Duration::ZERO };
@@ -69,7 +83,7 @@ impl Run {
             ..Callers::DEFAULT
         };
         let service = Service::start(simulation, shape).await;
-        Self { service, is_grace_sized, spike_callers, ledger }
+        Self { service, is_grace_sized, has_stated_limit, spike_callers, ledger }
     }
 
     fn check_writes(&self, promise: &'static str, excused: usize) {
@@ -84,7 +98,7 @@ impl Run {
         let choose = |random| match scatter(random) % 4 {
             // Only the lower half calls the upper half, because a cycle would wait for itself.
             0 => (random % half, Request::Forward(half + scatter(random + 1) % half)),
-            1 => (random % shape.keys, Request::Query),
+            1 => (random % shape.keys, Request::Query(random)),
             _ => (random % shape.keys, Request::Deposit),
         };
         let rate = (shape.capacity() / 5).min(200);
@@ -108,15 +122,18 @@ impl Run {
     async fn spike(&self) {
         let shape = &self.service.shape;
         let capacity = shape.capacity();
-        let choose = |random| (random % shape.keys, Request::Query);
-        let spike =
-            self.spike_callers.offer(&self.service, 3 * capacity, choose, pass(20 * SECOND));
+        let (measured, min_share) =
+            if self.has_stated_limit { (0..20, 0.9) } else { (DRAIN_TIME..DRAIN_TIME + 15, 0.7) };
+        let length = measured.end * SECOND;
+        let choose = |random| (random % shape.keys, Request::Query(random));
+        let spike = self.spike_callers.offer(&self.service, 3 * capacity, choose, pass(length));
         let (spike, afterwards) = join!(spike, async {
-            pass(20 * SECOND).await;
+            pass(length).await;
             self.traffic(pass(10 * SECOND)).await
         });
-        let share = spike.goodput(0..20) / capacity as f64;
-        self.ledger.check("spike: the service does useful work", share >= 0.8, || {
+        let share = spike.goodput(measured) / capacity as f64;
+        println!("seed {}: {share:.2} of the capacity was useful", self.service.simulation.seed());
+        self.ledger.check("spike: the service does useful work", share >= min_share, || {
             format!("{share:.2} of the capacity was answered")
         });
         let recovery = afterwards.after(Callers::DEFAULT.timeout).check();
@@ -169,13 +186,13 @@ fn a_service_of_real_size_keeps_its_promises() {
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(1..2, 5..8));
     ledger::sweep(Sweep::new(seeds).deadline(7_200 * SECOND), async |simulation, ledger| {
         let run = Run::start(&simulation, ledger).await;
-        let Shape { hosts, keys, query, latency, .. } = *run.service.shape;
+        let Shape { hosts, keys, stores, latency, .. } = &*run.service.shape;
         println!(
-            "seed {}: {hosts} hosts {latency:?} apart, {keys} keys, {} queries of {query:?} a second, \
-             sized grace: {}, {:?}",
+            "seed {}: {hosts} hosts {latency:?} apart, {keys} keys, {stores:?}, sized grace: {}, \
+             stated limit: {}, {:?}",
             simulation.seed(),
-            run.service.shape.capacity(),
             run.is_grace_sized,
+            run.has_stated_limit,
             run.spike_callers,
         );
         run.cold_start().await;

@@ -1,4 +1,4 @@
-//! The service under test: accounts that share one database.
+//! The service under test: accounts that load from and save to their stores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,36 +12,49 @@ use partisan_tokio::{
     Activation, ExitReason, Keyed, KeyedOptions, LeaseOptions, Node, NodeId, Settings,
 };
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::store::{Pool, Store, scatter};
 use crate::support::{Outcome, SECOND, contact, ms, name, pass};
 
 /// The machine that only calls. The first three hosts are the voters.
 const CLIENT: usize = 99;
 
-/// The size of a service and of its database.
+/// The size of a service and of its stores.
 #[derive(Clone, Debug)]
 pub(super) struct Shape {
     pub(super) hosts: usize,
     pub(super) keys: u64,
-    pub(super) connections: u64,
-    /// How long a query holds its connection, on average.
-    pub(super) query: Duration,
-    /// By how much a query may be faster or slower.
-    pub(super) jitter: Duration,
+    pub(super) stores: Vec<Store>,
+    /// Whether each store has a range of consecutive keys. Otherwise keys are assigned at random.
+    pub(super) has_key_ranges: bool,
     /// The number of queries in a final write.
     pub(super) final_queries: u64,
+    /// The longest latency of such a query, without its wait for a connection.
+    pub(super) max_write: Duration,
+    /// How many ancestors an account has. It calls its parent while it starts.
+    pub(super) depth: u64,
+    /// The timeout of a call between accounts.
+    pub(super) timeout: Duration,
     pub(super) latency: Duration,
     pub(super) options: KeyedOptions,
 }
 
-/// The machines and the database. Clones share them.
+/// Some accounts cannot reach their store.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outage {
+    /// The share of the first store's keys that it hits.
+    pub(super) percent: u64,
+    /// How long a query hangs before it fails.
+    pub(super) stall: Duration,
+}
+
+/// The machines and the stores. Clones share them.
 #[derive(Clone)]
 pub(super) struct Service {
     pub(super) simulation: Simulation,
     pub(super) shape: Arc<Shape>,
-    pub(super) pool: Arc<Semaphore>,
+    pub(super) pools: Arc<[Pool]>,
     state: Arc<Mutex<State>>,
 }
 
@@ -57,16 +70,21 @@ pub(super) struct State {
     pub(super) unsaved: BTreeSet<String>,
     pub(super) lost_writes: usize,
     pub(super) starts: u64,
-    queries: u64,
+    pub(super) outage: Option<Outage>,
+    /// How many queries each host has in flight, and the most that one has had.
+    queries: BTreeMap<NodeId, usize>,
+    pub(super) max_queries: usize,
     machines: BTreeMap<NodeId, (Node, Keyed<Account>)>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Request {
+    /// Answers from memory.
+    Read,
     /// Changes the balance in memory. The final write saves it.
     Deposit,
-    /// Makes one query.
-    Query,
+    /// Makes one query. The number determines its latency.
+    Query(u64),
     /// Lets another account make a query.
     Forward(u64),
     /// As `Forward`, from a task, so the node cannot know that the call is nested.
@@ -81,29 +99,61 @@ pub(super) enum Request {
 
 pub(super) struct Account {
     key: String,
+    number: u64,
     balance: u64,
     is_dirty: bool,
     service: Service,
 }
 
 impl Shape {
-    /// Three hosts, and a database for 500 queries a second.
-    pub(super) fn with_keys(keys: u64) -> Self {
+    /// Three hosts and one store.
+    pub(super) fn new(keys: u64, store: Store) -> Self {
         Self {
             hosts: 3,
             keys,
-            connections: 10,
-            query: ms(20),
-            jitter: Duration::ZERO,
+            stores: vec![store],
+            has_key_ranges: false,
             final_queries: 1,
+            max_write: Duration::MAX,
+            depth: 0,
+            timeout: 5 * SECOND,
             latency: ms(1),
             options: KeyedOptions::new("accounts").unwrap(),
         }
     }
 
-    /// Queries a second.
+    /// The queries a second at which one of the stores is saturated, if all keys are used alike.
     pub(super) fn capacity(&self) -> u64 {
-        self.connections * 1_000 / self.query.as_millis() as u64
+        let capacity = |store: &Store| store.capacity() * self.total_weight() / store.weight;
+        self.stores.iter().map(capacity).min().unwrap()
+    }
+
+    /// Adds a stated limit, under which the hosts together keep the first store busy.
+    pub(super) fn with_stated_limit(mut self) -> Self {
+        let limit = (2 * self.stores[0].connections as usize).div_ceil(self.hosts);
+        self.options = self.options.max_concurrency(limit);
+        self
+    }
+
+    fn total_weight(&self) -> u64 {
+        self.stores.iter().map(|store| store.weight).sum()
+    }
+
+    /// The index of an account's store.
+    pub(super) fn store_of(&self, account: u64) -> usize {
+        let mut rest = match self.has_key_ranges {
+            true => account % self.keys * self.total_weight() / self.keys,
+            false => scatter(account) % self.total_weight(),
+        };
+        let is_reached =
+            |store: &Store| rest.checked_sub(store.weight).map(|it| rest = it).is_none();
+        self.stores.iter().position(is_reached).unwrap()
+    }
+
+    /// Each generation of ancestors has its own `keys` numbers, and a parent has two children.
+    fn parent_of(&self, account: u64) -> Option<u64> {
+        let generation = account.checked_div(self.keys).filter(|it| *it < self.depth)?;
+        Some((generation + 1) * self.keys + account % self.keys / 2)
     }
 }
 
@@ -113,7 +163,7 @@ impl Service {
         _ = simulation.network().clone().latency(shape.latency, shape.latency);
         let service = Self {
             simulation: simulation.clone(),
-            pool: Arc::new(Semaphore::new(shape.connections as usize)),
+            pools: shape.stores.iter().map(Pool::new).collect(),
             shape: Arc::new(shape),
             state: Arc::default(),
         };
@@ -167,14 +217,6 @@ impl Service {
         self.state().machines[&node].1.clone()
     }
 
-    async fn query(&self) {
-        let _connection = self.pool.acquire().await;
-        let Shape { query, jitter, .. } = *self.shape;
-        self.state().queries += 1;
-        let deviation = scatter(self.state().queries) % (2 * jitter.as_millis() as u64 + 1);
-        pass(query - jitter + ms(deviation)).await;
-    }
-
     async fn run(self, machine: usize, settings: Settings) -> Outcome {
         let node = Node::start(settings).await?;
         node.discover(vec![contact(0), contact(1)]).detach();
@@ -185,6 +227,7 @@ impl Service {
             let leases = node.leases(LeaseOptions::new(&[0, 1, 2].map(name))).await?;
             let service = self.clone();
             let create = move |Activation { key, .. }| Account {
+                number: key["account ".len()..].parse().unwrap(),
                 key,
                 balance: 0,
                 is_dirty: false,
@@ -199,9 +242,41 @@ impl Service {
 }
 
 impl Account {
-    fn forward(&self, to: u64, cx: &AsyncContext) -> impl Future<Output = bool> + use<> {
+    fn call(
+        &self,
+        to: u64,
+        request: Request,
+        cx: &AsyncContext,
+    ) -> impl Future<Output = bool> + use<> {
         let accounts = self.service.accounts_on(cx.me().node);
-        async move { accounts.call(&key(to), &Request::Query).await.is_ok() }
+        let timeout = self.service.shape.timeout;
+        async move { accounts.call_with(&key(to), &request, timeout).await == Ok(true) }
+    }
+
+    /// Queries the account's store, for at most `max` once it has a connection. Returns whether
+    /// the query has succeeded.
+    async fn query(&self, number: u64, max: Duration, cx: &AsyncContext) -> bool {
+        let Service { shape, pools, .. } = &self.service;
+        let store = shape.store_of(self.number);
+        let is_hit = |outage: &Outage| store == 0 && scatter(!self.number) % 100 < outage.percent;
+        let outage = self.service.state().outage.filter(is_hit);
+        if let Some(Outage { stall, .. }) = outage {
+            pass(stall).await;
+            return false;
+        }
+        let host = cx.me().node;
+        self.service.state().count_query(host, 1);
+        pools[store].query(shape.stores[store].latency(number).min(max)).await;
+        self.service.state().count_query(host, -1);
+        true
+    }
+}
+
+impl State {
+    fn count_query(&mut self, host: NodeId, change: isize) {
+        let queries = self.queries.entry(host).or_default();
+        *queries = queries.wrapping_add_signed(change);
+        self.max_queries = self.max_queries.max(*queries);
     }
 }
 
@@ -215,7 +290,14 @@ impl Protocol for Account {
 impl AsyncServer for Account {
     async fn before_start(&mut self, cx: &AsyncContext) -> Outcome {
         self.service.state().starts += 1;
-        self.service.query().await;
+        if !self.query(self.number, Duration::MAX, cx).await {
+            return Err("the store is down".into());
+        }
+        if let Some(parent) = self.service.shape.parent_of(self.number)
+            && !self.call(parent, Request::Read, cx).await
+        {
+            return Err("the parent does not answer".into());
+        }
         let state = self.service.state();
         self.balance = state.balances.get(&self.key).copied().unwrap_or(0);
         if let Some(due) = state.reminders.get(&self.key) {
@@ -226,14 +308,17 @@ impl AsyncServer for Account {
 
     async fn handle_call(&mut self, request: Request, cx: &AsyncContext) -> bool {
         match request {
+            Request::Read => {}
             Request::Deposit => {
                 self.balance += 1;
                 self.is_dirty = true;
                 *self.service.state().confirmed.entry(self.key.clone()).or_default() += 1;
             }
-            Request::Query => self.service.query().await,
-            Request::Forward(to) => return self.forward(to, cx).await,
-            Request::ForwardByTask(to) => return tokio::spawn(self.forward(to, cx)).await.unwrap(),
+            Request::Query(number) => return self.query(number, Duration::MAX, cx).await,
+            Request::Forward(to) => return self.call(to, Request::Query(to), cx).await,
+            Request::ForwardByTask(to) => {
+                return tokio::spawn(self.call(to, Request::Query(to), cx)).await.unwrap();
+            }
             Request::Remind(after) => {
                 self.service.state().reminders.insert(self.key.clone(), Instant::now() + after);
                 cx.set_timer("reminder", after);
@@ -253,10 +338,13 @@ impl AsyncServer for Account {
         }
     }
 
-    async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
+    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
         if self.is_dirty {
-            for _ in 0..self.service.shape.final_queries {
-                self.service.query().await;
+            let Shape { final_queries, max_write, .. } = *self.service.shape;
+            for query in 0..final_queries {
+                if !self.query(scatter(self.number) + query, max_write, cx).await {
+                    return;
+                }
             }
             self.service.state().balances.insert(self.key.clone(), self.balance);
             self.is_dirty = false;
@@ -283,10 +371,4 @@ impl fmt::Debug for Account {
 
 pub(super) fn key(number: u64) -> String {
     format!("account {number}")
-}
-
-/// Maps consecutive numbers to numbers without a pattern.
-pub(super) const fn scatter(number: u64) -> u64 {
-    let bits = number.wrapping_add(1).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    (bits ^ (bits >> 31)).wrapping_mul(0x94D0_49BB_1331_11EB) >> 32
 }

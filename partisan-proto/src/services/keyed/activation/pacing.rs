@@ -14,15 +14,16 @@ use super::{CHECK_INTERVAL, KeyedProcess, Phase, SHORT_CHECK_INTERVAL};
 use crate::interface::Signal;
 use crate::processes::call::CallClass;
 use crate::processes::{ActorContext, Input};
-use crate::services::keyed::admission::{MIN_CHARGE, Outcome, Place, Priority, Stage, Ticket};
+use crate::services::keyed::admission::{
+    Limit, MIN_CHARGE, Outcome, Place, Priority, Stage, Ticket,
+};
+use crate::services::keyed::work::Queued;
 use crate::types::{Duration, Failure, Instant, ReplyTo};
 
 /// While steps are short, only one in this many is timed, because reading the clocks costs as much
 /// as a short step. It is a prime, so that the sampling does not always miss the same step of a
 /// handler.
 const SAMPLING: u8 = 7;
-/// In an overload, a request may be shed once it has waited for its timeout divided by this.
-const SHED_DIVISOR: u32 = 8;
 
 /// The admission state of one server. Its parts are boxed, because an idle server has neither.
 #[derive(Debug)]
@@ -41,9 +42,10 @@ struct Job {
     ticket: Ticket,
     /// The handler's sequence number within its server.
     handler: u64,
-    class: CallClass,
     /// The request that it serves, to tell at its end whether the caller still waits.
     request: Option<ReplyTo>,
+    /// The timeout of that request.
+    timeout: Duration,
 }
 
 /// A wait for admission: of the due input, or of a handler that was preempted at an await.
@@ -66,6 +68,13 @@ impl Pacing {
     /// Returns the current wait, and begins one if there is none.
     fn wait(&mut self, now: Instant) -> &mut Wait {
         self.wait.get_or_insert_with(|| Box::new(Wait { since: now, ..Wait::default() }))
+    }
+}
+
+impl Wait {
+    /// The stage in whose queue the due input waits. `None` if it waits for a thread.
+    fn stage(&self) -> Option<Stage> {
+        self.ticket.as_ref().filter(|_| self.place.is_none()).map(|ticket| ticket.stage)
     }
 }
 
@@ -117,39 +126,37 @@ impl KeyedProcess {
         };
         let now = cx.now();
         let held_back = now.since(self.pacing.wait(now).since);
-        let waited = now.since(self.work.queued_since().unwrap_or(now));
+        let arrived = request.and(self.work.queued_since()).unwrap_or(now);
+        let waited = now.since(arrived);
         let sheddable = request.filter(|_| !cx.carries_out_late_requests());
         let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
         if time_left == Some(Duration::ZERO) {
             // Time in the key's own queue is no sign that the whole kind is overloaded.
             if held_back > waited / 4 {
-                self.kind.admission.on_expired(Stage::Handler, waited);
-                self.kind.counts.note_shed();
+                let limit = self.kind.admission.on_expired(self.pacing.wait(now).stage(), waited);
+                self.kind.counts.note_shed(limit);
             }
             // The behavior skips the request.
             self.end_wait(cx);
             return true;
         }
-        if self.is_admitted(cx, request.is_some()) {
+        if self.is_admitted(cx, request.is_some(), arrived) {
             return true;
         }
         if request.is_some() {
             self.activity().set_used(now);
         }
-        let max_wait = time_left.map(|left| left.saturating_add(waited) / SHED_DIVISOR);
-        match request.zip(max_wait) {
-            Some((request, max))
-                if waited >= max && self.kind.admission.is_hopeless(max * SHED_DIVISOR) =>
-            {
-                self.shed(cx, request);
-            }
+        let timeout = time_left.map_or(Duration::MAX, |left| left.saturating_add(waited));
+        let (max_wait, limit) =
+            self.kind.admission.max_wait(self.pacing.wait(now).stage(), timeout);
+        match sheddable.zip(limit) {
+            Some((request, limit)) if waited >= max_wait => self.shed(cx, request, limit),
             // No message reaches a server that is full, so it has to poll.
             _ if self.server.as_ref().is_some_and(|server| server.is_full()) => {
                 self.check_within(cx, super::STEP_TIME);
             }
             _ => {
-                let delay =
-                    max_wait.map_or(CHECK_INTERVAL, |max| max.checked_sub(waited).unwrap_or(max));
+                let delay = max_wait.checked_sub(waited).unwrap_or(timeout / 8);
                 self.check_within(cx, delay.clamp(SHORT_CHECK_INTERVAL, CHECK_INTERVAL));
             }
         }
@@ -157,27 +164,32 @@ impl KeyedProcess {
     }
 
     /// Gets a ticket for the due input if it needs one, and then a turn in the time slice.
-    fn is_admitted(&mut self, cx: &mut ActorContext<'_>, is_request: bool) -> bool {
+    fn is_admitted(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        is_request: bool,
+        arrived: Instant,
+    ) -> bool {
         let admission = &self.kind.admission;
         let wait = self.pacing.wait(cx.now());
         // A nested request passes its exemption on to the inputs that are ahead of it.
-        let has_nested = self.work.has_nested();
-        let mut priority =
-            if is_request && !has_nested { Priority::Normal } else { Priority::High };
-        if has_nested {
-            wait.ticket.take_if(|ticket| !ticket.is_admitted());
-        } else if wait.ticket.is_none()
-            && admission.limits_handlers()
+        let is_nested = self.work.has_nested();
+        let mut priority = if is_request { Priority::Normal } else { Priority::High };
+        wait.ticket
+            .take_if(|ticket| is_nested && !ticket.stage.is_nested() && !ticket.is_admitted());
+        if wait.ticket.is_none()
+            && admission.is_limited()
             && let Some(class) = self.server.as_ref().and_then(|server| server.class_of_due_input())
-            && admission.is_slow(class)
+            && let stage = (Stage::Handler { class, is_nested })
+            && admission.limits(stage)
         {
-            wait.ticket = Some(admission.request(cx, Stage::Handler, priority, wait.since));
+            wait.ticket = Some(admission.request(cx, stage, priority, arrived));
         }
-        if let Some(ticket) = &wait.ticket {
-            if !ticket.is_admitted() {
-                return false;
-            }
-            // A ticket must not sit unused behind requests that have none.
+        if wait.ticket.as_ref().is_some_and(|ticket| !ticket.is_admitted()) {
+            return false;
+        }
+        // A ticket, or that of a caller, must not sit unused behind requests that have none.
+        if wait.ticket.is_some() || is_nested {
             priority = Priority::High;
         }
         self.pacing.has_turn = admission.can_run(cx, priority, &mut wait.place);
@@ -185,11 +197,11 @@ impl KeyedProcess {
     }
 
     /// Fails the due request with `Overloaded` without running it, and moves on to the next input.
-    fn shed(&mut self, cx: &mut ActorContext<'_>, request: ReplyTo) {
+    fn shed(&mut self, cx: &mut ActorContext<'_>, request: ReplyTo, limit: Limit) {
         self.end_wait(cx);
         self.server.iter_mut().for_each(|server| _ = server.take_held_requests(vec![request]));
         self.work.close(request);
-        self.kind.counts.note_shed();
+        self.kind.counts.note_shed(limit);
         cx.refuse_request(request, Failure::Overloaded);
         if self.has_due_input() {
             self.check_within(cx, Duration::ZERO);
@@ -271,30 +283,39 @@ impl KeyedProcess {
         }
     }
 
-    /// Tells the window which handler a step has ended or begun. `begun` is the request that the step
-    /// has begun and not answered, and whether that is nested.
+    /// Tells admission control which handler a step has ended or begun. `begun` is the request that
+    /// the step has begun and not answered.
     #[inline]
     pub(super) fn track_handler(
         &mut self,
         cx: &mut ActorContext<'_>,
         ticket: Option<Ticket>,
         is_new: bool,
-        begun: Option<(ReplyTo, bool)>,
+        begun: Option<Queued>,
     ) {
         let handler = self.work.handler.map(|handler| handler.number);
         let call_class = cx.call_class.take();
         if let Some(job) = self.pacing.job.take_if(|job| Some(job.handler) != handler) {
             let is_late = job.request.is_some_and(|request| cx.has_gone(&request));
-            job.ticket.finish(cx, Outcome { is_late, class: Some(job.class) });
+            let outcome =
+                if is_late { Outcome::Late { timeout: job.timeout } } else { Outcome::InTime };
+            job.ticket.finish(cx, outcome);
         }
-        let (request, is_nested) = begun.unzip();
-        let is_job = is_new && self.phase == Phase::Running && is_nested != Some(true);
+        let is_job = is_new && self.phase == Phase::Running;
+        ticket.iter().for_each(|ticket| ticket.on_first_step(is_job && handler.is_some()));
         if let Some(handler) = handler.filter(|_| is_job) {
-            let ticket = ticket.unwrap_or_else(|| self.kind.admission.register_handler(cx));
             let class = call_class.unwrap_or(CallClass::NO_CALL);
-            self.pacing.job = Some(Box::new(Job { ticket, handler, class, request }));
+            let is_nested = begun.is_some_and(|begun| begun.is_nested) || self.work.has_nested();
+            let stage = Stage::Handler { class, is_nested };
+            let since = begun.map_or(cx.now(), |begun| begun.arrived);
+            let ticket =
+                ticket.unwrap_or_else(|| self.kind.admission.register_handler(cx, stage, since));
+            let request = begun.map(|begun| begun.request);
+            let time_left = request.and_then(|it| cx.time_left_of(&it)).unwrap_or(Duration::MAX);
+            let timeout = time_left.saturating_add(cx.now().since(since));
+            self.pacing.job = Some(Box::new(Job { ticket, handler, request, timeout }));
         } else if let Some(ticket) = ticket {
-            ticket.finish(cx, Outcome { is_late: false, class: call_class });
+            ticket.finish(cx, Outcome::Unknown);
         }
     }
 }

@@ -1,28 +1,28 @@
 //! Admission control: how many servers of one kind start, work and stop at once on a node.
 //!
 //! Each key has a queue of its own, so no server can see that thousands of them share one database
-//! and a few threads. This module is where they meet.
+//! and a few threads. This module is where they meet. A *job* is a start, a handler that awaits
+//! something, or a stop, and holds a [`Ticket`].
 //!
-//! - A *job* is a start, a handler that awaits something, or a stop. Each of the three [`Stage`]s
-//!   has a [`Window`]: the jobs in flight, a queue of those that wait, and a concurrency
-//!   [limit](limit) that follows their latency. A job holds a [`Ticket`].
+//! - Starts and handlers share a [`Pool`], which applies the limit that the user has stated, and an
+//!   [automatic] one for each method.
+//! - [`Stops`] are always paced.
 //! - Handlers that block their thread share a [`TimeSlice`]. When it is used up, they wait for the
 //!   router's next timer, so the runtime gets to its sockets, heartbeats and lease renewals.
 //!
-//! A process whose turn has come gets the message [`ADMITTED`]. The router polls the windows while
-//! anything waits, which also hands on the tickets of processes that were killed.
+//! A process whose turn has come gets the message [`ADMITTED`]. The router polls while anything waits,
+//! which also hands on the tickets of processes that were killed.
 //!
-//! Nested calls take no ticket, because their caller may hold the last one. Kinds have separate
-//! windows, so a slow database of one kind does not throttle another. Kinds and nodes that share a
-//! database see the same latency, and back off together as TCP connections do.
+//! A nested call runs in the place of its caller, which may hold the last one. So the stated limit does
+//! not apply to it, and a start that it causes takes no ticket.
 
-mod limit;
+mod automatic;
+mod pool;
 mod queue;
-mod saturation;
+mod stops;
 #[cfg(test)]
 mod tests;
 mod time_slice;
-mod window;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -31,13 +31,13 @@ use core::ops::Range;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::Relaxed;
 
-use self::limit::Limit;
-use self::queue::Waiter;
+pub use self::pool::SharedLimits;
+use self::pool::{MethodId, Pool};
 pub(super) use self::queue::{Place, Priority};
+use self::queue::{Queue, Waiter};
+use self::stops::Stops;
 pub(super) use self::time_slice::MIN_CHARGE;
 use self::time_slice::TimeSlice;
-pub(super) use self::window::Outcome;
-use self::window::Window;
 use super::KeyedOptions;
 use super::local::ADMITTED;
 use crate::processes::call::CallClass;
@@ -45,7 +45,7 @@ use crate::processes::{ActorContext, Offer};
 use crate::types::mutex::Mutex;
 use crate::types::{ChannelId, Duration, Instant, ProcessId, ProcessName, Target};
 
-/// How often the router polls windows in which jobs wait.
+/// How often the router polls while jobs wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The shortest gap between two time slices. A runtime that fires a timer also polls its sockets.
 const SLICE_GAP: Duration = Duration::from_millis(1);
@@ -54,17 +54,21 @@ const SLICE_GAP: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct Admission {
     router: ProcessName,
+    has_automatic_limits: bool,
     state: Mutex<State>,
+    /// Locked after `state`. Other kinds may share it.
+    pool: Arc<Mutex<Pool>>,
+    /// This kind's number in the pool.
+    kind: usize,
     // Copies of the state, so that a handler that neither awaits nor blocks takes no lock.
-    limits_handlers: AtomicBool,
+    is_limited: AtomicBool,
     is_slice_in_use: AtomicBool,
     is_polled: AtomicBool,
 }
 
 #[derive(Debug)]
 struct State {
-    /// Indexed by [`Stage`].
-    windows: [Window; 3],
+    stops: Stops,
     slice: TimeSlice,
     last_ticket: u64,
     /// When the next poll is due. `None` while nothing needs polling.
@@ -73,36 +77,60 @@ struct State {
     admitted: Vec<(Place, Waiter)>,
 }
 
-/// A part of a server's life that has its own window.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The part of a server's life that a job is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     Start,
-    Handler,
+    Handler { class: CallClass, is_nested: bool },
     Stop,
 }
 
-/// A place in the queue of a window, and then in the window itself. Dropping it frees the place.
+/// What a start or a handler waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limit {
+    Stated,
+    Automatic,
+    Threads,
+}
+
+/// How a job has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    InTime,
+    /// Its caller had gone, at the latest after this timeout, or it was killed.
+    Late {
+        timeout: Duration,
+    },
+    /// It says nothing about the load.
+    Unknown,
+}
+
+/// A job's place in a queue, and then among the jobs in flight. Dropping it frees the place.
 #[derive(Debug)]
 pub(super) struct Ticket {
     /// `None` once the place is free.
     admission: Option<Arc<Admission>>,
-    stage: Stage,
+    pub(super) stage: Stage,
     place: Place,
 }
 
 impl Admission {
-    pub(super) fn new(options: &KeyedOptions) -> Arc<Self> {
-        let limits = [Limit::of_starts(), Limit::of_handlers(), Limit::of_stops(options.grace)];
+    pub(super) fn new(options: &KeyedOptions, limits: &SharedLimits) -> Arc<Self> {
+        let pool = options.pool.as_ref().map_or_else(Arc::default, |name| limits.pool(name));
+        let kind = pool.lock().join(options.max_concurrency, options.has_automatic_limits);
         Arc::new(Self {
             router: options.router.clone(),
+            has_automatic_limits: options.has_automatic_limits,
             state: Mutex::new(State {
-                windows: limits.map(Window::new),
+                stops: Stops::new(options.grace),
                 slice: TimeSlice::default(),
                 last_ticket: 0,
                 poll_at: None,
                 admitted: Vec::new(),
             }),
-            limits_handlers: AtomicBool::new(false),
+            pool,
+            kind,
+            is_limited: AtomicBool::new(options.max_concurrency.is_some()),
             is_slice_in_use: AtomicBool::new(false),
             is_polled: AtomicBool::new(false),
         })
@@ -117,8 +145,12 @@ impl Admission {
         priority: Priority,
         since: Instant,
     ) -> Ticket {
+        let now = cx.now();
         let waiter = Waiter { process: cx.me().serial, reservation: None };
-        self.issue(cx, stage, (priority, since), |it, now, place| it.request(now, place, waiter))
+        self.issue(cx, stage, (priority, since), |stops, pool, place| match stage {
+            Stage::Stop => stops.request(now, place, waiter),
+            _ => pool.request(now, self.method(stage), place, waiter),
+        })
     }
 
     /// Requests the turn of a shard that is about to stop this many servers. The ticket keeps other
@@ -129,25 +161,37 @@ impl Admission {
         servers: usize,
         since: Instant,
     ) -> Ticket {
+        let now = cx.now();
         let waiter = Waiter { process: cx.me().serial, reservation: Some(servers) };
         let order = (Priority::Normal, since);
-        self.issue(cx, Stage::Stop, order, |it, now, place| it.request(now, place, waiter))
+        self.issue(cx, Stage::Stop, order, |stops, _, place| stops.request(now, place, waiter))
     }
 
     /// Registers a handler that has begun without asking, and now awaits something.
-    pub(super) fn register_handler(self: &Arc<Self>, cx: &mut ActorContext<'_>) -> Ticket {
-        self.issue(cx, Stage::Handler, (Priority::Normal, cx.now()), Window::register)
+    pub(super) fn register_handler(
+        self: &Arc<Self>,
+        cx: &mut ActorContext<'_>,
+        stage: Stage,
+        since: Instant,
+    ) -> Ticket {
+        let now = cx.now();
+        let method = self.method(stage);
+        self.issue(cx, stage, (Priority::Normal, since), |_, pool, place| {
+            pool.on_first_step(method, true);
+            pool.begin(now, method, place, false);
+        })
     }
 
     /// Whether a server must ask before it runs a handler.
     #[inline]
     pub(super) fn is_active(&self) -> bool {
-        self.limits_handlers() || self.is_slice_in_use()
+        self.is_limited() || self.is_slice_in_use()
     }
 
+    /// Whether any concurrency limit is at work.
     #[inline]
-    pub(super) fn limits_handlers(&self) -> bool {
-        self.limits_handlers.load(Relaxed)
+    pub(super) fn is_limited(&self) -> bool {
+        self.is_limited.load(Relaxed)
     }
 
     #[inline]
@@ -155,35 +199,46 @@ impl Admission {
         self.is_slice_in_use.load(Relaxed)
     }
 
-    /// Whether handlers of this class have been slow of late. Others need no ticket.
-    pub(super) fn is_slow(&self, class: CallClass) -> bool {
-        self.state.lock().window(Stage::Handler).is_slow(class)
+    /// Whether a handler needs a ticket before it begins.
+    pub(super) fn limits(&self, stage: Stage) -> bool {
+        self.pool.lock().limits(self.method(stage))
     }
 
-    /// Records that a caller gave up while its job waited, which proves an overload.
-    pub(super) fn on_expired(&self, stage: Stage, waited: Duration) {
-        let mut state = self.state.lock();
-        state.window(stage).queue.on_expired(waited);
-        if stage == Stage::Handler {
-            state.slice.queue.on_expired(waited);
-        }
+    /// Records that a caller gave up while its job waited, which proves an overload. `stage` is
+    /// `None` if the job waited for a thread. Returns the limit that held it back.
+    pub(super) fn on_expired(&self, stage: Option<Stage>, waited: Duration) -> Limit {
+        self.with_queue(stage, |queue, limit| {
+            queue.on_expired(waited);
+            limit
+        })
     }
 
-    /// Whether a request with this timeout is unlikely to get its turn.
-    pub(super) fn is_hopeless(&self, timeout: Duration) -> bool {
-        let mut state = self.state.lock();
-        state.window(Stage::Handler).queue.is_hopeless(timeout)
-            || state.slice.queue.is_hopeless(timeout)
+    /// Returns for how long a request with this timeout may wait, and the limit that then sheds it.
+    /// That is `None` while the request is likely to get its turn.
+    pub(super) fn max_wait(
+        &self,
+        stage: Option<Stage>,
+        timeout: Duration,
+    ) -> (Duration, Option<Limit>) {
+        let is_confirmed = stage.and_then(|it| self.pool.lock().is_confirmed(self.method(it)));
+        // Under a limit that may be a mistake, requests wait for the probe that would lift it.
+        let max_wait = if is_confirmed == Some(false) { timeout / 2 } else { timeout / 32 };
+        let sheds = |queue: &mut Queue, limit| {
+            (is_confirmed == Some(true) || queue.is_hopeless(timeout)).then_some(limit)
+        };
+        (max_wait, self.with_queue(stage, sheds))
     }
 
-    /// Tells the window of stops whether all of them share the deadline of a shutdown.
-    pub(super) fn set_shutdown(&self, is_shutdown: bool) {
-        self.state.lock().window(Stage::Stop).limit.set_deadline(is_shutdown);
+    /// Begins the shutdown of this many servers, which share one deadline. `None` ends it.
+    pub(super) fn set_shutdown(&self, now: Instant, servers: Option<usize>) {
+        self.state.lock().stops.set_shutdown(now, servers);
     }
 
     /// Charges the time slice for a step that has held its thread between two readings of the steady clock.
     pub(super) fn charge(&self, cx: &mut ActorContext<'_>, step: Range<Duration>) {
-        self.update(cx, |state| state.slice.charge(step));
+        if self.has_automatic_limits {
+            self.update(cx, |state, _| state.slice.charge(step));
+        }
     }
 
     /// Whether a server may use its thread now. If not, `place` becomes its place in the queue, and
@@ -196,7 +251,7 @@ impl Admission {
     ) -> bool {
         let server = cx.me().serial;
         let fresh = Place { priority, since: cx.now(), id: server.0 };
-        self.update(cx, |state| state.slice.can_run(server, fresh, place))
+        self.update(cx, |state, _| state.slice.can_run(server, fresh, place))
     }
 
     /// Gives up a place that [`Admission::can_run`] has assigned.
@@ -206,7 +261,7 @@ impl Admission {
 
     /// Admits the jobs for which dropped tickets have made room.
     pub(super) fn dispatch(&self, cx: &mut ActorContext<'_>) {
-        self.update(cx, |_| {});
+        self.update(cx, |_, _| {});
     }
 
     /// Renews the time slice and adjusts the limits, if a poll is due. Returns when the router must
@@ -216,56 +271,79 @@ impl Admission {
             return None;
         }
         let now = cx.now();
-        self.update(cx, |state| {
+        self.update(cx, |state, pool| {
             if let Some(due) = state.poll_at.filter(|at| *at <= now) {
                 state.slice.poll(now, due, &mut state.admitted);
-                state.windows.iter_mut().for_each(|window| window.poll(now));
-                state.poll_at = state.poll_interval().map(|interval| now + interval);
+                state.stops.poll(now);
+                pool.poll(now);
+                state.poll_at = state.poll_interval(pool).map(|interval| now + interval);
             }
             state.poll_at
         })
     }
 
-    /// Returns how many jobs wait, and whether handlers wait for a thread.
-    pub(super) fn backlog(&self) -> (usize, bool) {
-        let mut state = self.state.lock();
-        let threads = state.slice.queue.len();
-        let others = [Stage::Start, Stage::Handler].map(|stage| state.window(stage).queue.len());
-        (threads + others.iter().sum::<usize>(), threads > 0)
+    /// Returns how many starts and handlers wait, and the stated limit of the pool.
+    pub(super) fn backlog(&self) -> (usize, Option<usize>) {
+        let threads = self.state.lock().slice.queue.len();
+        let pool = self.pool.lock();
+        (threads + pool.backlog(), pool.max_jobs)
     }
 
-    /// Creates a ticket. `enter` adds its job to the stage's window, as waiting or as in flight.
+    const fn method(&self, stage: Stage) -> MethodId {
+        MethodId { kind: self.kind, stage }
+    }
+
+    /// Visits the queue of a stage, or with `None` that of the time slice.
+    fn with_queue<R>(&self, stage: Option<Stage>, visit: impl FnOnce(&mut Queue, Limit) -> R) -> R {
+        match stage {
+            None => visit(&mut self.state.lock().slice.queue, Limit::Threads),
+            Some(Stage::Stop) => visit(&mut self.state.lock().stops.queue, Limit::Automatic),
+            Some(stage) => {
+                let mut pool = self.pool.lock();
+                let (queue, limit) = pool.queue(self.method(stage));
+                visit(queue, limit)
+            }
+        }
+    }
+
+    /// Creates a ticket. `enter` adds its job, as waiting or as in flight.
     fn issue(
         self: &Arc<Self>,
         cx: &mut ActorContext<'_>,
         stage: Stage,
         (priority, since): (Priority, Instant),
-        enter: impl FnOnce(&mut Window, Instant, Place),
+        enter: impl FnOnce(&mut Stops, &mut Pool, Place),
     ) -> Ticket {
-        let now = cx.now();
-        let place = self.update(cx, |state| {
+        let place = self.update(cx, |state, pool| {
             state.last_ticket += 1;
             let place = Place { priority, since, id: state.last_ticket };
-            enter(state.window(stage), now, place);
+            enter(&mut state.stops, pool, place);
             place
         });
         Ticket { admission: Some(Arc::clone(self)), stage, place }
     }
 
     /// Changes the state, and wakes the processes that can go on.
-    fn update<R>(&self, cx: &mut ActorContext<'_>, change: impl FnOnce(&mut State) -> R) -> R {
+    fn update<R>(
+        &self,
+        cx: &mut ActorContext<'_>,
+        change: impl FnOnce(&mut State, &mut Pool) -> R,
+    ) -> R {
         let now = cx.now();
         let mut state = self.state.lock();
-        let result = change(&mut state);
+        let mut pool = self.pool.lock();
+        let result = change(&mut state, &mut pool);
         let mut admitted = mem::take(&mut state.admitted);
-        state.windows.iter_mut().for_each(|window| window.admit(now, &mut admitted));
-        let wanted = state.poll_interval().map(|interval| now + interval);
+        pool.admit(now, &mut admitted);
+        state.stops.stated = pool.max_jobs.map(|max| (max, pool.in_flight));
+        state.stops.admit(now, &mut admitted);
+        let wanted = state.poll_interval(&pool).map(|interval| now + interval);
         let earlier = wanted.filter(|wanted| state.poll_at.is_none_or(|at| *wanted < at));
         state.poll_at = earlier.or(state.poll_at);
-        self.limits_handlers.store(state.window(Stage::Handler).limit.is_set(), Relaxed);
+        self.is_limited.store(pool.max_jobs.is_some() || pool.has_automatic_limit(), Relaxed);
         self.is_slice_in_use.store(state.slice.is_in_use(), Relaxed);
         self.is_polled.store(state.poll_at.is_some(), Relaxed);
-        drop(state);
+        drop((pool, state));
 
         let me = cx.me();
         if earlier.is_some() {
@@ -283,20 +361,28 @@ impl Admission {
     }
 }
 
-impl State {
-    const fn window(&mut self, stage: Stage) -> &mut Window {
-        &mut self.windows[stage as usize]
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.pool.lock().leave(self.kind);
     }
+}
 
+impl Stage {
+    pub(super) const fn is_nested(self) -> bool {
+        matches!(self, Self::Handler { is_nested: true, .. })
+    }
+}
+
+impl State {
     /// The delay until the router's next poll. `None` if nothing depends on the passing of time.
-    fn poll_interval(&self) -> Option<Duration> {
+    fn poll_interval(&self, pool: &Pool) -> Option<Duration> {
         if self.slice.needs_renewal() {
             return Some(SLICE_GAP);
         }
-        let has_waiters = self.windows.iter().any(|window| !window.queue.is_empty());
-        // The limit on handlers must lift even if no further handler comes.
-        let limits_handlers = self.windows[Stage::Handler as usize].limit.is_set();
-        (has_waiters || limits_handlers || self.slice.is_in_use()).then_some(POLL_INTERVAL)
+        let has_waiters = !self.stops.queue.is_empty() || pool.backlog() > 0;
+        // An automatic limit must lift even if no further job comes.
+        (has_waiters || pool.has_automatic_limit() || self.slice.is_in_use())
+            .then_some(POLL_INTERVAL)
     }
 }
 
@@ -306,24 +392,46 @@ impl Ticket {
         self.place.id
     }
 
+    /// When its job began to wait.
+    pub(super) const fn since(&self) -> Instant {
+        self.place.since
+    }
+
     pub(super) fn is_admitted(&self) -> bool {
         let is_queued =
-            |it: &Arc<Admission>| it.state.lock().window(self.stage).queue.has(self.place);
+            |it: &Arc<Admission>| it.with_queue(Some(self.stage), |queue, _| queue.has(self.place));
         !self.admission.as_ref().is_some_and(is_queued)
     }
 
-    /// Ends the job, whose latency adjusts the limit.
+    /// Records whether its handler awaits something, or has ended in its first step.
+    pub(super) fn on_first_step(&self, awaits: bool) {
+        if let Some(admission) = &self.admission {
+            admission.pool.lock().on_first_step(admission.method(self.stage), awaits);
+        }
+    }
+
+    /// Returns when the extended grace period of a stop ends.
+    pub(super) fn grace_end(&self) -> Option<Instant> {
+        self.admission.as_ref()?.state.lock().stops.grace_end(self.place)
+    }
+
+    /// Ends the job, whose latency and outcome adjust the limits.
     pub(super) fn finish(mut self, cx: &mut ActorContext<'_>, outcome: Outcome) {
         let Some(admission) = self.admission.take() else { return };
-        let now = cx.now();
-        admission.update(cx, |state| state.window(self.stage).finish(now, self.place, outcome));
+        let end = Some((cx.now(), outcome));
+        admission.update(cx, |state, pool| match self.stage {
+            Stage::Stop => state.stops.end(self.place, end),
+            stage => pool.end(admission.method(stage), self.place, end),
+        });
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        if let Some(admission) = &self.admission {
-            admission.state.lock().window(self.stage).remove(self.place);
+        let Some(admission) = &self.admission else { return };
+        match self.stage {
+            Stage::Stop => admission.state.lock().stops.end(self.place, None),
+            stage => admission.pool.lock().end(admission.method(stage), self.place, None),
         }
     }
 }

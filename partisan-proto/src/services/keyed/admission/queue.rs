@@ -7,18 +7,12 @@
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, Serial};
 
-/// Once this many callers have given up in one overload, giving up long before the timeout counts
-/// as typical, and requests are shed more readily.
-const HABIT: u32 = 8;
-
 /// The waiting jobs. The limits on servers and on pending starts bound their number.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiters: OrderedMap<Place, Waiter>,
     /// In an overload, the longest time that a caller has waited in vain.
     futile_wait: Option<Duration>,
-    /// How many callers have given up in this overload.
-    expiries: u32,
 }
 
 /// The position of a job in a queue.
@@ -42,7 +36,7 @@ pub(crate) enum Priority {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiter {
     pub(super) process: Serial,
-    /// `Some` if this is not a job, but a reservation for that many jobs of [`Priority::High`].
+    /// `Some` if this is not a job, but a reservation for that many stops of [`Priority::High`].
     pub(super) reservation: Option<usize>,
 }
 
@@ -56,20 +50,23 @@ impl Queue {
     }
 
     /// Whether a job with this timeout is unlikely to get its turn, because another caller has
-    /// waited in vain for half that time. After [`HABIT`] callers have given up, an eighth is
-    /// enough.
+    /// waited in vain for half that time.
     pub(super) fn is_hopeless(&self, timeout: Duration) -> bool {
-        let divisor = if self.expiries >= HABIT { 8 } else { 2 };
-        self.futile_wait.is_some_and(|waited| waited >= timeout / divisor)
+        self.futile_wait.is_some_and(|waited| waited >= timeout / 2)
     }
 
     pub(super) fn has(&self, place: Place) -> bool {
         self.waiters.contains_key(&place)
     }
 
+    /// The oldest job of the highest priority.
+    pub(super) fn first(&self) -> Option<Place> {
+        self.waiters.keys().next().copied()
+    }
+
     /// The priority of the job that goes next.
     pub(super) fn priority(&self) -> Option<Priority> {
-        self.waiters.first_key_value().map(|(place, _)| place.priority)
+        self.first().map(|place| place.priority)
     }
 
     pub(super) fn push(&mut self, place: Place, waiter: Waiter) {
@@ -77,9 +74,10 @@ impl Queue {
     }
 
     /// Removes the next waiter. The order is FIFO, but LIFO during an overload unless a waiter has
-    /// high priority.
-    pub(super) fn pop(&mut self) -> Option<(Place, Waiter)> {
-        let is_lifo = self.futile_wait.is_some() && self.priority()? != Priority::High;
+    /// high priority. `is_overloaded` says that there is other evidence of one than an expiry.
+    pub(super) fn pop(&mut self, is_overloaded: bool) -> Option<(Place, Waiter)> {
+        let is_overloaded = is_overloaded || self.futile_wait.is_some();
+        let is_lifo = is_overloaded && self.priority()? != Priority::High;
         let next = if is_lifo { self.waiters.pop_last() } else { self.waiters.pop_first() };
         self.futile_wait.take_if(|_| self.waiters.is_empty());
         next
@@ -95,7 +93,6 @@ impl Queue {
     /// Records that a caller gave up after `waited`. The queue counts as overloaded until it is
     /// empty.
     pub(super) fn on_expired(&mut self, waited: Duration) {
-        self.expiries = self.futile_wait.map_or(1, |_| self.expiries.saturating_add(1));
         self.futile_wait = self.futile_wait.max(Some(waited)).filter(|_| !self.is_empty());
     }
 }

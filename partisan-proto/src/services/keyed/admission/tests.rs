@@ -1,15 +1,19 @@
-//! A window in front of a model of a database.
+//! The limits in front of a model of a database.
 
 use alloc::collections::BTreeSet;
 use alloc::vec;
 
 use super::*;
+use crate::services::keyed::mix;
 use crate::types::Serial;
 
 const GRACE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(5);
+const TICK: Duration = Duration::from_millis(5);
 const WAITER: Waiter = Waiter { process: Serial(1), reservation: None };
-/// So many connections that no job waits for another.
-const UNLIMITED: usize = 1 << 14;
+const STARTS: MethodId = MethodId { kind: 0, stage: Stage::Start };
+const TIMERS: MethodId =
+    MethodId { kind: 0, stage: Stage::Handler { class: CallClass::NO_CALL, is_nested: false } };
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -19,156 +23,366 @@ const fn place(priority: Priority, id: u64) -> Place {
     Place { priority, since: Instant::ZERO, id }
 }
 
-#[derive(Debug, Default)]
-struct Run {
-    took: Duration,
-    /// The longest time from the admission of a job to its end.
-    max_latency: Duration,
-    /// How many jobs had to wait for their admission.
-    delayed: u64,
+/// What a job awaits, in milliseconds.
+#[derive(Clone, Copy)]
+enum Query {
+    Pooled(u64),
+    Unlimited(u64),
+}
+use Query::{Pooled, Unlimited};
+
+/// A connection pool that serves in the order of arrival, and the jobs in flight by their ends.
+struct Database {
+    free_at: Vec<Instant>,
+    ends: BTreeSet<(Instant, Place)>,
 }
 
-/// Offers `jobs` at `rate` a second. Job `n` holds one of the connections for `query(n)` milliseconds.
-fn run(limit: Limit, jobs: u64, rate: u64, connections: usize, query: impl Fn(u64) -> u64) -> Run {
-    let mut window = Window::new(limit);
-    let mut free_at = vec![Instant::ZERO; connections];
-    let mut ends = BTreeSet::new();
-    let mut run = Run::default();
-    let mut offered = 0;
-    while offered < jobs || !ends.is_empty() {
-        run.took += ms(5);
+impl Database {
+    fn new(connections: usize) -> Self {
+        Self { free_at: vec![Instant::ZERO; connections], ends: BTreeSet::new() }
+    }
+
+    /// Returns the latency of the job.
+    fn begin(&mut self, now: Instant, place: Place, query: Query) -> Duration {
+        let end = match query {
+            Unlimited(millis) => now + ms(millis),
+            Pooled(millis) => {
+                let free_at = self.free_at.iter_mut().min().unwrap();
+                *free_at = now.max(*free_at) + ms(millis);
+                *free_at
+            }
+        };
+        self.ends.insert((end, place));
+        end.since(now)
+    }
+
+    fn pop_ended(&mut self, now: Instant) -> Option<Place> {
+        self.ends.first().filter(|(end, _)| *end <= now)?;
+        self.ends.pop_first().map(|(_, place)| place)
+    }
+}
+
+#[derive(Debug, Default)]
+struct StopRun {
+    took: Duration,
+    max_latency: Duration,
+    killed: u64,
+}
+
+/// Stops servers, and kills each at the end of its grace period.
+fn stop(
+    mut stops: Stops,
+    servers: u64,
+    connections: usize,
+    query: impl Fn(u64) -> Query,
+) -> StopRun {
+    let mut database = Database::new(connections);
+    let mut run = StopRun::default();
+    (0..servers).for_each(|id| stops.queue.push(place(Priority::Normal, id), WAITER));
+    while !stops.queue.is_empty() || !database.ends.is_empty() {
         let now = Instant::ZERO + run.took;
-        while let Some(&(_, place)) = ends.first().filter(|(end, _)| *end <= now) {
-            ends.pop_first();
-            window.finish(now, place, Outcome::default());
+        while let Some(place) = database.pop_ended(now) {
+            stops.end(place, Some((now, Outcome::InTime)));
+        }
+        if run.took.subsec_millis().is_multiple_of(100) {
+            database.ends.retain(|(_, place)| {
+                let is_killed = stops.grace_end(*place).is_some_and(|end| end <= now);
+                if is_killed {
+                    stops.end(*place, Some((now, Outcome::Late { timeout: GRACE })));
+                    run.killed += 1;
+                }
+                !is_killed
+            });
         }
         let mut admitted = Vec::new();
-        window.poll(now);
-        window.admit(now, &mut admitted);
-        run.delayed += admitted.len() as u64;
-        while offered < jobs.min(run.took.as_millis() as u64 * rate / 1_000) {
-            let place = place(Priority::Normal, offered);
-            offered += 1;
-            window.request(now, place, WAITER);
-            admitted.extend((!window.queue.has(place)).then_some((place, WAITER)));
-        }
+        stops.poll(now);
+        stops.admit(now, &mut admitted);
         for (place, _) in admitted {
-            let end = &mut free_at[place.id as usize % connections];
-            *end = now.max(*end) + ms(query(place.id));
-            run.max_latency = run.max_latency.max(end.since(now));
-            ends.insert((*end, place));
+            run.max_latency = run.max_latency.max(database.begin(now, place, query(place.id)));
         }
+        run.took += TICK;
     }
     run
 }
 
+fn shutdown(grace: Duration, servers: usize) -> Stops {
+    let mut stops = Stops::new(grace);
+    stops.set_shutdown(Instant::ZERO, Some(servers));
+    stops
+}
+
 #[test]
 fn stops_keep_a_database_busy_and_stay_far_below_the_grace() {
-    for (connections, query) in [(1, 20), (10, 20), (15, 290), (100, 20)] {
-        let run = run(Limit::of_stops(GRACE), 2_000, 1 << 20, connections, |_| query);
+    for (connections, query) in [(1, 20), (10, 20), (15, 290), (40, 20), (200, 100)] {
+        let run = stop(Stops::new(GRACE), 2_000, connections, |_| Pooled(query));
         let ideal = ms(2_000 * query / connections as u64);
         assert!(run.max_latency < GRACE / 3 && run.took < ideal + ms(8 * query), "{run:?}");
     }
 }
 
 #[test]
+fn fast_stops_do_not_flood_a_slow_store() {
+    for (fast, percent) in [(0, 10), (0, 90), (20, 10), (20, 90), (20, 99)] {
+        let query = |id| if mix(id) % 100 < percent { Unlimited(fast) } else { Pooled(50) };
+        let run = stop(Stops::new(GRACE), 2_000, 2, query);
+        assert!(run.max_latency < GRACE / 3, "{percent} % of {fast} ms: {run:?}");
+    }
+}
+
+#[test]
+fn a_run_of_slow_stops_after_fast_ones_costs_time_and_no_write() {
+    let run =
+        stop(Stops::new(GRACE), 1_500, 1, |id| if id < 1_000 { Unlimited(0) } else { Pooled(290) });
+    assert!(run.max_latency > 3 * GRACE && run.killed == 0, "{run:?}");
+}
+
+#[test]
+fn hung_stops_are_killed_and_block_no_drain() {
+    let hung = Unlimited(u64::from(u32::MAX));
+    for percent in [1, 33, 100] {
+        let is_hung = |id| mix(id) % 100 < percent;
+        let run =
+            stop(Stops::new(GRACE), 2_000, 10, |id| if is_hung(id) { hung } else { Pooled(20) });
+        assert_eq!(run.killed, (0..2_000).filter(|id| is_hung(*id)).count() as u64);
+        assert!(run.took < 25 * GRACE, "{percent} %: {run:?}");
+    }
+    let alone = stop(Stops::new(GRACE), 1, 1, |_| hung);
+    assert_eq!(alone.took, GRACE + TICK);
+}
+
+#[test]
 fn stops_that_take_most_of_the_grace_and_share_nothing_still_run_together() {
-    let moving = run(Limit::of_stops(GRACE), 1_000, 1 << 20, UNLIMITED, |_| 2_500);
+    let moving = stop(Stops::new(GRACE), 1_000, 1, |_| Unlimited(2_500));
     assert!(moving.took < 20 * GRACE, "{moving:?}");
-    let mut limit = Limit::of_stops(GRACE);
-    limit.set_deadline(true);
-    let shutdown = run(limit, 10_000, 1 << 20, UNLIMITED, |_| 2_500);
+    let shutdown = stop(shutdown(GRACE, 10_000), 10_000, 1, |_| Unlimited(2_500));
     assert!(shutdown.took < GRACE, "{shutdown:?}");
 }
 
 #[test]
 fn stops_speed_up_again_if_the_database_stays_slower() {
-    let query = |job| if job < 100 { 20 } else { 280 };
-    let run = run(Limit::of_stops(GRACE), 2_000, 1 << 20, UNLIMITED, query);
+    let run = stop(Stops::new(GRACE), 2_000, 1, |id| Unlimited(if id < 100 { 20 } else { 280 }));
     assert!(run.took < 5 * GRACE, "{run:?}");
 }
 
 #[test]
 fn a_shutdown_meets_its_deadline_if_the_database_gets_slower_but_has_room() {
-    let mut limit = Limit::of_stops(GRACE);
-    limit.set_deadline(true);
-    let run = run(limit, 2_000, 1 << 20, UNLIMITED, |job| if job < 40 { 20 } else { 280 });
+    let run =
+        stop(shutdown(GRACE, 2_000), 2_000, 1, |id| Unlimited(if id < 40 { 20 } else { 280 }));
     assert!(run.took < GRACE, "{run:?}");
 }
 
 #[test]
-fn servers_with_nothing_to_save_do_not_open_the_window_of_stops() {
-    let mut window = Window::new(Limit::of_stops(GRACE));
-    for id in 0..1_000 {
-        window.request(Instant::ZERO, place(Priority::Low, id), WAITER);
-    }
-    for id in 0..900 {
-        window.finish(Instant::ZERO, place(Priority::Low, id), Outcome::default());
-        window.admit(Instant::ZERO, &mut Vec::new());
-    }
-    assert_eq!(window.queue.len(), 96);
-}
-
-#[test]
-fn starts_that_share_nothing_run_together_and_those_that_queue_do_not() {
-    let independent = run(Limit::of_starts(), 3_000, 1 << 20, UNLIMITED, |_| 3_000);
-    assert!(independent.took < ms(4_000), "{independent:?}");
-    let queueing = run(Limit::of_starts(), 1_000, 1 << 20, 1, |_| 20);
-    assert!(queueing.max_latency < ms(1_000), "{queueing:?}");
-}
-
-#[test]
-fn handlers_are_limited_long_before_a_timeout_but_only_if_they_queue() {
-    let overload = run(Limit::of_handlers(), 3_000, 300, 2, |_| 20);
-    assert!(overload.max_latency < ms(1_500) && overload.took < ms(30_500), "{overload:?}");
-    assert_eq!(run(Limit::of_handlers(), 1_000, 95, 2, |_| 20).delayed, 0);
-    let slow: [fn(u64) -> u64; 2] = [|_| 2_000, |job| crate::services::keyed::mix(job) % 4_000];
-    for query in slow {
-        assert_eq!(run(Limit::of_handlers(), 3_000, 300, UNLIMITED, query).delayed, 0);
+fn a_shutdown_meets_its_deadline_at_any_latency_of_an_unlimited_store() {
+    for (first, later) in [(20, 150), (20, 200), (100, 250), (280, 280), (0, 290), (900, 1_900)] {
+        for fast in [4, 40, 400] {
+            let query = |id| Unlimited(if id < fast { first } else { later });
+            let run = stop(shutdown(GRACE, 3_000), 3_000, 1, query);
+            assert!(run.took < GRACE, "{fast} of {first} ms, then {later} ms: {run:?}");
+        }
     }
 }
 
 #[test]
-fn a_limit_that_is_itself_the_bottleneck_lifts() {
-    // Latency that climbs to a second by itself looks like a queue at first.
-    let run = run(Limit::of_handlers(), 9_000, 300, UNLIMITED, |job| (20 + 4 * job).min(1_000));
-    assert!(run.delayed > 0 && run.took < ms(31_500), "{run:?}");
+fn a_shutdown_keeps_a_pool_busy_beside_a_slow_store() {
+    let query = |id| if mix(id).is_multiple_of(2) { Unlimited(1_400) } else { Pooled(50) };
+    let run = stop(shutdown(5 * GRACE, 3_000), 3_000, 10, query);
+    assert!(run.took < 5 * GRACE, "{run:?}");
 }
 
 #[test]
-fn a_limit_that_is_the_bottleneck_also_lifts_if_latencies_vary() {
-    for seed in 0..8 {
-        let percent = |job| 50 + crate::services::keyed::mix(job + (seed << 32)) % 100;
-        let query = |job: u64| (20 + 3 * job).min(1_500) * percent(job) / 100;
-        let run = run(Limit::of_handlers(), 12_000, 200, UNLIMITED, query);
-        assert!(run.took < ms(63_000), "seed {seed}: {run:?}");
-    }
+fn stops_keep_to_the_spare_part_of_a_stated_limit_unless_they_hang() {
+    let stated = || {
+        let mut stops = Stops::new(GRACE);
+        stops.stated = Some((10, 8));
+        stops
+    };
+    assert_eq!(stop(stated(), 200, 1, |_| Pooled(20)).max_latency, ms(40));
+    assert!(stop(stated(), 2_000, 1, |_| Unlimited(1 << 30)).took < 25 * GRACE);
 }
 
 #[test]
-fn a_reservation_keeps_out_all_but_the_jobs_that_it_is_made_for() {
-    let mut window = Window::new(Limit::of_stops(GRACE));
+fn a_reservation_keeps_out_all_but_the_stops_that_it_is_made_for() {
+    let now = Instant::ZERO;
+    let mut stops = Stops::new(GRACE);
     let turn = Waiter { reservation: Some(40), ..WAITER };
-    window.request(Instant::ZERO, place(Priority::Normal, 1), turn);
-    window.request(Instant::ZERO, place(Priority::Normal, 2), turn);
-    window.request(Instant::ZERO, place(Priority::High, 3), WAITER);
+    stops.request(now, place(Priority::Normal, 1), turn);
+    stops.request(now, place(Priority::Normal, 2), turn);
+    stops.request(now, place(Priority::High, 3), WAITER);
     let mut admitted = Vec::new();
-    window.admit(Instant::ZERO, &mut admitted);
+    stops.admit(now, &mut admitted);
     assert_eq!(admitted.len(), 1);
-    window.remove(place(Priority::Normal, 1));
-    window.admit(Instant::ZERO, &mut admitted);
+    stops.end(place(Priority::Normal, 1), None);
+    stops.admit(now, &mut admitted);
     assert_eq!(admitted.iter().map(|(place, _)| place.id).collect::<Vec<_>>(), [3, 2]);
+}
+
+fn pool(max_jobs: Option<usize>, has_automatic_limits: bool) -> Pool {
+    let mut pool = Pool::default();
+    pool.join(max_jobs, has_automatic_limits);
+    pool
+}
+
+/// Offers 300 jobs a second for a minute to a database with two connections. `query` gets the number of
+/// a job and the second in which it begins. Returns how many have succeeded, by the second of their
+/// arrival, and how many had to wait.
+fn serve(mut pool: Pool, query: impl Fn(u64, u64) -> Query) -> (Vec<u64>, u64) {
+    let mut database = Database::new(2);
+    let mut waiting = BTreeSet::<Place>::new();
+    let mut succeeded = vec![0; 60];
+    let mut delayed = 0;
+    let mut offered = 0;
+    for millis in (0..65_000).step_by(5) {
+        let now = Instant::ZERO + ms(millis);
+        while let Some(place) = database.pop_ended(now) {
+            let is_late = now.since(place.since) >= TIMEOUT;
+            let outcome =
+                if is_late { Outcome::Late { timeout: TIMEOUT } } else { Outcome::InTime };
+            pool.end(STARTS, place, Some((now, outcome)));
+            succeeded[place.since.since(Instant::ZERO).as_secs() as usize] += u64::from(!is_late);
+        }
+        while let Some(place) = waiting.first().copied().filter(|it| now.since(it.since) >= TIMEOUT)
+        {
+            waiting.remove(&place);
+            pool.end(STARTS, place, None);
+            pool.queue(STARTS).0.on_expired(TIMEOUT);
+        }
+        let mut admitted = Vec::new();
+        pool.poll(now);
+        while millis < 60_000 && offered < millis * 300 / 1_000 {
+            offered += 1;
+            let place = Place { priority: Priority::Normal, since: now, id: offered };
+            pool.request(now, STARTS, place, WAITER);
+            if pool.queue(STARTS).0.has(place) {
+                delayed += u64::from(waiting.insert(place));
+            } else {
+                admitted.push((place, WAITER));
+            }
+        }
+        pool.admit(now, &mut admitted);
+        for (place, _) in admitted {
+            waiting.remove(&place);
+            database.begin(now, place, query(place.id, millis / 1_000));
+        }
+    }
+    (succeeded, delayed)
+}
+
+fn mean(counts: &[u64]) -> u64 {
+    counts.iter().sum::<u64>() / counts.len() as u64
+}
+
+#[test]
+fn an_overload_is_limited_at_once_if_the_limit_is_stated_and_else_after_its_harm() {
+    let run = |pool| serve(pool, |_, _| Pooled(20)).0;
+    assert!(mean(&run(pool(Some(4), true))[..20]) >= 90);
+    let automatic = run(pool(None, true));
+    assert!(mean(&automatic[30..]) >= 90, "{automatic:?}");
+    assert_eq!(mean(&run(pool(None, false))[3..]), 0);
+}
+
+#[test]
+fn the_automatic_limit_follows_a_database_that_gets_slower() {
+    let (succeeded, _) =
+        serve(pool(None, true), |_, second| Pooled(if second < 30 { 20 } else { 80 }));
+    assert!(mean(&succeeded[50..]) >= 20, "{succeeded:?}");
+}
+
+#[test]
+fn jobs_that_are_slow_or_sick_are_not_limited_while_any_succeed() {
+    let workloads: [fn(u64, u64) -> u64; 6] = [
+        |_, _| 4_900,
+        |id, _| 1_000 + mix(id) % 3_900,
+        |id, _| (20 + id).min(4_900),
+        |id, _| if mix(id) % 100 < 97 { 10_000 } else { 20 },
+        |id, _| if mix(id) % 100 < 90 { 10_000 } else { 4_000 },
+        |id, _| if id.is_multiple_of(300) { 4_000 } else { 5_000 },
+    ];
+    for (index, latency) in workloads.into_iter().enumerate() {
+        let (_, delayed) = serve(pool(None, true), |id, second| Unlimited(latency(id, second)));
+        assert_eq!(delayed, 0, "workload {index}");
+    }
+}
+
+#[test]
+fn the_automatic_limit_lifts_when_an_outage_ends() {
+    for (stall, usual, recovered_at) in [
+        (6_000, 20, 30),
+        (20_000, 20, 30),
+        (10_000, 2_000, 33),
+        (6_000, 2_000, 33),
+        (10_000, 4_000, 37),
+    ] {
+        let query = |_, second| Unlimited(if (5..30).contains(&second) { stall } else { usual });
+        let (succeeded, delayed) = serve(pool(None, true), query);
+        assert!(delayed > 0 && mean(&succeeded[recovered_at..]) >= 299, "{stall}: {succeeded:?}");
+    }
+}
+
+#[test]
+fn a_stated_limit_is_shared_fairly_and_lets_a_starved_method_end_a_stall() {
+    let mut pool = pool(Some(2), true);
+    let admit = |pool: &mut Pool, millis| {
+        let mut admitted = Vec::new();
+        pool.admit(Instant::ZERO + ms(millis), &mut admitted);
+        admitted.iter().map(|(place, _)| place.id).collect::<Vec<_>>()
+    };
+    for id in 0..6 {
+        let method = if id < 3 { STARTS } else { TIMERS };
+        pool.request(Instant::ZERO, method, place(Priority::Normal, id), WAITER);
+    }
+    assert_eq!(admit(&mut pool, 499), []);
+    assert_eq!(admit(&mut pool, 500), [3]);
+    assert_eq!(admit(&mut pool, 60_000), []);
+    pool.end(STARTS, place(Priority::Normal, 0), None);
+    pool.end(TIMERS, place(Priority::Normal, 3), None);
+    assert_eq!(admit(&mut pool, 60_000), [4]);
+}
+
+#[test]
+fn no_method_starves_under_a_stated_limit() {
+    let mut pool = pool(Some(1), true);
+    let methods = [STARTS, STARTS, TIMERS, STARTS, TIMERS];
+    let place = |id: usize| {
+        let priority = if id == 4 { Priority::High } else { Priority::Normal };
+        Place { priority, since: Instant::ZERO + ms(id as u64), id: id as u64 }
+    };
+    (0..5).for_each(|id| pool.request(Instant::ZERO, methods[id], place(id), WAITER));
+    for [ended, next] in [[0, 4], [4, 1], [1, 2], [2, 3]] {
+        let mut admitted = Vec::new();
+        pool.end(methods[ended], place(ended), None);
+        pool.admit(Instant::ZERO, &mut admitted);
+        assert_eq!(admitted.iter().map(|(place, _)| *place).collect::<Vec<_>>(), [place(next)]);
+    }
+}
+
+#[test]
+fn the_lowest_limit_of_the_present_kinds_applies() {
+    let mut pool = pool(Some(9), true);
+    let second = pool.join(Some(3), true);
+    assert_eq!(pool.max_jobs, Some(3));
+    pool.leave(second);
+    assert_eq!(pool.max_jobs, Some(9));
+}
+
+#[test]
+fn a_method_that_has_never_awaited_anything_bypasses_a_stated_limit() {
+    let mut pool = pool(Some(1), true);
+    let limits = [None, Some(false), Some(true), Some(false)].map(|awaits| {
+        awaits.into_iter().for_each(|awaits| pool.on_first_step(TIMERS, awaits));
+        pool.limits(TIMERS)
+    });
+    assert_eq!(limits, [true, false, true, true]);
 }
 
 #[test]
 fn the_newest_job_goes_first_from_an_expiry_until_the_queue_is_empty() {
-    let mut queue = queue::Queue::default();
+    let mut queue = Queue::default();
     (1..4).for_each(|id| queue.push(place(Priority::Normal, id), WAITER));
-    assert_eq!(queue.pop().unwrap().0.id, 1);
+    assert_eq!(queue.pop(false).unwrap().0.id, 1);
     queue.on_expired(GRACE);
     assert!(queue.is_hopeless(GRACE) && !queue.is_hopeless(3 * GRACE));
     queue.push(place(Priority::High, 0), WAITER);
-    assert_eq!([(); 3].map(|()| queue.pop().unwrap().0.id), [0, 3, 2]);
+    assert_eq!([(); 3].map(|()| queue.pop(false).unwrap().0.id), [0, 3, 2]);
     assert!(!queue.is_hopeless(GRACE));
 }
 

@@ -8,7 +8,7 @@ use core::mem;
 use super::{ACTIVATION_BITS, EXPLAIN_AFTER, MIN_POLL_INTERVAL, Phase, Queued, Shard, Task};
 use crate::processes::ActorContext;
 use crate::services::keyed::activation::KeyedProcess;
-use crate::services::keyed::admission::{Outcome, Priority, Stage, Ticket};
+use crate::services::keyed::admission::{Priority, Stage, Ticket};
 use crate::services::keyed::messages::Found;
 use crate::services::keyed::shared::{Activity, Gate, Kind};
 use crate::services::keyed::slot::{MAX_WAITERS, Slot, State, Waiters};
@@ -48,6 +48,9 @@ impl Shard {
         if slot.state != State::Starting && slot.activity.gate().admits(is_nested) {
             return Some(slot.found(cx.now(), ProcessId { serial, ..cx.me() }, router));
         }
+        if slot.state == State::Starting {
+            slot.located_at = cx.now();
+        }
         if slot.waiters.is_empty() {
             self.agenda.add(cx.now() + EXPLAIN_AFTER, Task::Explain(serial));
         }
@@ -83,17 +86,14 @@ impl Shard {
         if !pending.waiters.add(router) {
             return Err(KeyedError::NotRunning);
         }
-        // A nested request blocks a running handler, and an always-on key must not starve in an overload.
-        // Both are requeued with high priority.
-        let is_urgent = is_nested || self.kind.options.kept.contains(&key);
-        if is_urgent {
+        if is_nested {
+            // Its caller holds a ticket, perhaps the last one, and a handover may be waiting for it.
             self.queued.cancel(&mut pending.ticket);
-        }
-        if self.gate != Gate::Open {
-            // Only a nested request gets here. Skip admission, because the handover may be waiting for its caller.
             self.start_pending(cx, key);
         } else if pending.ticket.is_none() {
-            let priority = if is_urgent { Priority::High } else { Priority::Normal };
+            // An always-on key must not starve in an overload.
+            let is_kept = self.kind.options.kept.contains(&key);
+            let priority = if is_kept { Priority::High } else { Priority::Normal };
             let ticket = self.kind.admission.request(cx, Stage::Start, priority, pending.since);
             if self
                 .queued
@@ -125,8 +125,8 @@ impl Shard {
     pub(super) fn on_pending_timer(&mut self, cx: &mut ActorContext<'_>, key: &str) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         if pending.waiters.is_empty() {
-            self.kind.admission.on_expired(Stage::Start, cx.now().since(pending.since));
-            self.kind.counts.note_shed();
+            let waited = cx.now().since(pending.since);
+            self.kind.counts.note_shed(self.kind.admission.on_expired(Some(Stage::Start), waited));
             return self.remove_pending(key);
         }
         pending.waiters.answer(cx, &Err(KeyedError::Starting));
@@ -203,11 +203,9 @@ impl Shard {
         if slot.state != State::Starting {
             return;
         }
+        slot.finish_job(cx);
         slot.state = State::Running;
         slot.announce(cx, ProcessId { serial, ..cx.me() });
-        if let Some(ticket) = slot.ticket.take() {
-            ticket.finish(cx, Outcome::default());
-        }
         let delay =
             if slot.started_during_drain { MIN_POLL_INTERVAL } else { self.kind.options.idle };
         self.set_server_timer(serial, cx.now() + delay);

@@ -9,7 +9,7 @@ use super::{
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Report;
 use crate::services::keyed::activation::CHECK_INTERVAL;
-use crate::services::keyed::admission::{Outcome, Priority, Stage};
+use crate::services::keyed::admission::{Priority, Stage, Ticket};
 use crate::services::keyed::local::RESTART;
 use crate::services::keyed::messages::STOP;
 use crate::services::keyed::moving::MIN_PAUSE;
@@ -50,7 +50,10 @@ impl Shard {
         let idle_at = last_used.unwrap_or(now) + options.idle;
         // The grace period does not run while a caller waits for a request in progress.
         let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
-        // Nor can a server start or stop while it waits for a renewal, so it gets a new grace period.
+        // It is extended while the stop may be queueing behind others.
+        let stop = slot.ticket.as_ref().filter(|_| slot.state == State::Stopping);
+        let grace_end = stop.and_then(Ticket::grace_end).map_or(grace_end, |it| it.max(grace_end));
+        // A server can neither start nor stop while it waits for a renewal, so it gets a new grace period.
         let extension = resumed_at.map_or(now, |at| at + options.grace);
         match slot.state {
             State::Starting | State::Stopping if can_wait && now < extension => {
@@ -83,7 +86,8 @@ impl Shard {
             }
             State::Running => self.request_stop(cx, serial, Purpose::Idle),
             State::Stopping if can_wait && now < grace_end => {
-                self.set_server_timer(serial, grace_end)
+                // An extension shrinks as the other stops end, so check it again.
+                self.set_server_timer(serial, grace_end.min(now + options.grace));
             }
             State::Stopping => {
                 slot.state = State::Aborted;
@@ -178,8 +182,8 @@ impl Shard {
         if slot.state == State::Running {
             // It has ended by itself, perhaps while its stop was queued.
             self.queued.cancel(&mut slot.ticket);
-        } else if let Some(ticket) = slot.ticket.take() {
-            ticket.finish(cx, Outcome::default());
+        } else {
+            slot.finish_job(cx);
         }
         if let Some(reason) = slot.crash_reason(&error) {
             self.kind.counts.note_crash(slot.state == State::Aborted);

@@ -77,7 +77,7 @@ fn options() -> KeyedOptions {
 fn kind(options: KeyedOptions) -> Arc<Kind> {
     let create = Box::new(|activation| Box::new(ServerProcess::new(Echo(activation))) as _);
     Arc::new(Kind {
-        admission: admission::Admission::new(&options),
+        admission: admission::Admission::new(&options, &SharedLimits::default()),
         options,
         counts: KeyedCounts::default(),
         create,

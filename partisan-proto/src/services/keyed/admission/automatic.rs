@@ -1,0 +1,149 @@
+//! The automatic concurrency limit of one method, which needs evidence of both harm and sharing.
+//!
+//! Latency alone cannot tell jobs that queue from jobs that are slow, or broken. So there is no limit
+//! until nothing succeeds any more, and a limit has nothing left to harm:
+//!
+//! - **Harm:** jobs end after their callers have gone, and none ends in time.
+//! - **Sharing:** no job that began later has *overtaken* them, as it could not in a shared queue. A
+//!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
+//!   count toward the limit.
+//!
+//! The limit then grows while jobs take less than half of their timeout. A slower or late job cuts it by
+//! Little's law, to the concurrency at which it would have taken a quarter. The limit is lifted if the first
+//! success overtakes most others, or when it has done no good for two timeouts.
+
+use super::Outcome;
+use super::pool::Job;
+use crate::types::ordered::OrderedSet;
+use crate::types::{Duration, Instant};
+
+/// So many jobs in a row must miss their deadlines, because callers also cancel for their own reasons.
+const MIN_MISSES: u32 = 8;
+/// For the same reason, no job may have succeeded for this long.
+const MIN_OUTAGE: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Default)]
+pub(super) struct AutomaticLimit {
+    /// The jobs in flight that have not been overtaken, oldest first.
+    counted: OrderedSet<(Instant, u64)>,
+    admitted_at: Instant,
+    succeeded_at: Instant,
+    /// How many counted jobs have missed their deadlines since then.
+    misses: u32,
+    /// The least time within which the caller of one of them had gone.
+    timeout: Option<Duration>,
+    limit: Option<Limit>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Limit {
+    jobs: usize,
+    /// How long callers really wait. They may cancel long before the timeout that they declare.
+    timeout: Duration,
+    /// When a job last showed harm, or waited for its admission and was then quick.
+    needed_at: Instant,
+    /// Whether it was the latter, which shows that the limit cures the harm.
+    is_confirmed: bool,
+}
+
+impl AutomaticLimit {
+    pub(super) const fn is_set(&self) -> bool {
+        self.limit.is_some()
+    }
+
+    /// Whether the limit has proved to cure an overload. `None` if there is no limit.
+    pub(super) fn is_confirmed(&self) -> Option<bool> {
+        self.limit.map(|limit| limit.is_confirmed)
+    }
+
+    /// Whether another job may begin. A full limit still admits three in each timeout. Such a job
+    /// is the probe that notices the end of an outage, while older jobs still hang.
+    pub(super) fn admits(&self, now: Instant) -> bool {
+        self.limit.is_none_or(|limit| {
+            self.counted.len() < limit.jobs || now.since(self.admitted_at) >= limit.timeout / 3
+        })
+    }
+
+    /// Counts a job that begins now. Returns the number of counted jobs, with this one.
+    pub(super) fn begin(&mut self, now: Instant, id: u64) -> usize {
+        self.admitted_at = now;
+        self.counted.insert((now, id));
+        self.counted.len()
+    }
+
+    /// Learns from a job that has ended.
+    pub(super) fn end(&mut self, now: Instant, id: u64, job: &Job, outcome: Outcome) {
+        let is_counted = self.counted.remove(&(job.began, id));
+        let latency = now.since(job.began);
+        // A job that is late because a limit has delayed it is no evidence, or the limit would justify itself.
+        let was_delayed = job.was_queued && (self.limit.is_none() || job.waited > latency / 4);
+        match outcome {
+            Outcome::InTime => self.on_success(now, job),
+            Outcome::Late { timeout } if is_counted && (latency >= timeout || !was_delayed) => {
+                self.on_miss(now, job, timeout);
+            }
+            Outcome::Late { .. } => {}
+            Outcome::Unknown => return,
+        }
+        let Some(limit) = self.limit.as_mut().filter(|_| is_counted) else { return };
+        let scale = |factor: f64| (job.concurrency as f64 * factor) as usize;
+        let fitting = (limit.timeout / 4).div_duration_f64(latency);
+        if latency > limit.timeout / 2 || outcome != Outcome::InTime {
+            limit.jobs = limit.jobs.min(scale(fitting)).max(1);
+        } else {
+            // The additive part evens out the shares of hosts that use the same database.
+            limit.jobs = limit.jobs.max(scale(fitting.clamp(1.1, 2.0)) + 1);
+            if job.was_queued {
+                limit.needed_at = now;
+                limit.is_confirmed = true;
+            }
+        }
+    }
+
+    /// Lifts a limit that has not been needed for two timeouts. Either the overload is over, or jobs
+    /// are slow for a reason that fewer jobs do not cure.
+    pub(super) fn poll(&mut self, now: Instant) {
+        let max_age = self.max_age(now);
+        let Some(limit) = &mut self.limit else { return };
+        // A backlog may take longer than that to drain.
+        if max_age > limit.timeout {
+            limit.needed_at = now;
+        } else if now.since(limit.needed_at) > limit.timeout.saturating_mul(2) {
+            self.limit = None;
+        }
+    }
+
+    fn max_age(&self, now: Instant) -> Duration {
+        self.counted.first().map_or(Duration::ZERO, |(began, _)| now.since(*began))
+    }
+
+    fn on_success(&mut self, now: Instant, job: &Job) {
+        self.succeeded_at = now;
+        self.misses = 0;
+        self.timeout = None;
+        // The connections of one pool finish slightly out of order, so overtaking needs a margin.
+        let margin = now.since(job.began) / 4;
+        let before = self.counted.len();
+        let max_age = self.max_age(now);
+        while self.counted.first().is_some_and(|(began, _)| *began + margin < job.began) {
+            self.counted.pop_first();
+        }
+        // An outage has ended, and its jobs still hang.
+        let has_overtaken_most = 2 * self.counted.len() < before;
+        self.limit.take_if(|it| !it.is_confirmed && has_overtaken_most && max_age > it.timeout / 2);
+    }
+
+    fn on_miss(&mut self, now: Instant, job: &Job, declared: Duration) {
+        let latency = now.since(job.began);
+        let timeout = declared.min(job.waited + latency).min(self.timeout.unwrap_or(declared));
+        self.timeout = Some(timeout);
+        self.misses = self.misses.saturating_add(1);
+        // A job that outlasts any caller may just be sick, and slow healthy jobs cannot overtake it.
+        let min_outage = if latency >= declared { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };
+        if self.misses >= MIN_MISSES && now.since(self.succeeded_at) >= min_outage {
+            let jobs = self.limit.map_or(job.concurrency, |limit| limit.jobs);
+            let timeout = self.limit.map_or(timeout, |limit| limit.timeout.min(timeout));
+            self.limit = Some(Limit { jobs, timeout, needed_at: now, is_confirmed: false });
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What would succeed without admission control succeeds with it.
+
+use super::*;
+
+#[test]
+#[ignore = "long tier"]
+fn long_polls_and_hung_keys_are_no_overload() {
+    run(&Shape::new(3_000, DATABASE), async |service| {
+        deposit(service).await?;
+        let poll = |random| (1_000 + random % 2_000, Request::Wait(ms(scatter(random) % 4_000)));
+        let query = |random| (200 + random % 800, Request::Query(random));
+        let (_, polls, queries) = join!(
+            CALLERS.call_each(service, 0..200, Request::Wait(10 * SECOND), 200),
+            PATIENT.offer(service, 300, poll, pass(20 * SECOND)),
+            CALLERS.offer(service, 300, query, pass(20 * SECOND)),
+        );
+        polls.check().and_then(|()| queries.check())
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn nested_calls_do_not_freeze_a_shard_that_moves() {
+    run(&Shape::new(1_000, Store::unlimited(ms(20))), async |service| {
+        deposit(service).await?;
+        let chain = |random| (random % 500, Request::Forward(500 + scatter(random) % 2_000));
+        let joins = async {
+            for host in 3..7 {
+                service.add(host);
+                pass(3 * SECOND).await;
+            }
+        };
+        Callers { timeout: 2 * SECOND, ..CALLERS }.offer(service, 300, chain, joins).await.check()
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_burst_that_the_database_finishes_in_time_is_not_shed() {
+    let shape = Shape::new(3_000, DATABASE);
+    for shape in [shape.clone(), shape.with_stated_limit()] {
+        run(&shape, async |service| {
+            deposit(service).await?;
+            let query = |random| (random % 3_000, Request::Query(random));
+            CALLERS.offer(service, 1_200, query, pass(2 * SECOND)).await.check()?;
+            CALLERS.call_each(service, 0..2_000, Request::Query(0), 2_000).await.check()
+        });
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn handlers_and_starts_may_await_a_slow_service_with_uneven_latency() {
+    let store = Store { spread: Spread::LogNormal(0.4), ..Store::unlimited(5 * SECOND) };
+    for (depth, is_warm) in [(0, true), (0, false), (2, false)] {
+        run(&Shape { depth, timeout: MINUTE, ..Shape::new(6_000, store) }, async |service| {
+            if is_warm {
+                PATIENT.call_each(service, 0..6_000, Request::Read, 6_000).await.check()?;
+            }
+            let next = Cell::new(0);
+            let in_turn = |random| (next.replace(next.get() + 1), Request::Query(random));
+            let callers =
+                if is_warm { Callers { timeout: MINUTE / 2, ..CALLERS } } else { PATIENT };
+            callers.offer(service, 150, in_turn, pass(40 * SECOND)).await.check()
+        });
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn healthy_keys_are_not_delayed_while_another_store_is_down() {
+    for (sick_weight, is_warm) in [(1, true), (1, false), (40, true), (40, false)] {
+        let store = |weight| Store { weight, ..Store::unlimited(ms(20)) };
+        let shape =
+            Shape { stores: vec![store(sick_weight), store(2)], ..Shape::new(6_000, DATABASE) };
+        run(&shape, async |service| {
+            if is_warm {
+                deposit(service).await?;
+            }
+            service.state().outage = Some(Outage { percent: 100, stall: 10 * SECOND });
+            let query = |random| (random % 6_000, Request::Query(random));
+            let calls = CALLERS.offer(service, 400, query, pass(30 * SECOND)).await;
+            let healthy = calls.to(|account| shape.store_of(account) == 1);
+            healthy.check()?;
+            demand(healthy.max_latency() < ms(200), format!("{:?}", healthy.max_latency()))
+        });
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn calls_succeed_as_soon_as_an_outage_of_the_only_store_ends() {
+    run(&Shape::new(6_000, Store::unlimited(ms(20))), async |service| {
+        deposit(service).await?;
+        service.state().outage = Some(Outage { percent: 100, stall: 10 * SECOND });
+        let query = |first: u64| move |it| (first + it % 3_000, Request::Query(it));
+        let (_, calls) = join!(CALLERS.offer(service, 300, query(0), pass(20 * SECOND)), async {
+            pass(20 * SECOND).await;
+            service.state().outage = None;
+            CALLERS.offer(service, 300, query(3_000), pass(10 * SECOND)).await
+        });
+        demand(service.total(KeyedCounts::shed) > 0, "no limit was at work".into())?;
+        calls.check()
+    });
+}

@@ -1,0 +1,134 @@
+//! A real overload ends with its cause, under a stated limit or an automatic one.
+
+use super::*;
+use crate::production::DRAIN_TIME;
+
+/// Runs a scene under each kind of limit. It gets the seconds of a spike in which that limit is
+/// promised to work, and the share of the capacity that is useful in them.
+fn under_each_limit(
+    shape: &Shape,
+    scene: impl AsyncFn(&Service, Range<u32>, f64) -> Outcome + Sync,
+) {
+    run(&shape.clone().with_stated_limit(), async |service| {
+        scene(service, 0..20, 0.9).await?;
+        demand(service.total(|it| it.shed_by_limit().stated) > 0, "nothing was shed".into())
+    });
+    run(shape, async |service| {
+        scene(service, DRAIN_TIME..DRAIN_TIME + 15, 0.7).await?;
+        demand(service.total(|it| it.shed_by_limit().stated) == 0, "no limit was stated".into())
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_cold_start_begins_only_the_starts_that_a_caller_waits_for() {
+    under_each_limit(&Shape::new(0, Store::pooled(5, ms(100))), async |service, seconds, share| {
+        let new_key = |random| (random, Request::Deposit);
+        let length = seconds.end;
+        let goodput =
+            CALLERS.offer(service, 150, new_key, pass(length * SECOND)).await.goodput(seconds);
+        demand(goodput >= share * 50.0, format!("{goodput} of 50 a second"))?;
+        pass(10 * SECOND).await;
+        let starts = service.state().starts;
+        demand(starts <= u64::from(length + 7) * 50, format!("{starts} starts"))
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn chains_of_keys_survive_a_load_spike_and_recover() {
+    for forward in [Request::Forward, Request::ForwardByTask] {
+        under_each_limit(&slow_database(), async |service, seconds, _| {
+            deposit(service).await?;
+            let chain = |random| (random % 1_000, forward(1_000 + scatter(random) % 1_000));
+            let callers = Callers { retries: 2, ..CALLERS };
+            let length = seconds.end * SECOND;
+            let (spike, afterwards) =
+                join!(callers.offer(service, 300, chain, pass(length)), async {
+                    pass(length).await;
+                    callers.offer(service, 50, chain, pass(15 * SECOND)).await
+                });
+            let goodput = spike.goodput(seconds);
+            demand(goodput >= 50.0, format!("{:?}: {goodput} of 100 a second", forward(0)))?;
+            afterwards
+                .after(CALLERS.timeout)
+                .check()
+                .map_err(|it| format!("{:?}: {it}", forward(0)))
+        });
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn cheap_requests_pass_while_expensive_ones_are_shed() {
+    under_each_limit(&slow_database(), async |service, seconds, share| {
+        deposit(service).await?;
+        // A stated limit counts every method that awaits something.
+        let cheap = if seconds.start == 0 { Request::Read } else { Request::Wait(ms(2)) };
+        let query = |random| (random % 1_800, Request::Query(random));
+        let cheap = |random| (1_800 + random % 200, cheap.clone());
+        let callers = Callers { cancel_after: SECOND, ..CALLERS };
+        let (queries, cheap) = join!(
+            callers.offer(service, 300, query, pass(seconds.end * SECOND)),
+            callers.offer(service, 400, cheap, pass(seconds.end * SECOND)),
+        );
+        let goodput = queries.goodput(seconds);
+        demand(goodput >= share * 100.0, format!("{goodput} of 100 a second"))?;
+        cheap.check()
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_service_recovers_from_a_stall_of_its_database() {
+    run(&slow_database(), async |service| {
+        deposit(service).await?;
+        let stall = async {
+            pass(2 * SECOND).await;
+            let connections = service.pools[0].connections.acquire_many(2).await;
+            pass(10 * SECOND).await;
+            drop(connections);
+            pass(30 * SECOND).await;
+        };
+        let callers = Callers { retries: 1, ..CALLERS };
+        let calls = callers.offer(service, 70, |it| (it % 2_000, Request::Query(it)), stall).await;
+        // The handlers that began during the stall keep the database busy for another 10 s.
+        calls.after(27 * SECOND).check()
+    });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn without_automatic_limits_nothing_is_shed() {
+    let mut shape = slow_database();
+    shape.options = shape.options.automatic_limits(false);
+    run(&shape, async |service| {
+        deposit(service).await?;
+        let query = |random| (random % 2_000, Request::Query(random));
+        let goodput = CALLERS.offer(service, 300, query, pass(40 * SECOND)).await.goodput(30..40);
+        let shed = service.total(KeyedCounts::shed);
+        demand(shed == 0 && goodput < 10.0, format!("{shed} were shed, {goodput} of 100 a second"))
+    });
+}
+
+#[test]
+fn a_stated_limit_bounds_the_starts_and_handlers_of_each_host() {
+    let keys = tier::pick(60, 1_000);
+    let mut shape = Shape::new(keys, Store::unlimited(ms(100)));
+    shape.options = shape.options.max_concurrency(3).automatic_limits(false);
+    run(&shape, async |service| {
+        PATIENT.call_each(service, 0..keys, Request::Query(0), keys).await.check()?;
+        let max = service.state().max_queries;
+        demand(max == 3, format!("a host had {max} queries in flight"))
+    });
+}
+
+#[test]
+fn nested_calls_and_starts_do_not_deadlock_on_a_limit_of_one() {
+    let mut shape = Shape { depth: 3, ..Shape::new(40, DATABASE) };
+    shape.options = shape.options.max_concurrency(1);
+    run(&shape, async |service| {
+        CALLERS.call_each(service, 0..20, Request::Forward(20), 20).await.check()?;
+        PATIENT.call_each(service, 0..9, Request::ForwardByTask(30), 9).await.check()
+    });
+}

@@ -1,0 +1,113 @@
+//! The databases and remote services on which servers depend.
+
+use std::f64::consts::TAU;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use crate::support::{ms, pass};
+
+/// So many connections that no query waits for another.
+const UNLIMITED: u64 = 1_000_000;
+
+/// The size and the speed of a store.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Store {
+    pub(super) connections: u64,
+    /// The median time for which a query holds its connection.
+    pub(super) query: Duration,
+    pub(super) spread: Spread,
+    /// Its share of the keys, relative to the weights of the other stores.
+    pub(super) weight: u64,
+}
+
+/// How the latencies of a store's queries differ.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Spread {
+    /// A query may be this much faster or slower.
+    Uniform(Duration),
+    /// The sigma of a log-normal distribution, which is cut off at five times the median.
+    LogNormal(f64),
+}
+
+/// The connections of a running store.
+pub(super) struct Pool {
+    pub(super) connections: Semaphore,
+    busy_millis: AtomicU64,
+}
+
+impl Store {
+    pub(super) const fn pooled(connections: u64, query: Duration) -> Self {
+        Self { connections, query, spread: Spread::Uniform(Duration::ZERO), weight: 1 }
+    }
+
+    pub(super) const fn unlimited(query: Duration) -> Self {
+        Self::pooled(UNLIMITED, query)
+    }
+
+    /// Queries a second.
+    pub(super) fn capacity(&self) -> u64 {
+        let mean = match self.spread {
+            Spread::Uniform(_) => self.query,
+            Spread::LogNormal(sigma) => self.query.mul_f64((sigma * sigma / 2.0).exp()),
+        };
+        (self.connections * 1_000_000 / mean.as_micros() as u64).max(1)
+    }
+
+    /// The latency of the query with this number, without its wait for a connection.
+    pub(super) fn latency(&self, number: u64) -> Duration {
+        match self.spread {
+            Spread::Uniform(jitter) => {
+                self.query - jitter + ms(scatter(number) % (2 * jitter.as_millis() as u64 + 1))
+            }
+            Spread::LogNormal(sigma) => {
+                let fraction = |number| (scatter(number) % 1_000 + 1) as f64 / 1_001.0;
+                let radius = (-2.0 * fraction(2 * number).ln()).sqrt();
+                let normal = radius * (TAU * fraction(2 * number + 1)).cos();
+                let millis = self.query.as_millis() as f64 * (sigma * normal).exp().min(5.0);
+                ms(millis.round().max(1.0) as u64)
+            }
+        }
+    }
+}
+
+impl Pool {
+    pub(super) fn new(store: &Store) -> Self {
+        let connections = Semaphore::new(store.connections as usize);
+        Self { connections, busy_millis: AtomicU64::new(0) }
+    }
+
+    /// Waits for a connection, and holds it for `latency`.
+    pub(super) async fn query(&self, latency: Duration) {
+        let _connection = self.connections.acquire().await;
+        self.busy_millis.fetch_add(latency.as_millis() as u64, Relaxed);
+        pass(latency).await;
+    }
+
+    /// The time for which all connections together have been in use.
+    pub(super) fn busy_time(&self) -> Duration {
+        ms(self.busy_millis.load(Relaxed))
+    }
+}
+
+/// Maps consecutive numbers to numbers without a pattern.
+pub(super) const fn scatter(number: u64) -> u64 {
+    let bits = number.wrapping_add(1).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+    (bits ^ (bits >> 31)).wrapping_mul(0x94D0_49BB_1331_11EB) >> 32
+}
+
+/// Draws the choices of one seed.
+pub(super) struct Draws(u64);
+
+impl Draws {
+    pub(super) const fn new(seed: u64) -> Self {
+        Self(seed * 100)
+    }
+
+    pub(super) const fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        self.0 += 1;
+        choices[scatter(self.0) as usize % choices.len()]
+    }
+}

@@ -1,0 +1,170 @@
+//! The service of 10,000 keys on stores that differ, where admission control must do no harm.
+//!
+//! The seed draws one to three stores, pooled or unlimited, with latencies from 1 ms to 10 s. It also
+//! draws the load, a partial outage, and how deeply starts are nested. Each seed runs twice, first
+//! with the automatic limits off and then with the defaults. It demands:
+//!
+//! - If no pool is used above [`MAX_UTILIZATION`], every call that took under half its timeout
+//!   without the automatic limits succeeds with them.
+//! - No final write is lost in a join, a drain, a shutdown or idleness, at any load.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use partisan_proto::processes::keyed::{KeyedCounts, STOP_TIMEOUT};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use tokio::join;
+
+use super::load::{Callers, Calls};
+use super::service::{Outage, Request, Service, Shape};
+use super::store::{Draws, Pool, Spread, Store, scatter};
+use crate::ledger::{self, Ledger};
+use crate::support::{MINUTE, SECOND, ms, name, pass, range};
+
+const MAX_UTILIZATION: f64 = 0.7;
+/// How long the calls last that are compared. An outage takes the middle third.
+const TRAFFIC_TIME: Duration = Duration::from_secs(90);
+const IDLE: Duration = Duration::from_secs(240);
+
+/// What a seed has drawn.
+#[derive(Debug)]
+struct Plan {
+    shape: Shape,
+    /// Calls a second.
+    rate: u64,
+    outage: Option<Outage>,
+    /// Whether a host shuts down. That needs a long grace period, which the other stops then have too.
+    has_shutdown: bool,
+}
+
+impl Plan {
+    fn draw(seed: u64) -> Self {
+        let mut draws = Draws::new(seed);
+        let stores: Vec<_> =
+            (0..draws.pick(&[1, 2, 2, 3])).map(|_| draw_store(&mut draws)).collect();
+        let slowest = stores.iter().map(|store| store.query).max().unwrap();
+        let mut shape = Shape {
+            hosts: draws.pick(&[3, 3, 4, 6]),
+            has_key_ranges: draws.pick(&[false, true]),
+            depth: draws.pick(&[0, 0, 1, 3]),
+            timeout: (slowest * draws.pick(&[2, 6])).max(5 * SECOND),
+            latency: ms(draws.pick(&[1, 1, 5, 25])),
+            stores: stores.clone(),
+            ..Shape::new(tier::pick(200, 10_000), stores[0])
+        };
+        // A call to a new key also loads that key, and each second one loads a parent.
+        let queries_per_call = if shape.depth == 0 { 2 } else { 3 };
+        let percent = draws.pick(&[30, 60, 60, 300]);
+        let max_rate = tier::pick(10, draws.pick(&[20, 150, 400]));
+        let rate = (shape.capacity() * percent / 100 / queries_per_call).clamp(1, max_rate);
+        let outage = Outage {
+            percent: if stores.len() == 1 { draws.pick(&[33, 90]) } else { 100 },
+            stall: shape.timeout * draws.pick(&[6, 10, 30]) / 5,
+        };
+        let outage = draws.pick(&[None, Some(outage)]);
+
+        // The manual promises final writes that take less than a tenth of the grace period, and
+        // estimates the grace period of a shutdown. The last host may have half of all keys.
+        let has_shutdown = draws.pick(&[false, false, true]);
+        let mut grace = draws.pick(&[STOP_TIMEOUT, STOP_TIMEOUT, 10 * STOP_TIMEOUT]);
+        shape.max_write = grace / 10 - ms(1);
+        if has_shutdown {
+            grace += ms(2_000 * (shape.keys / 2) / shape.capacity());
+        }
+        shape.options = shape.options.grace(grace).idle(IDLE);
+        Self { shape, rate, outage, has_shutdown }
+    }
+
+    /// Calls keys at random, which are new at first.
+    async fn traffic(&self, service: &Service) -> Calls {
+        let callers = Callers { timeout: self.shape.timeout, ..Callers::DEFAULT };
+        let choose = |random| (random % self.shape.keys, Request::Query(scatter(random)));
+        let (calls, ()) =
+            join!(callers.offer(service, self.rate, choose, pass(TRAFFIC_TIME)), async {
+                pass(TRAFFIC_TIME / 3).await;
+                service.state().outage = self.outage;
+                pass(TRAFFIC_TIME / 3).await;
+                service.state().outage = None;
+            });
+        calls
+    }
+
+    /// Gives all accounts something to save, and stops them in each way.
+    async fn stop_servers(&self, service: &Service, ledger: &Ledger) {
+        let check_writes = |promise| {
+            let lost = std::mem::take(&mut service.state().lost_writes);
+            ledger.check(promise, lost == 0, || format!("{lost} final writes were lost"));
+        };
+        let callers = Callers { timeout: MINUTE, retries: 100, ..Callers::DEFAULT };
+        let concurrency = self.shape.capacity().min(2_000);
+        let deposits =
+            callers.call_each(service, 0..self.shape.keys, Request::Deposit, concurrency);
+        ledger.check_ok("all accounts start", deposits.await.check());
+        if self.has_shutdown {
+            service.simulation.stop(name(1).id()).await;
+            check_writes("shutdown: no write is lost");
+        }
+        service.add(self.shape.hosts);
+        pass(3 * SECOND).await;
+        service.await_none(KeyedCounts::moving).await;
+        check_writes("join: no write is lost");
+        service.drain(2).await;
+        check_writes("drain: no write is lost");
+        service.await_none(KeyedCounts::servers).await;
+        check_writes("idleness: no write is lost");
+    }
+}
+
+fn draw_store(draws: &mut Draws) -> Store {
+    let query = ms(draws.pick(&[1, 5, 20, 20, 50, 200, 1_000, 5_000, 10_000]));
+    let pooled =
+        |capacity: u64| Store::pooled((capacity * query.as_millis() as u64).div_ceil(1_000), query);
+    let unlimited = Store::unlimited(query);
+    Store {
+        spread: Spread::LogNormal(draws.pick(&[0.0, 0.3, 0.4, 1.0])),
+        weight: draws.pick(&[1, 3, 9]),
+        ..draws.pick(&[pooled(50), pooled(200), unlimited, unlimited])
+    }
+}
+
+/// The share of its capacity that the busiest pool has used for the traffic.
+fn utilization(service: &Service) -> f64 {
+    let of_pool = |(store, pool): (&Store, &Pool)| {
+        pool.busy_time().div_duration_f64(TRAFFIC_TIME) / store.connections as f64
+    };
+    service.shape.stores.iter().zip(&*service.pools).map(of_pool).fold(0.0, f64::max)
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_service_of_real_size_on_uneven_stores_is_not_harmed() {
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, 0..3));
+    let sweep = || Sweep::new(seeds.clone()).deadline(7_200 * SECOND);
+    let references = Mutex::new(BTreeMap::new());
+    ledger::sweep(sweep(), async |simulation: Simulation, _| {
+        let mut plan = Plan::draw(simulation.seed());
+        plan.shape.options = plan.shape.options.automatic_limits(false);
+        let service = Service::start(&simulation, plan.shape.clone()).await;
+        let calls = plan.traffic(&service).await;
+        if utilization(&service) <= MAX_UTILIZATION {
+            references.lock().unwrap().insert(simulation.seed(), calls);
+        }
+        service.close();
+        Ok(())
+    });
+    ledger::sweep(sweep(), async |simulation: Simulation, ledger| {
+        let plan = Plan::draw(simulation.seed());
+        println!("seed {}: {plan:?}", simulation.seed());
+        let service = Service::start(&simulation, plan.shape.clone()).await;
+        let calls = plan.traffic(&service).await;
+        if let Some(reference) = references.lock().unwrap().remove(&simulation.seed()) {
+            let quick = calls.quick_in(&reference, plan.shape.timeout / 2);
+            ledger.check_ok("calls that are quick without limits succeed", quick.check());
+        }
+        plan.stop_servers(&service, &ledger).await;
+        service.close();
+        Ok(())
+    });
+}
