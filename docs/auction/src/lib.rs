@@ -19,6 +19,10 @@ pub use crate::store::Store;
 /// The result of all that only an operator can mend.
 pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
+/// How many starts and handlers of one node may use the database at once. SQLite runs one query at a
+/// time, so a few keep it busy. In a load spike the others wait, or are shed.
+const MAX_CONCURRENCY: usize = 8;
+
 /// The servers of the cluster, as one node reaches them.
 #[derive(Clone, Debug)]
 pub struct House {
@@ -31,16 +35,19 @@ impl House {
     pub async fn open(service: &Service, store: Store) -> Result<Self> {
         let (node, leases) = (service.node().clone(), service.leases()?);
         node.trace_calls(telemetry::context_of, telemetry::set_parent);
+        let options = |kind| {
+            KeyedOptions::new(kind).map(|it| it.shared_concurrency("sqlite", MAX_CONCURRENCY))
+        };
 
         let db = store.clone();
         let account = move |it| AccountServer::new(it, &db);
-        let accounts = Keyed::start(leases, KeyedOptions::new(account::KIND)?, account).await?;
+        let accounts = Keyed::start(leases, options(account::KIND)?, account).await?;
 
         let db = store.clone();
         let accounts = accounts.by_messages();
         let pubsub = node.pubsub();
         let auction = move |it| AuctionServer::new(it, &db, accounts.clone(), pubsub.clone());
-        let auctions = Keyed::start(leases, KeyedOptions::new(auction::KIND)?, auction).await?;
+        let auctions = Keyed::start(leases, options(auction::KIND)?, auction).await?;
 
         let house = Self { node, auctions: auctions.clone().by_messages() };
         let reminders = move |_| Reminders(store.clone(), auctions.clone().by_messages());

@@ -95,7 +95,9 @@ impl<D: Database> Chat<D> {
         let pubsub = node.pubsub();
         let shared = database.clone();
         let create = move |activation| RoomServer::new(activation, pubsub.clone(), shared.clone());
-        let rooms = Keyed::start(service.leases()?, KeyedOptions::new("rooms")?, create).await?;
+        // The database has ten connections for each node. Further calls wait, or are shed.
+        let options = KeyedOptions::new("rooms")?.max_concurrency(10);
+        let rooms = Keyed::start(service.leases()?, options, create).await?;
         Ok(Self { node, database, rooms })
     }
 
