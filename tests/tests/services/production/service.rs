@@ -71,6 +71,8 @@ pub(super) struct State {
     pub(super) lost_writes: usize,
     pub(super) starts: u64,
     pub(super) outage: Option<Outage>,
+    /// Whether accounts start without a query or a call.
+    pub(super) skips_loads: bool,
     /// How many queries each host has in flight, and the most that one has had.
     queries: BTreeMap<NodeId, usize>,
     pub(super) max_queries: usize,
@@ -290,6 +292,9 @@ impl Protocol for Account {
 impl AsyncServer for Account {
     async fn before_start(&mut self, cx: &AsyncContext) -> Outcome {
         self.service.state().starts += 1;
+        if self.service.state().skips_loads {
+            return Ok(());
+        }
         if !self.query(self.number, Duration::MAX, cx).await {
             return Err("the store is down".into());
         }

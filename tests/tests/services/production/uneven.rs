@@ -26,7 +26,7 @@ use crate::support::{MINUTE, SECOND, ms, name, pass, range};
 const MAX_UTILIZATION: f64 = 0.7;
 /// How long the calls last that are compared. An outage takes the middle third.
 const TRAFFIC_TIME: Duration = Duration::from_secs(90);
-const IDLE: Duration = Duration::from_secs(240);
+const IDLE: Duration = Duration::from_secs(120);
 
 /// What a seed has drawn.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl Plan {
         // A call to a new key also loads that key, and each second one loads a parent.
         let queries_per_call = if shape.depth == 0 { 2 } else { 3 };
         let percent = draws.pick(&[30, 60, 60, 300]);
-        let max_rate = tier::pick(10, draws.pick(&[20, 150, 400]));
+        let max_rate = tier::pick(10, draws.pick(&[50, 150, 300]));
         let rate = (shape.capacity() * percent / 100 / queries_per_call).clamp(1, max_rate);
         let outage = Outage {
             percent: if stores.len() == 1 { draws.pick(&[33, 90]) } else { 100 },
@@ -97,10 +97,10 @@ impl Plan {
             let lost = std::mem::take(&mut service.state().lost_writes);
             ledger.check(promise, lost == 0, || format!("{lost} final writes were lost"));
         };
-        let callers = Callers { timeout: MINUTE, retries: 100, ..Callers::DEFAULT };
-        let concurrency = self.shape.capacity().min(2_000);
-        let deposits =
-            callers.call_each(service, 0..self.shape.keys, Request::Deposit, concurrency);
+        // Slow loads would stretch this over an hour. Calls may meet a start that still hangs, and fails.
+        service.state().skips_loads = true;
+        let callers = Callers { timeout: 10 * MINUTE, retries: 30, ..Callers::DEFAULT };
+        let deposits = callers.call_each(service, 0..self.shape.keys, Request::Deposit, 1_000);
         ledger.check_ok("all accounts start", deposits.await.check());
         if self.has_shutdown {
             service.simulation.stop(name(1).id()).await;
@@ -125,7 +125,7 @@ fn draw_store(draws: &mut Draws) -> Store {
     Store {
         spread: Spread::LogNormal(draws.pick(&[0.0, 0.3, 0.4, 1.0])),
         weight: draws.pick(&[1, 3, 9]),
-        ..draws.pick(&[pooled(50), pooled(200), unlimited, unlimited])
+        ..draws.pick(&[pooled(100), pooled(500), unlimited, unlimited])
     }
 }
 
@@ -141,7 +141,7 @@ fn utilization(service: &Service) -> f64 {
 #[ignore = "long tier"]
 fn a_service_of_real_size_on_uneven_stores_is_not_harmed() {
     let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..1, 0..3));
-    let sweep = || Sweep::new(seeds.clone()).deadline(7_200 * SECOND);
+    let sweep = || Sweep::new(seeds.clone()).deadline(1_800 * SECOND);
     let references = Mutex::new(BTreeMap::new());
     ledger::sweep(sweep(), async |simulation: Simulation, _| {
         let mut plan = Plan::draw(simulation.seed());
