@@ -116,7 +116,8 @@ impl KeyRouter {
 
     /// Lets this kind share a limit with the other kinds on its node that name the same
     /// [pool](KeyedOptions::shared_concurrency). Give all routers of one node the same `limits`.
-    /// Without this, each kind has the whole limit to itself.
+    /// Without this, each kind has the whole limit to itself, and its final writes may be killed while
+    /// they queue behind those of other kinds.
     #[must_use]
     pub fn sharing_limits(mut self, limits: &SharedLimits) -> Self {
         if let Some(kind) = self.kind.as_mut().and_then(Arc::get_mut) {

@@ -122,7 +122,7 @@ impl Admission {
             router: options.router.clone(),
             has_automatic_limits: options.has_automatic_limits,
             state: Mutex::new(State {
-                stops: Stops::new(options.grace),
+                stops: Stops::new(options.grace, Arc::clone(&limits.writes)),
                 slice: TimeSlice::default(),
                 last_ticket: 0,
                 poll_at: None,
@@ -335,8 +335,9 @@ impl Admission {
         let result = change(&mut state, &mut pool);
         let mut admitted = mem::take(&mut state.admitted);
         pool.admit(now, &mut admitted);
-        state.stops.stated = pool.max_jobs.map(|max| (max, pool.in_flight));
+        state.stops.stated = pool.share_with_stops(self.kind, state.stops.in_flight());
         state.stops.admit(now, &mut admitted);
+        state.stops.stated = pool.share_with_stops(self.kind, state.stops.in_flight());
         let wanted = state.poll_interval(&pool).map(|interval| now + interval);
         let earlier = wanted.filter(|wanted| state.poll_at.is_none_or(|at| *wanted < at));
         state.poll_at = earlier.or(state.poll_at);

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 
 use super::automatic::AutomaticLimit;
 use super::queue::{Place, Queue, Waiter};
+use super::stops::{StatedLimit, Writes};
 use super::{Limit, Outcome, Stage};
 use crate::types::mutex::Mutex;
 use crate::types::ordered::OrderedMap;
@@ -21,25 +22,39 @@ use crate::types::{Duration, Instant};
 /// A full pool in which no job has begun or ended for this long may be deadlocked.
 const STALL_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The limits that several kinds share on one node, by the names of their pools: see
-/// [`KeyedOptions::shared_concurrency`](crate::processes::keyed::KeyedOptions::shared_concurrency).
+/// What the admission control of all kinds on one node shares: the limits of
+/// [`KeyedOptions::shared_concurrency`](crate::processes::keyed::KeyedOptions::shared_concurrency),
+/// and the progress of final writes.
 ///
 /// The tokio driver has one for each node. Without it, create one for each node, and pass it to
 /// [`KeyRouter::sharing_limits`](crate::processes::keyed::KeyRouter::sharing_limits).
 #[derive(Debug, Default)]
-pub struct SharedLimits(Mutex<OrderedMap<String, Arc<Mutex<Pool>>>>);
+pub struct SharedLimits {
+    pools: Mutex<OrderedMap<String, Arc<Mutex<Pool>>>>,
+    pub(super) writes: Arc<Mutex<Writes>>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     /// The stated limit.
     pub(super) max_jobs: Option<usize>,
     /// The jobs that count toward it.
-    pub(super) in_flight: usize,
-    /// When such a job last ended, or began within the limit.
+    in_flight: usize,
+    /// When a job within the limit last began or ended.
     changed_at: Instant,
-    /// The limit that each kind has stated, and whether it has automatic ones.
-    kinds: Vec<(Option<usize>, bool)>,
+    /// How many jobs have begun.
+    begun: u64,
+    kinds: Vec<Member>,
     methods: OrderedMap<MethodId, Method>,
+}
+
+/// A kind in a pool.
+#[derive(Debug, Default)]
+struct Member {
+    max_jobs: Option<usize>,
+    has_automatic_limits: bool,
+    /// Its stops in flight.
+    stops: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +71,8 @@ struct Method {
     automatic: AutomaticLimit,
     /// Whether any job has awaited something. `None` before the first one.
     awaits: Option<bool>,
+    /// The value of [`Pool::begun`] at its last admission.
+    last_turn: u64,
 }
 
 /// A start or a handler in flight.
@@ -68,18 +85,20 @@ pub(super) struct Job {
     pub(super) was_queued: bool,
     /// The jobs that counted toward the automatic limit at its admission, with itself.
     pub(super) concurrency: usize,
+    /// Whether it began beyond the stated limit.
+    is_extra: bool,
 }
 
 impl SharedLimits {
     pub(super) fn pool(&self, name: &str) -> Arc<Mutex<Pool>> {
-        Arc::clone(self.0.lock().entry(name.into()).or_default())
+        Arc::clone(self.pools.lock().entry(name.into()).or_default())
     }
 }
 
 impl Pool {
     /// Adds a kind, and returns its number. If kinds state different limits, the lowest applies.
     pub(super) fn join(&mut self, max_jobs: Option<usize>, has_automatic_limits: bool) -> usize {
-        self.kinds.push((max_jobs, has_automatic_limits));
+        self.kinds.push(Member { max_jobs, has_automatic_limits, stops: 0 });
         self.update_limit();
         self.kinds.len() - 1
     }
@@ -87,8 +106,16 @@ impl Pool {
     /// Forgets a kind that has no tickets left.
     pub(super) fn leave(&mut self, kind: usize) {
         self.methods.retain(|id, _| id.kind != kind);
-        self.kinds.get_mut(kind).into_iter().for_each(|(max_jobs, _)| *max_jobs = None);
+        self.kinds.get_mut(kind).into_iter().for_each(|member| *member = Member::default());
         self.update_limit();
+    }
+
+    /// Records how many stops a kind has in flight. Returns the limit to which they keep.
+    pub(super) fn share_with_stops(&mut self, kind: usize, stops: usize) -> Option<StatedLimit> {
+        let max = self.max_jobs?;
+        self.kinds.get_mut(kind)?.stops = stops;
+        let stops_of_others = self.kinds.iter().map(|member| member.stops).sum::<usize>() - stops;
+        Some(StatedLimit { max, jobs: self.in_flight, stops_of_others })
     }
 
     /// Whether a job must request admission. A method that has never awaited anything uses no shared
@@ -135,12 +162,16 @@ impl Pool {
 
     /// Adds a job whatever the limits.
     pub(super) fn begin(&mut self, now: Instant, id: MethodId, place: Place, was_queued: bool) {
+        let is_extra = !self.has_room();
         let method = self.methods.entry(id).or_default();
+        self.begun += 1;
+        method.last_turn = self.begun;
         let concurrency = method.automatic.begin(now, place.id);
-        let job = Job { began: now, waited: now.since(place.since), was_queued, concurrency };
+        let job =
+            Job { began: now, waited: now.since(place.since), was_queued, concurrency, is_extra };
         method.jobs.insert(place.id, job);
         if !id.stage.is_nested() {
-            self.changed_at = if self.has_room() { now } else { self.changed_at };
+            self.changed_at = if is_extra { self.changed_at } else { now };
             self.in_flight += 1;
         }
     }
@@ -152,7 +183,7 @@ impl Pool {
     }
 
     /// Admits the waiting jobs for which there is room. Among methods of one priority, that with the
-    /// fewest jobs goes first, and then that which has waited longest.
+    /// fewest jobs goes first, and then that whose last turn is longest ago.
     ///
     /// A call that a handler makes through a task is not known to be nested, so the jobs in flight may
     /// all wait for jobs in the queue. In a stall, a method without a job therefore gets one.
@@ -166,7 +197,7 @@ impl Pool {
                     && (has_room || id.stage.is_nested() || (is_stalled && method.jobs.is_empty()))
             });
             let next = ready.min_by_key(|(_, method)| {
-                method.queue.first().map(|first| (first.priority, method.jobs.len(), first.since))
+                (method.queue.priority(), method.jobs.len(), method.last_turn)
             });
             let Some((&id, method)) = next else { return };
             let Some((place, waiter)) = method.queue.pop(method.automatic.is_set()) else { return };
@@ -185,9 +216,9 @@ impl Pool {
         let (now, outcome) = end.unwrap_or((self.changed_at, Outcome::Unknown));
         if !id.stage.is_nested() {
             self.in_flight -= 1;
-            self.changed_at = now;
+            self.changed_at = if job.is_extra { self.changed_at } else { now };
         }
-        let is_automatic = matches!(self.kinds.get(id.kind), Some((_, true)));
+        let is_automatic = self.kinds.get(id.kind).is_some_and(|it| it.has_automatic_limits);
         let evidence = if is_automatic { outcome } else { Outcome::Unknown };
         method.automatic.end(now, place.id, &job, evidence);
         if job.was_queued && matches!(outcome, Outcome::Late { .. }) {
@@ -200,7 +231,7 @@ impl Pool {
     }
 
     fn update_limit(&mut self) {
-        self.max_jobs = self.kinds.iter().filter_map(|(max_jobs, _)| *max_jobs).min();
+        self.max_jobs = self.kinds.iter().filter_map(|member| member.max_jobs).min();
     }
 
     /// Whether a stated limit applies to a method.

@@ -59,14 +59,9 @@ impl Queue {
         self.waiters.contains_key(&place)
     }
 
-    /// The oldest job of the highest priority.
-    pub(super) fn first(&self) -> Option<Place> {
-        self.waiters.keys().next().copied()
-    }
-
     /// The priority of the job that goes next.
     pub(super) fn priority(&self) -> Option<Priority> {
-        self.first().map(|place| place.priority)
+        self.waiters.first_key_value().map(|(place, _)| place.priority)
     }
 
     pub(super) fn push(&mut self, place: Place, waiter: Waiter) {

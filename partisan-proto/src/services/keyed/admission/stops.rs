@@ -1,7 +1,7 @@
 //! Paces the stops of keyed servers, so that their final writes do not overload a database.
 //!
 //! The *window* slides as TCP's does: it spans the stops from the oldest unfinished one to the newest.
-//! Only that oldest stop adjusts it, so servers with a fast store cannot flood a slow store. The *base*
+//! Only that oldest stop widens it, so servers with a fast store cannot flood a slow store. The *base*
 //! is the longest latency under the smallest window. The window grows while the oldest stop meets a
 //! *target* slightly above the base, and shrinks if it takes far longer.
 //!
@@ -11,11 +11,13 @@
 //! The deadline of a shutdown cannot give. Its *schedule* is to finish within half of the grace period,
 //! which the manual's estimate allows. Behind schedule, the window only grows.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::queue::{Place, Priority, Queue, Waiter};
 use super::{Outcome, POLL_INTERVAL};
 use crate::services::keyed::STOP_TIMEOUT;
+use crate::types::mutex::Mutex;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant};
 
@@ -41,8 +43,8 @@ const RESET_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Stops {
     pub(super) queue: Queue,
-    /// The stated limit on starts and handlers, and how many of them are in flight.
-    pub(super) stated: Option<(usize, usize)>,
+    pub(super) stated: Option<StatedLimit>,
+    writes: Arc<Mutex<Writes>>,
     grace: Duration,
     /// The unfinished stops, by their sequence numbers.
     in_flight: OrderedMap<u64, Stop>,
@@ -55,11 +57,27 @@ pub(super) struct Stops {
     shutdown: Option<Shutdown>,
 }
 
+/// The stated limit on starts and handlers, and what uses it besides the stops of this kind.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StatedLimit {
+    pub(super) max: usize,
+    pub(super) jobs: usize,
+    pub(super) stops_of_others: usize,
+}
+
+/// The unfinished stops of all kinds on a node, which may queue in the same database.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    /// For each in the order of admission: when it began, or an earlier one last left a queue.
+    advanced_at: OrderedMap<u64, Instant>,
+    count: u64,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Stop {
     began: Instant,
-    /// When an earlier stop last left a queue in which this one may be waiting.
-    advanced_at: Instant,
+    /// Its number in [`Writes`].
+    write: u64,
     /// The span of the window at its admission, with itself.
     span: usize,
     /// Whether the window was at its smallest then.
@@ -71,7 +89,8 @@ struct Stop {
 struct Estimate {
     window: usize,
     base: Duration,
-    has_killed: bool,
+    /// Whether a stop was killed, and none has finished after a long wait since.
+    are_writes_hung: bool,
     /// When a stop last had to wait, or the estimate began.
     needed_at: Instant,
 }
@@ -85,10 +104,11 @@ struct Shutdown {
 }
 
 impl Stops {
-    pub(super) fn new(grace: Duration) -> Self {
+    pub(super) fn new(grace: Duration, writes: Arc<Mutex<Writes>>) -> Self {
         Self {
             queue: Queue::default(),
             stated: None,
+            writes,
             grace,
             in_flight: OrderedMap::new(),
             numbers: OrderedMap::new(),
@@ -97,6 +117,10 @@ impl Stops {
             estimate: Estimate::new(Instant::ZERO),
             shutdown: None,
         }
+    }
+
+    pub(super) const fn in_flight(&self) -> usize {
+        self.in_flight.len()
     }
 
     /// Begins the shutdown of this many servers, or with `None` ends it.
@@ -139,10 +163,12 @@ impl Stops {
             return;
         };
         let is_oldest = self.in_flight.keys().next() == Some(&number);
-        let Some((stop, (now, outcome))) = self.in_flight.remove(&number).zip(end) else { return };
+        let Some(stop) = self.in_flight.remove(&number) else { return };
+        self.writes.lock().advanced_at.remove(&stop.write);
+        let Some((now, outcome)) = end else { return };
         let latency = now.since(stop.began);
         if outcome != Outcome::InTime {
-            self.estimate.has_killed = true;
+            self.estimate.are_writes_hung = true;
             // Hung writes must not block a drain, so they leave in ever larger batches. Idle servers
             // are in no hurry, and their database may come back.
             if place.priority != Priority::Low {
@@ -155,24 +181,30 @@ impl Stops {
             shutdown.stopped += 1;
             shutdown.max_latency = shutdown.max_latency.max(latency);
         } else if latency > self.grace / WRITES_PER_GRACE {
-            self.in_flight.range_mut(number..).for_each(|(_, later)| later.advanced_at = now);
+            self.writes.lock().advanced_at.range_mut(stop.write..).for_each(|(_, at)| *at = now);
         }
-        if is_oldest || is_behind {
+        // A stop that hangs must not hide that the others queue.
+        let has_queued = latency > self.estimate.cut_latency();
+        self.estimate.are_writes_hung &= !has_queued;
+        if is_oldest || is_behind || has_queued {
             self.estimate.adjust(stop, latency, is_behind);
         }
     }
 
     /// Returns when a paced stop may be killed.
     ///
-    /// Its grace period begins anew whenever an earlier stop finishes after a long wait, because the
+    /// Its grace period begins anew whenever an earlier stop of any kind finishes after a long wait, because the
     /// queue of the database is then moving. Other hosts may have put as many stops into that queue as
-    /// this one, so it also gets the time for all unfinished stops, until one has turned out to hang.
+    /// this one, so it also gets the time for all unfinished stops, unless writes have turned out to hang.
     pub(super) fn grace_end(&self, place: Place) -> Option<Instant> {
         let stop = self.in_flight.get(self.numbers.get(&place.id)?)?;
-        let others = if self.estimate.has_killed { 0 } else { self.in_flight.len() as u32 - 1 };
+        let writes = self.writes.lock();
+        let advanced_at = *writes.advanced_at.get(&stop.write)?;
+        let unfinished = writes.advanced_at.len() as u32;
+        let others = if self.estimate.are_writes_hung { 0 } else { unfinished - 1 };
         let allowance = (self.grace / WRITES_PER_GRACE).saturating_mul(others);
         let latest = stop.began + self.grace.saturating_mul(MAX_GRACE_PERIODS);
-        Some(latest.min(stop.advanced_at + self.grace + allowance))
+        Some(latest.min(advanced_at + self.grace + allowance))
     }
 
     /// Admits all stops of a shutdown if they may need the rest of its grace period.
@@ -216,12 +248,12 @@ impl Stops {
             _ => self.span() + reserved(),
         };
         // Handlers under a stated limit could not keep up with a queue of stops in their database.
-        let spare = match self.stated {
-            Some((max, _)) if priority == Priority::High => max,
-            Some((max, jobs)) => max.saturating_sub(jobs).max(1),
-            None => usize::MAX,
-        };
-        let is_urgent = is_behind || self.estimate.has_killed || self.estimate.window == usize::MAX;
+        let spare = self.stated.map_or(usize::MAX, |limit| match priority {
+            Priority::High => limit.max,
+            _ => limit.max.saturating_sub(limit.jobs).max(1).saturating_sub(limit.stops_of_others),
+        });
+        let is_blocked = self.estimate.are_writes_hung && priority != Priority::Low;
+        let is_urgent = is_behind || is_blocked || self.estimate.window == usize::MAX;
         used < self.estimate.window && (used < spare || is_urgent)
     }
 
@@ -231,7 +263,11 @@ impl Stops {
             return;
         }
         let is_alone = self.estimate.window == MIN_WINDOW;
-        let stop = Stop { began: now, advanced_at: now, span: self.span() + 1, is_alone };
+        let mut writes = self.writes.lock();
+        let write = writes.count;
+        writes.count += 1;
+        writes.advanced_at.insert(write, now);
+        let stop = Stop { began: now, write, span: self.span() + 1, is_alone };
         self.in_flight.insert(self.next_number, stop);
         self.numbers.insert(place.id, self.next_number);
         self.next_number += 1;
@@ -240,7 +276,7 @@ impl Stops {
 
 impl Estimate {
     const fn new(now: Instant) -> Self {
-        Self { window: MIN_WINDOW, base: Duration::ZERO, has_killed: false, needed_at: now }
+        Self { window: MIN_WINDOW, base: Duration::ZERO, are_writes_hung: false, needed_at: now }
     }
 
     /// Applies Little's law to a stop that took `latency`.
@@ -257,13 +293,17 @@ impl Estimate {
             let needed =
                 ((MAX_RATE * latency.as_secs_f64()) as usize).clamp(MAX_WINDOW / 8, MAX_WINDOW);
             self.grow(fitting + 1, if is_behind { usize::MAX } else { needed });
-        } else if latency > MIN_CUT_LATENCY.max(2 * target) && !is_behind {
+        } else if latency > self.cut_latency() && !is_behind {
             self.window = self.window.min(fitting).max(MIN_WINDOW);
         }
     }
 
     fn target(&self) -> Duration {
         self.base + self.base / 4 + QUEUEING_DELAY
+    }
+
+    fn cut_latency(&self) -> Duration {
+        MIN_CUT_LATENCY.max(2 * self.target())
     }
 
     fn grow(&mut self, window: usize, max: usize) {

@@ -105,8 +105,12 @@ fn stop(
     run
 }
 
+fn paced() -> Stops {
+    Stops::new(GRACE, Arc::default())
+}
+
 fn shutdown(grace: Duration, servers: usize) -> Stops {
-    let mut stops = Stops::new(grace);
+    let mut stops = Stops::new(grace, Arc::default());
     stops.set_shutdown(Instant::ZERO, Some(servers));
     stops
 }
@@ -114,7 +118,7 @@ fn shutdown(grace: Duration, servers: usize) -> Stops {
 #[test]
 fn stops_keep_a_database_busy_and_stay_far_below_the_grace() {
     for (connections, query) in [(1, 20), (10, 20), (15, 290), (40, 20), (200, 100)] {
-        let run = stop(Stops::new(GRACE), 2_000, connections, |_| Pooled(query));
+        let run = stop(paced(), 2_000, connections, |_| Pooled(query));
         let ideal = ms(2_000 * query / connections as u64);
         assert!(run.max_latency < GRACE / 3 && run.took < ideal + ms(8 * query), "{run:?}");
     }
@@ -124,15 +128,14 @@ fn stops_keep_a_database_busy_and_stay_far_below_the_grace() {
 fn fast_stops_do_not_flood_a_slow_store() {
     for (fast, percent) in [(0, 10), (0, 90), (20, 10), (20, 90), (20, 99)] {
         let query = |id| if mix(id) % 100 < percent { Unlimited(fast) } else { Pooled(50) };
-        let run = stop(Stops::new(GRACE), 2_000, 2, query);
+        let run = stop(paced(), 2_000, 2, query);
         assert!(run.max_latency < GRACE / 3, "{percent} % of {fast} ms: {run:?}");
     }
 }
 
 #[test]
 fn a_run_of_slow_stops_after_fast_ones_costs_time_and_no_write() {
-    let run =
-        stop(Stops::new(GRACE), 1_500, 1, |id| if id < 1_000 { Unlimited(0) } else { Pooled(290) });
+    let run = stop(paced(), 1_500, 1, |id| if id < 1_000 { Unlimited(0) } else { Pooled(290) });
     assert!(run.max_latency > 3 * GRACE && run.killed == 0, "{run:?}");
 }
 
@@ -141,18 +144,17 @@ fn hung_stops_are_killed_and_block_no_drain() {
     let hung = Unlimited(u64::from(u32::MAX));
     for percent in [1, 33, 100] {
         let is_hung = |id| mix(id) % 100 < percent;
-        let run =
-            stop(Stops::new(GRACE), 2_000, 10, |id| if is_hung(id) { hung } else { Pooled(20) });
+        let run = stop(paced(), 2_000, 10, |id| if is_hung(id) { hung } else { Pooled(20) });
         assert_eq!(run.killed, (0..2_000).filter(|id| is_hung(*id)).count() as u64);
         assert!(run.took < 25 * GRACE, "{percent} %: {run:?}");
     }
-    let alone = stop(Stops::new(GRACE), 1, 1, |_| hung);
+    let alone = stop(paced(), 1, 1, |_| hung);
     assert_eq!(alone.took, GRACE + TICK);
 }
 
 #[test]
 fn stops_that_take_most_of_the_grace_and_share_nothing_still_run_together() {
-    let moving = stop(Stops::new(GRACE), 1_000, 1, |_| Unlimited(2_500));
+    let moving = stop(paced(), 1_000, 1, |_| Unlimited(2_500));
     assert!(moving.took < 20 * GRACE, "{moving:?}");
     let shutdown = stop(shutdown(GRACE, 10_000), 10_000, 1, |_| Unlimited(2_500));
     assert!(shutdown.took < GRACE, "{shutdown:?}");
@@ -160,7 +162,7 @@ fn stops_that_take_most_of_the_grace_and_share_nothing_still_run_together() {
 
 #[test]
 fn stops_speed_up_again_if_the_database_stays_slower() {
-    let run = stop(Stops::new(GRACE), 2_000, 1, |id| Unlimited(if id < 100 { 20 } else { 280 }));
+    let run = stop(paced(), 2_000, 1, |id| Unlimited(if id < 100 { 20 } else { 280 }));
     assert!(run.took < 5 * GRACE, "{run:?}");
 }
 
@@ -192,8 +194,8 @@ fn a_shutdown_keeps_a_pool_busy_beside_a_slow_store() {
 #[test]
 fn stops_keep_to_the_spare_part_of_a_stated_limit_unless_they_hang() {
     let stated = || {
-        let mut stops = Stops::new(GRACE);
-        stops.stated = Some((10, 8));
+        let mut stops = paced();
+        stops.stated = Some(stops::StatedLimit { max: 10, jobs: 5, stops_of_others: 3 });
         stops
     };
     assert_eq!(stop(stated(), 200, 1, |_| Pooled(20)).max_latency, ms(40));
@@ -201,9 +203,31 @@ fn stops_keep_to_the_spare_part_of_a_stated_limit_unless_they_hang() {
 }
 
 #[test]
+fn stops_that_hang_do_not_make_the_others_flood_their_database() {
+    let query = |id| if mix(id).is_multiple_of(20) { Unlimited(1 << 30) } else { Pooled(250) };
+    let run = stop(paced(), 1_000, 2, query);
+    assert_eq!(run.killed, (0..1_000).filter(|id| mix(*id).is_multiple_of(20)).count() as u64);
+}
+
+#[test]
+fn a_stop_gets_more_time_while_earlier_stops_of_another_kind_leave_a_queue() {
+    let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
+    let limits = SharedLimits::default();
+    let mut kinds = [(); 2].map(|()| Stops::new(GRACE, Arc::clone(&limits.writes)));
+    let places = [0, 1].map(|id| place(Priority::Low, id));
+    kinds[0].request(at(0), places[0], WAITER);
+    kinds[1].request(at(0), places[0], WAITER);
+    kinds[0].request(at(0), places[1], WAITER);
+    kinds[0].end(places[0], Some((at(2), Outcome::InTime)));
+    // This one began later, so it was not in the same queue.
+    kinds[0].end(places[1], Some((at(3), Outcome::InTime)));
+    assert_eq!(kinds[1].grace_end(places[0]), Some(at(2) + GRACE));
+}
+
+#[test]
 fn a_reservation_keeps_out_all_but_the_stops_that_it_is_made_for() {
     let now = Instant::ZERO;
-    let mut stops = Stops::new(GRACE);
+    let mut stops = paced();
     let turn = Waiter { reservation: Some(40), ..WAITER };
     stops.request(now, place(Priority::Normal, 1), turn);
     stops.request(now, place(Priority::Normal, 2), turn);
@@ -333,9 +357,13 @@ fn a_stated_limit_is_shared_fairly_and_lets_a_starved_method_end_a_stall() {
     assert_eq!(admit(&mut pool, 499), []);
     assert_eq!(admit(&mut pool, 500), [3]);
     assert_eq!(admit(&mut pool, 60_000), []);
-    pool.end(STARTS, place(Priority::Normal, 0), None);
-    pool.end(TIMERS, place(Priority::Normal, 3), None);
-    assert_eq!(admit(&mut pool, 60_000), [4]);
+    let finished = Some((Instant::ZERO + ms(60_000), Outcome::InTime));
+    pool.end(TIMERS, place(Priority::Normal, 3), finished);
+    assert_eq!(admit(&mut pool, 60_000), [4], "the stall goes on");
+    pool.end(STARTS, place(Priority::Normal, 0), finished);
+    assert_eq!(admit(&mut pool, 60_000), [], "the stall is over");
+    pool.end(TIMERS, place(Priority::Normal, 4), finished);
+    assert_eq!(admit(&mut pool, 60_000), [5]);
 }
 
 #[test]
