@@ -16,8 +16,9 @@ use crate::types::{Address, ConfigError, NodeName, NodeSpec};
 pub struct StaticConfig {
     /// The peers. The node dials them forever. The list may contain the node itself, which is
     /// ignored, so all nodes can have the same list. Peers that the application joins or removes at
-    /// run time are stored. After a restart, these changes have priority over this list. Empty by
-    /// default.
+    /// run time are stored. After a restart, these changes have priority over this list. A peer that is
+    /// deleted from this list is no member after the next start, even if the application had joined it
+    /// before it was listed. Empty by default.
     pub peers: Vec<StaticPeer>,
     /// Whether the node refuses peers that are not in the list
     /// ([`Refusal::NotWanted`](crate::Refusal::NotWanted)). Otherwise they can connect but do not

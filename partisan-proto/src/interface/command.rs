@@ -56,7 +56,8 @@ pub enum Command {
     /// means [`Command::Leave`].
     Remove(NodeId),
     /// Change the set of members to this list (`partisan_peer_service:update_members/1`). The node
-    /// removes members that are not in the list, then joins nodes that are new.
+    /// removes members that are not in the list, cancels the joins that name other nodes, and then joins
+    /// nodes that are new.
     ///
     /// The node itself always stays a member. An empty list has no effect, since it usually means
     /// that service discovery failed. HyParView only joins new nodes and removes none, because its

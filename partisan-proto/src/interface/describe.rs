@@ -138,6 +138,12 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
             Notification::LimitReached { setting, limit } => {
                 write!(f, "processes get `SystemLimit` at the limit of {limit}; raise `{setting}`")
             }
+            Notification::UnconfiguredPeer { spec } => write!(
+                f,
+                "{0} is not in `manager.static.peers`, but stays a member because an earlier version \
+                 stored it; remove it with `partisan remove {0}` or `Node::remove`, or list it",
+                spec.name()
+            ),
             Notification::Stopped => f.write_str("the node has stopped"),
             _ => self.session(f),
         }

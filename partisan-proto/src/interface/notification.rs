@@ -248,6 +248,14 @@ pub enum Notification {
         /// Its value.
         limit: usize,
     },
+    /// Under the static manager, a node before 0.1.5 stored a peer that
+    /// [`StaticConfig::peers`](crate::config::StaticConfig::peers) does not list. Either the application
+    /// joined it or it was deleted from that list, so it stays a member. This is reported at each start,
+    /// until the peer is removed or listed.
+    UnconfiguredPeer {
+        /// The description of the peer.
+        spec: Arc<NodeSpec>,
+    },
 }
 
 /// Whether a node can hold leases and get fencing numbers, as its keyed servers must.

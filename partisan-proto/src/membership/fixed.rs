@@ -4,6 +4,16 @@
 //! The list comes from the configuration and from the joins and removals of the application, which
 //! are stored. The manager sends no membership messages and learns nothing by gossip.
 //!
+//! A peer that the configuration lists belongs to the configuration: once it is deleted there, it is no
+//! member after the next start. So each stored peer says why it is listed. It does that in
+//! [`Presence::joined`], which has no other use here, and which nodes before 0.1.5 do not read:
+//!
+//! | `joined` | the peer |
+//! |---|---|
+//! | 0 | was configured |
+//! | the peer's incarnation | was stored by a node before 0.1.5, and may be either |
+//! | any other number | was joined by the application |
+//!
 //! A link is one-sided: that A lists B says nothing about B's list. This node dials a listed peer
 //! for as long as it is listed. An unlisted peer that dials is connected without being a member, or
 //! refused, as configured. Removing a peer concerns this node alone. So does leaving, which empties
@@ -24,12 +34,15 @@ use super::pluggable::Pluggable;
 use super::pluggable::strategy::{Outcome, Outcomes, Saved, Strategy};
 use super::{Member, MembershipCounters};
 use crate::config::StaticConfig;
-use crate::interface::{Context, Me, Snapshot};
+use crate::interface::{Context, Me, Notification, Snapshot};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     CloseReason, ConfigError, Incarnation, Instance, NodeId, NodeSpec, Refusal, Seed,
 };
 use crate::wire::{ControlMessage, Entry, Presence, StableHasher};
+
+/// [`Presence::joined`] of a stored peer that the configuration listed.
+const CONFIGURED: Incarnation = Incarnation::NONE;
 
 /// The rules of the static manager.
 #[derive(Debug)]
@@ -44,6 +57,8 @@ pub struct Static {
     /// Configured peers that the application removed. They stay removed after a restart.
     removed: OrderedSet<NodeId>,
     configured: OrderedSet<NodeId>,
+    /// Listed peers that are not configured, and of which the stored state does not say why they are listed.
+    unexplained: OrderedSet<NodeId>,
     /// Peers that are connected and not listed.
     unlisted: OrderedMap<NodeId, Member>,
     counters: MembershipCounters,
@@ -78,6 +93,7 @@ impl Static {
             listed: OrderedMap::new(),
             removed: OrderedSet::new(),
             configured: peers.iter().map(|spec| spec.id()).filter(|node| *node != own).collect(),
+            unexplained: OrderedSet::new(),
             unlisted: OrderedMap::new(),
             counters: MembershipCounters::default(),
         };
@@ -97,14 +113,19 @@ impl Static {
                     self.removed.insert(node);
                     self.listed.remove(&node);
                 }
-                Some(Presence { incarnation, spec, .. }) if spec.id() == node && node != own => {
+                Some(Presence { incarnation, joined, spec })
+                    if spec.id() == node && node != own =>
+                {
                     // The configuration has the current address of a configured peer, so only the
                     // incarnation is restored.
-                    let fresh = self.configured.contains(&node);
-                    let room = fresh || self.listed.len() < self.max_peers;
+                    let room = self.listed.len() < self.max_peers;
                     match self.listed.get_mut(&node) {
                         Some(known) => known.incarnation = incarnation,
+                        None if joined == CONFIGURED => {}
                         None if room => {
+                            if joined == incarnation {
+                                self.unexplained.insert(node);
+                            }
                             self.listed.insert(node, Member { incarnation, spec });
                         }
                         None => self.counters.refused += 1,
@@ -141,6 +162,7 @@ impl Static {
 
     fn unlist(&mut self, out: &mut Outcomes, node: NodeId, reason: CloseReason) {
         if self.listed.remove(&node).is_some() {
+            self.unexplained.remove(&node);
             if self.configured.contains(&node) {
                 self.removed.insert(node);
             }
@@ -159,6 +181,9 @@ impl Strategy for Static {
         }
         for node in self.listed.keys() {
             self.tell(out, *node);
+        }
+        for member in self.unexplained.iter().filter_map(|node| self.listed.get(node)) {
+            cx.notify(Notification::UnconfiguredPeer { spec: member.spec.clone() });
         }
     }
 
@@ -301,7 +326,12 @@ impl Strategy for Static {
             removed: Incarnation::NONE,
             presence: Some(Presence {
                 incarnation: member.incarnation,
-                joined: member.incarnation,
+                joined: match node {
+                    node if self.configured.contains(node) => CONFIGURED,
+                    node if self.unexplained.contains(node) => member.incarnation,
+                    _ if member.incarnation == Incarnation(1) => Incarnation(2),
+                    _ => Incarnation(1),
+                },
                 spec: member.spec.clone(),
             }),
         };
@@ -323,7 +353,7 @@ impl Strategy for Static {
 mod tests {
     use super::*;
     use crate::config::StaticPeer;
-    use crate::interface::{Change, Command, Contact, ContactId, Notification};
+    use crate::interface::{Change, Command, Contact, ContactId};
     use crate::membership::Manager;
     use crate::membership::testing::{Machine, instance, me, spec_at};
     use crate::types::{CommandError, ConnectionId, JoinError, Ticket};
@@ -456,6 +486,37 @@ mod tests {
         let mut second = machine(&config, Some(stored));
         second.start();
         assert_eq!(second.names(), ["b", "m"]);
+    }
+
+    /// Of `a`, `b` and `c`, the earlier node had never reached `c`, so it cannot have joined it.
+    #[test]
+    fn earlier_state_keeps_and_reports_the_peers_that_may_have_been_joined() {
+        let entry = |(name, incarnation)| {
+            let (spec, incarnation) = (spec_at(name, 2), Incarnation(incarnation));
+            let presence = Presence { incarnation, joined: incarnation, spec: spec.clone() };
+            Entry { node: spec.id(), removed: Incarnation::NONE, presence: Some(presence) }
+        };
+        let mut stored = Snapshot {
+            name: spec_at("m", 1).name().clone(),
+            incarnation: Incarnation(5),
+            joined: Incarnation(5),
+            entries: [("a", 7), ("b", 7), ("c", 0)].map(entry).into(),
+        };
+        let mut restart = |config: &StaticConfig| {
+            let mut machine = machine(config, Some(stored.clone()));
+            let output = machine.start();
+            stored = Snapshot::decode(output.persisted()[0]).unwrap();
+            let reported = output.notifications().into_iter().filter_map(|told| match told {
+                Notification::UnconfiguredPeer { spec } => Some(spec.id()),
+                _ => None,
+            });
+            (machine.names().len(), reported.collect::<Vec<_>>())
+        };
+        for _ in 0..2 {
+            assert_eq!(restart(&listed(&[("a", 2)])), (3, vec![spec_at("b", 2).id()]));
+        }
+        assert_eq!(restart(&listed(&[("b", 2)])), (2, vec![]));
+        assert_eq!(restart(&listed(&[])), (1, vec![]));
     }
 
     #[test]

@@ -159,6 +159,7 @@ impl EventLoop {
             | Notification::Leases { .. }
             | Notification::TooManyPending { .. }
             | Notification::NeedsOnDemand
+            | Notification::UnconfiguredPeer { .. }
             | Notification::Unreachable { .. }
             | Notification::MessagesDropped { .. }
             | Notification::PeerSuspected { .. } => tracing::warn!(target: CLUSTER, "{text}"),

@@ -31,6 +31,7 @@ mod set_back;
 mod setup;
 mod silence;
 mod spans;
+mod static_lists;
 mod supervisors;
 mod topics;
 mod tree_check;

@@ -62,10 +62,13 @@ impl MembershipCommands for Pluggable {
             specs.into_iter().map(|spec| (spec.id(), spec)).collect();
         let members = self.strategy.members();
         let members = members.iter().map(|member| member.spec.id());
-        let gone: Vec<NodeId> =
-            members.filter(|node| *node != own && !wanted.contains_key(node)).collect();
-        for node in &gone {
-            self.joining.cancel(cx, *node, &CommandError::Join(JoinError::Cancelled));
+        let is_unwanted = |node: &NodeId| *node != own && !wanted.contains_key(node);
+        let gone: Vec<NodeId> = members.filter(is_unwanted).collect();
+        // A node that an earlier list named, and that was never reached, is no member but still dialed.
+        let joins = if partial { Vec::new() } else { self.joining.list() };
+        let dialed = joins.iter().filter_map(|join| Some(join.contact.name.as_ref()?.id()));
+        for node in gone.iter().copied().chain(dialed.filter(is_unwanted)) {
+            self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
         }
         self.step(cx, |strategy, cx, out| strategy.remove(cx, out, &gone));
         // A node that cannot be joined does not prevent the other joins.
