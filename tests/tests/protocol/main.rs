@@ -17,6 +17,7 @@ mod hyparview_restarts;
 mod joining;
 mod keyed;
 mod membership;
+mod old_children;
 mod on_demand;
 mod planted;
 mod planted_processes;

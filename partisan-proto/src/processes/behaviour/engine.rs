@@ -56,6 +56,12 @@ pub trait Engine: fmt::Debug + Send {
     /// See [`Actor::stops_its_children`](crate::processes::Actor::stops_its_children).
     const STOPS_ITS_CHILDREN: bool = false;
 
+    /// Called by a supervisor before the start, if this process replaces one that ended at this time.
+    #[doc(hidden)]
+    fn replaces(&mut self, ended_at: Instant) {
+        _ = ended_at;
+    }
+
     /// Called first. Its result answers the `Start` request. If the result is not known yet
     /// (`None`), each signal goes to [`Engine::beginning`] until it is.
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning;

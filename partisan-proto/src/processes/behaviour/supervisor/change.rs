@@ -70,6 +70,12 @@ pub(super) enum Awaited {
         key: Key,
         process: ProcessId,
     },
+    /// The end of the process that holds the name of a child, or the timer that ends the wait.
+    Name {
+        key: Key,
+        monitor: u64,
+        timer: u64,
+    },
     /// The ends of these processes. A process whose timer fires is killed.
     Stops {
         left: OrderedSet<ProcessId>,

@@ -4,8 +4,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Child, ChildCount, ChildError, ChildInfo, ChildKind, ChildSpec};
-use crate::types::ProcessId;
 use crate::types::ordered::OrderedMap;
+use crate::types::{Instant, ProcessId};
 
 /// Identifies a child. Keys ascend in the order of the first start, and are never used twice.
 pub(super) type Key = u64;
@@ -25,6 +25,8 @@ pub(super) struct ChildEntry {
     pub(super) args: Vec<u8>,
     /// The process, while it runs.
     pub(super) process: Option<ProcessId>,
+    /// When its last process that had started ended.
+    pub(super) ended_at: Option<Instant>,
     pub(super) restarting: bool,
     /// The owner, if the child is hosted.
     pub(super) owner: Option<Owner>,
@@ -42,7 +44,8 @@ pub(super) struct Children {
 impl Children {
     pub(super) fn add(&mut self, spec: ChildSpec, args: Vec<u8>, owner: Option<Owner>) -> Key {
         self.last += 1;
-        let known = ChildEntry { spec, args, process: None, restarting: false, owner };
+        let known =
+            ChildEntry { spec, args, process: None, ended_at: None, restarting: false, owner };
         self.known.insert(self.last, known);
         if let Some(owner) = owner {
             self.hosted.insert(owner, self.last);
@@ -87,9 +90,11 @@ impl Children {
     }
 
     /// Notes that a process ended. Returns the child that it was.
-    pub(super) fn ended(&mut self, process: ProcessId) -> Option<Key> {
+    pub(super) fn ended(&mut self, process: ProcessId, now: Instant) -> Option<Key> {
         let key = self.running.remove(&process)?;
-        self.known.get_mut(&key)?.process = None;
+        let known = self.known.get_mut(&key)?;
+        known.process = None;
+        known.ended_at = Some(now);
         Some(key)
     }
 

@@ -23,7 +23,8 @@ use crate::processes::behaviour::{
 use crate::processes::declaration::is_eviction;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
-    CallError, CommandError, Duration, ExitReason, Failure, MAX_REASON, ProcessId, ReplyTo, Target,
+    CallError, CommandError, Duration, ExitReason, Failure, Instant, MAX_REASON, ProcessId,
+    ReplyTo, Target,
 };
 
 /// The engine of supervisors.
@@ -32,8 +33,10 @@ pub struct SupervisorEngine {
     pub(super) spec: Supervisor,
     pub(super) children: Children,
     restarts: Restarts,
+    /// When the supervisor that this one replaces ended. `None` once this one has started.
+    pub(super) predecessor_ended_at: Option<Instant>,
     /// The change under way.
-    change: Option<Change>,
+    pub(super) change: Option<Change>,
     /// What arrived during that change.
     pub(super) waiting: VecDeque<Waiting>,
     /// Restarts to try again, by the number of their timer. The flag says whether the restart
@@ -65,6 +68,7 @@ impl SupervisorEngine {
             spec,
             children: Children::default(),
             restarts: Restarts::default(),
+            predecessor_ended_at: None,
             change: None,
             waiting: VecDeque::new(),
             retries: OrderedMap::new(),
@@ -116,13 +120,14 @@ impl SupervisorEngine {
 
     /// Ends a change whose steps are all done.
     fn finish(&mut self, cx: &mut ActorContext<'_>) {
+        self.predecessor_ended_at = None;
         if let Some(Change { purpose: Purpose::Terminate(reply_to), .. }) = self.change.take() {
             Caller::new(reply_to).reply(cx, &Answer::Done(Ok(())));
         }
     }
 
     fn start(&mut self, cx: &mut ActorContext<'_>, key: Key) {
-        let Some(ChildEntry { spec, args, owner, .. }) = self.children.get(key) else {
+        let Some(ChildEntry { spec, args, owner, ended_at, .. }) = self.children.get(key) else {
             return;
         };
         let make = match &spec.make {
@@ -139,7 +144,7 @@ impl SupervisorEngine {
             name: spec.name.clone(),
             trap_exit: spec.trap_exit,
         };
-        let process = cx.spawn_with(make(args), options);
+        let process = cx.spawn_with(make(args, ended_at.or(self.predecessor_ended_at)), options);
         let request = match owner {
             None => SystemRequest::Start,
             Some(owner) => SystemRequest::StartFor(owner.process),
@@ -255,7 +260,7 @@ impl SupervisorEngine {
 
     /// Handles the end of a child that was asked to end.
     fn stopped(&mut self, cx: &mut ActorContext<'_>, process: ProcessId, reason: ExitReason) {
-        if let Some(key) = self.children.ended(process) {
+        if let Some(key) = self.children.ended(process, cx.now()) {
             let shutdown = self.children.get(key).map(|child| child.spec.shutdown);
             let meant = shutdown == Some(Shutdown::Kill) && reason == ExitReason::Killed;
             if !reason.is_orderly() && !meant {
@@ -405,6 +410,7 @@ impl SupervisorEngine {
     /// Handles a signal, before and after the start.
     fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Flow {
         match signal {
+            _ if self.end_wait_for_name(cx, &signal) => {}
             Signal::Exit { from, reason } => self.on_exit(cx, from, reason),
             Signal::Down { number, target: Target::Process(process), reason, .. } => {
                 self.on_down(cx, (process, number), reason);
@@ -439,7 +445,7 @@ impl SupervisorEngine {
                 self.stopped(cx, from, reason);
             }
             _ => {
-                if let Some(key) = self.children.ended(from) {
+                if let Some(key) = self.children.ended(from, cx.now()) {
                     self.waiting.push_back(Waiting::Ended { key, process: from, reason });
                 } else if from.node == cx.me().node && is_eviction(&reason) {
                     self.end_all(cx, reason);
@@ -463,7 +469,11 @@ impl SupervisorEngine {
             cx.abandon(call);
             let error = match error {
                 CommandError::NameTaken { name, holder } => {
-                    ChildError::NameTaken { name, holder: ProcessId { serial: holder, ..refused } }
+                    let holder = ProcessId { serial: holder, ..refused };
+                    if self.wait_for_name(cx, key, holder) {
+                        return;
+                    }
+                    ChildError::NameTaken { name, holder }
                 }
                 error => ChildError::NotSpawned(error.to_string()),
             };
@@ -528,6 +538,10 @@ impl Engine for SupervisorEngine {
 
     const KIND: &'static str = "supervisor";
     const STOPS_ITS_CHILDREN: bool = true;
+
+    fn replaces(&mut self, ended_at: Instant) {
+        self.predecessor_ended_at = Some(ended_at);
+    }
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
         if let Err(error) = self.spec.check() {

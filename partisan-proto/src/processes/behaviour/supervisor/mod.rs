@@ -42,6 +42,10 @@
 //!   children and then itself, with [`ExitReason::Shutdown`].
 //! - If a restart fails, the supervisor tries again after it has handled its mailbox. Each attempt
 //!   counts as a restart.
+//! - The children of a killed supervisor may still be ending when it is restarted. If the
+//!   [name](ChildSpec::name) of a child is taken, the new supervisor waits for its holder to end, and
+//!   that counts as no restart. The start fails 30 s after the end of the old supervisor, or after the
+//!   child's [`Shutdown::After`] if that is longer.
 //! - Requests wait while children start or end.
 //!
 //! A supervisor traps exits. Its children are linked to it, so they always end with it.
@@ -63,6 +67,7 @@ mod change;
 mod children;
 mod engine;
 mod hosting;
+mod predecessor;
 mod remote;
 mod restart;
 mod spec;

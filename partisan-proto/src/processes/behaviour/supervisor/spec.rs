@@ -12,7 +12,7 @@ use super::{Lost, Place};
 use crate::processes::Actor;
 use crate::processes::behaviour::{Behaviour, DEFAULT_HELD, Engine};
 use crate::types::ordered::OrderedSet;
-use crate::types::{Duration, ProcessName};
+use crate::types::{Duration, Instant, ProcessName};
 
 /// Which children are restarted when one has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,11 +100,14 @@ pub enum SpecError {
 /// places on other nodes.
 #[derive(Clone)]
 pub(super) enum Make {
-    Local(FromArgs<Box<dyn Actor>>),
+    Local(MakeActor),
     Remote(FromArgs<Vec<Place>>),
 }
 
 type FromArgs<T> = Arc<dyn Fn(&[u8]) -> T + Send + Sync>;
+
+/// Creates the actor of a child from its arguments, and from the time at which its predecessor ended.
+type MakeActor = Arc<dyn Fn(&[u8], Option<Instant>) -> Box<dyn Actor> + Send + Sync>;
 
 /// Returns the child specification for a name.
 type Dynamic = Arc<dyn Fn(&str) -> Option<ChildSpec> + Send + Sync>;
@@ -139,7 +142,13 @@ impl ChildSpec {
         id: impl Into<String>,
         make: impl Fn(&[u8]) -> Behaviour<E> + Send + Sync + 'static,
     ) -> Self {
-        let here = move |args: &[u8]| -> Box<dyn Actor> { Box::new(make(args).awaiting_start()) };
+        let here = move |args: &[u8], ended_at: Option<Instant>| -> Box<dyn Actor> {
+            let mut behaviour = make(args).awaiting_start();
+            if let Some(ended_at) = ended_at {
+                behaviour.engine_mut().replaces(ended_at);
+            }
+            Box::new(behaviour)
+        };
         Self::made_by(id.into(), Make::Local(Arc::new(here)))
     }
 

@@ -1,0 +1,100 @@
+//! A supervisor was killed, and its children still hold their names when it is restarted.
+
+use std::sync::Arc;
+
+use partisan_proto::interface::SpawnOptions;
+use partisan_proto::processes::behaviour::{
+    AsyncContext, AsyncServer, AsyncServerProcess, ChildSpec, Never, Protocol, Supervisor,
+    SupervisorProcess, supervisor::Strategy,
+};
+use partisan_proto::{Config, Duration, ExitReason, ProcessId};
+use partisan_sim::World;
+
+use crate::actors::Killer;
+use crate::setup::{name, watched};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A server that takes this long to end.
+#[derive(Debug)]
+struct Lingering(Duration);
+
+impl Protocol for Lingering {
+    type Call = ();
+    type Reply = ();
+    type Cast = Never;
+}
+
+impl AsyncServer for Lingering {
+    async fn handle_call(&mut self, (): (), _: &AsyncContext) {}
+
+    async fn terminate(&mut self, _: &ExitReason, cx: &AsyncContext) {
+        cx.sleep(self.0).await;
+    }
+}
+
+/// A supervisor with the default intensity, over another one with this name.
+fn above(id: &'static str, below: Supervisor) -> Supervisor {
+    let below = Arc::new(below);
+    let below = ChildSpec::new(id, move || SupervisorProcess::new(Supervisor::clone(&below)));
+    Supervisor::new(Strategy::OneForOne).child(below.supervisor().name(name(id)))
+}
+
+/// A supervisor of three named servers that take `ending` to end.
+fn servers(ending: Duration) -> Supervisor {
+    let server = |id| {
+        let make = move || AsyncServerProcess::of_async(Lingering(ending));
+        ChildSpec::new(id, make).name(name(id)).trap_exit()
+    };
+    ["a", "b", "c"]
+        .into_iter()
+        .map(server)
+        .fold(Supervisor::new(Strategy::OneForOne), Supervisor::child)
+}
+
+/// Starts a tree, and kills its supervisor `killed`. Returns the processes from before the kill.
+fn start_and_kill(top: Supervisor) -> (World, Vec<ProcessId>) {
+    let mut world = watched(1, Config::default());
+    world.set_program(std::rc::Rc::new(move |_, _| {
+        vec![(Box::new(SupervisorProcess::new(top.clone())), SpawnOptions::default())]
+    }));
+    world.add_node();
+    world.run_for(SECOND);
+    let before = world.processes(0);
+    let node = world.hosts()[0].name().id();
+    world.spawn(0, Killer((node, name("killed")).into(), false));
+    (world, before)
+}
+
+fn assert_recovers(top: Supervisor, within: Duration) {
+    let (mut world, before) = start_and_kill(top);
+    world.run_for(within);
+    let after = world.processes(0);
+    assert_eq!(after.len(), before.len(), "{after:?}");
+    let survivors = after.iter().filter(|process| before.contains(process));
+    assert_eq!(survivors.count(), 1, "only the top supervisor stays");
+    assert_eq!(world.violations(), []);
+}
+
+#[test]
+fn a_restarted_supervisor_waits_until_the_old_children_have_ended() {
+    assert_recovers(above("killed", servers(2 * SECOND)), 3 * SECOND);
+}
+
+/// The old supervisor in the middle ends its servers one after the other.
+#[test]
+fn the_wait_covers_deeper_trees() {
+    assert_recovers(above("killed", above("middle", servers(4 * SECOND))), 13 * SECOND);
+    let middle = ChildSpec::new("middle", || SupervisorProcess::new(servers(4 * SECOND)));
+    let killed = Supervisor::new(Strategy::OneForOne).child(middle.supervisor());
+    assert_recovers(above("killed", killed), 13 * SECOND);
+}
+
+#[test]
+fn the_failure_escalates_if_a_name_stays_taken() {
+    let (mut world, before) = start_and_kill(above("killed", servers(3_600 * SECOND)));
+    world.run_for(29 * SECOND);
+    assert!(world.processes(0).contains(&before[0]), "the top supervisor still waits");
+    world.run_for(2 * SECOND);
+    assert_eq!(world.processes(0).len(), 3, "only the old servers are left");
+}
