@@ -76,11 +76,14 @@ pub struct BroadcastConfig {
     pub cache: CacheConfig,
     /// The regular comparison with neighbors.
     pub exchange: ExchangeConfig,
-    /// How long the node waits for a handler to answer a question. Default 5 s.
+    /// How long the node waits for a handler to answer a question. The time that a merge waits behind
+    /// earlier merges does not count. A store that takes no message for this long counts as failing, and
+    /// neighbors do not pause for it. Default 5 s.
     #[serde(with = "duration_text")]
     pub question_timeout: Duration,
-    /// The greatest number of open questions to handlers. At this limit, the node does not ask, and
-    /// acts as if the handler had not answered. Default 1,024.
+    /// The greatest number of open questions to handlers. The stores share half of it for merges, with at
+    /// least one each. Further messages wait in a queue of [`CacheConfig::bytes`] for each store, and
+    /// neighbors are asked to pause. Default 1,024.
     pub max_questions: usize,
 }
 

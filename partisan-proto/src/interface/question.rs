@@ -38,8 +38,11 @@ pub enum Question {
         spec: Arc<NodeSpec>,
     },
     /// Add this message to the store (`merge/2`). Answer with [`Response::Merge`]. The node passes
-    /// the message on after the answer. Without an answer it also passes the message on, as if the
-    /// store had failed.
+    /// the message on after the answer, or after
+    /// [`question_timeout`](crate::config::BroadcastConfig::question_timeout) without one.
+    ///
+    /// The node asks again if the store fails or does not answer, so merging a message twice must do no
+    /// harm. While many messages wait for the store, the node asks its neighbors to pause.
     Merge(Arc<BroadcastMessage>),
     /// A neighbor has this message. Is it obsolete for this node (`is_stale/1`)? Answer with
     /// [`Response::IsStale`]. Without an answer, the node fetches the message.
@@ -110,7 +113,9 @@ pub enum Merged {
     /// about it again.
     Invalid,
     /// The store failed. The node passes the message on without changing the broadcast trees, and
-    /// does not ask about it again. The store can get the message by an exchange.
+    /// asks again with a backoff. After about [`CacheConfig::age`](crate::config::CacheConfig::age) it
+    /// reports [`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed) and starts an
+    /// exchange.
     Failed,
 }
 

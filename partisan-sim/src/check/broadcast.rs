@@ -11,8 +11,8 @@ use partisan_proto::config::{BroadcastConfig, ManagerConfig, StoreConfig};
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{
-    Action, BroadcastTimer, Duration, HandlerId, HandlerName, Instance, Instant, MessageId, Node,
-    NodeId, Question, Timer,
+    Action, BroadcastTimer, Duration, Event, HandlerId, HandlerName, Instance, Instant, Merged,
+    MessageId, Node, NodeId, Question, QuestionId, Response, Timer,
 };
 
 use super::payloads::Notice;
@@ -33,6 +33,16 @@ struct Held {
     at: Instant,
 }
 
+/// A request to the store of one node to merge a message.
+#[derive(Clone, Copy, Debug)]
+struct Merge {
+    /// The start of the node, counted from 1.
+    start: u32,
+    question: QuestionId,
+    /// From when the node may ask again. `None` if the store took the message in time.
+    retry_from: Option<Instant>,
+}
+
 /// Records which node got which message. Clones share their state: one is added to the world, and
 /// the other is queried.
 #[derive(Clone, Debug, Default)]
@@ -42,16 +52,18 @@ pub struct Ledger(Rc<RefCell<Known>>);
 struct Known {
     /// The newest delivery for each message and node.
     held: OrderedMap<MessageId, OrderedMap<usize, Held>>,
-    /// The same for messages that stores were asked to merge.
-    merged: OrderedMap<MessageId, OrderedMap<usize, Held>>,
+    /// The newest request to merge, for each node and message.
+    merges: OrderedMap<(usize, MessageId), Merge>,
+    /// The message of each request to merge that is not answered, by node.
+    questions: OrderedMap<(usize, QuestionId), MessageId>,
     handlers: OrderedMap<MessageId, HandlerId>,
     /// The message identifier of each numbered notice or entry.
     ids: OrderedMap<u64, MessageId>,
 }
 
 /// Every message is delivered at most once during each run of a node, unchanged and to the right
-/// handler. A store is asked at most once to merge it. The links of a tree match the neighbors, and
-/// each is either eager or lazy.
+/// handler. A store is asked to merge it again only after a failure or a timeout. The links of a tree
+/// match the neighbors, and each is either eager or lazy.
 #[derive(Debug, Default)]
 pub struct Watch(Ledger);
 
@@ -69,13 +81,17 @@ impl Checker for Watch {
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
         let mut known = self.0.0.borrow_mut();
+        if let Some(Event::Answered { id, response: Response::Merge(merged) }) = step.told {
+            known.on_merged(step, *id, *merged);
+        }
         for action in step.actions {
-            let (message, stored) = match action {
-                Action::DeliverBroadcast(message) => (message, false),
-                Action::Ask { question: Question::Merge(message), .. } => (message, true),
+            let (message, question) = match action {
+                Action::DeliverBroadcast(message) => (message, None),
+                Action::Ask { id, question: Question::Merge(message) } => (message, Some(*id)),
                 _ => continue,
             };
-            if known.take(step, world, message, stored).is_none() {
+            let stored = question.is_some();
+            if known.take(step, world, message, question).is_none() {
                 let text = format!("{} was delivered twice", message.id);
                 report((ViolationKind::Duplicate, text));
             }
@@ -93,25 +109,44 @@ impl Checker for Watch {
 
 impl Known {
     /// Records a delivery. Returns `None` if the node already had the message since its start.
+    /// `question` is the request to merge it, if the delivery is to a store.
     fn take(
         &mut self,
         step: &Step<'_>,
         world: &World,
         message: &BroadcastMessage,
-        stored: bool,
+        question: Option<QuestionId>,
     ) -> Option<()> {
         let host = &world.hosts()[step.node];
         let start = host.starts();
         // During its start the node is not yet stored in its host.
         let life = host.node().map_or(message.id.origin, Node::instance);
-        let kind = if stored { &mut self.merged } else { &mut self.held };
         self.handlers.entry(message.id).or_insert(message.handler);
-        let nodes = kind.entry(message.id).or_default();
-        let held = Held { start, life, at: step.now };
-        let before = nodes.insert(step.node, held).filter(|before| before.start == start);
+        let Some(question) = question else {
+            let nodes = self.held.entry(message.id).or_default();
+            let before = nodes.insert(step.node, Held { start, life, at: step.now });
+            return before.is_none_or(|before| before.start != start).then_some(());
+        };
+        let retry_from = Some(step.now + host.rest.config.broadcast.question_timeout);
+        self.questions.insert((step.node, question), message.id);
+        let merge = Merge { start, question, retry_from };
+        let before = self.merges.insert((step.node, message.id), merge);
+        let is_due = before.is_none_or(|before| {
+            before.start != start || before.retry_from.is_some_and(|from| from <= step.now)
+        });
         // The store of the origin had the entry before it was sent.
-        let own = stored && message.id.origin == life;
-        (before.is_none() && !own).then_some(())
+        (is_due && message.id.origin != life).then_some(())
+    }
+
+    /// Records the answer of a store.
+    fn on_merged(&mut self, step: &Step<'_>, question: QuestionId, merged: Merged) {
+        let Some(id) = self.questions.remove(&(step.node, question)) else { return };
+        if let Some(merge) = self.merges.get_mut(&(step.node, id))
+            && merge.question == question
+            && merge.retry_from.is_some_and(|timeout| step.now < timeout)
+        {
+            merge.retry_from = (merged == Merged::Failed).then_some(step.now);
+        }
     }
 
     /// Returns what is wrong with a message, if anything is.

@@ -138,7 +138,7 @@ const fn kind(signal: &Signal) -> u64 {
 
 /// Whether checkers get the whole event ([`Step::told`]).
 const fn is_told(event: &Event) -> bool {
-    matches!(event, Event::Command { .. } | Event::Process { .. })
+    matches!(event, Event::Command { .. } | Event::Process { .. } | Event::Answered { .. })
 }
 
 impl World {

@@ -235,7 +235,7 @@ impl Driver {
             bursts: Bursts::new(),
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
             subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
-            answerers: Arc::new(Answerers::new(limits.answer_deadline)),
+            answerers: Arc::new(Answerers::new(limits.answer_deadline, &config.broadcast)),
             operations,
             own: Arc::new(ProcessState::new(ProcessId { node, birth, serial: Serial::NODE }, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),

@@ -62,6 +62,7 @@ mod service_faults;
 mod shutdown;
 mod slow_parties;
 mod steps;
+mod stores;
 mod support;
 mod suspend;
 mod voters;

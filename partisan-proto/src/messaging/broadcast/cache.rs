@@ -247,7 +247,7 @@ fn size(message: &BroadcastMessage) -> usize {
     message.key.len() + message.payload.len()
 }
 
-fn own_memory(bytes: &Bytes) -> Bytes {
+pub(super) fn own_memory(bytes: &Bytes) -> Bytes {
     if bytes.len() < COPY_BELOW { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
 }
 

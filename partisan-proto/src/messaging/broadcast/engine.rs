@@ -12,6 +12,7 @@ use super::handlers::Handlers;
 use super::heartbeat::{RootState, Sender};
 use super::lag::Lag;
 use super::links::Links;
+use super::merging::Merges;
 use super::missing::{Missing, Noted};
 use super::parents::HeldHeartbeats;
 use super::questions::Questions;
@@ -21,7 +22,8 @@ use super::tree::Tree;
 use crate::interface::{BroadcastTimer, Change, Context, Notification, Room, Timer};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
-    Bounded, ConnectionId, Duration, Incarnation, Instance, Instant, MessageId, NodeId, Random,
+    Bounded, ConnectionId, Duration, HandlerId, Incarnation, Instance, Instant, MessageId, NodeId,
+    Random,
 };
 use crate::wire::{BroadcastMessage, ControlMessage, Graft, PlumtreeMessage, TreeId};
 
@@ -61,6 +63,7 @@ pub(super) struct Engine {
     /// Connections whose queues are full at present.
     pub(super) congested: Vec<(ConnectionId, Room)>,
     pub(super) questions: Questions,
+    pub(super) merges: Merges,
     pub(super) exchanges: Exchanges,
     /// Whether the announcement timer is set.
     pub(super) announcing: bool,
@@ -83,9 +86,11 @@ impl Engine {
         for node in links.choice(cx.me.instance.node, cx.neighbors, Links::most(cx.config)) {
             links.insert(node);
         }
+        let handlers = Handlers::new(cx.config);
         Self {
             random,
-            handlers: Handlers::new(cx.config),
+            merges: Merges::new(cx, &handlers),
+            handlers,
             sequence: 0,
             seen: Seen::default(),
             cache: Cache::default(),
@@ -207,7 +212,10 @@ impl Engine {
                 }
             }
             Change::LaneClosed { node, .. } => self.lane_closed(cx, *node),
-            Change::PeerDown { .. } => forget_closed(cx, &mut self.congested),
+            Change::PeerDown { instance, .. } => {
+                self.merges.on_peer_down(instance.node);
+                forget_closed(cx, &mut self.congested);
+            }
             Change::Reborn { .. } => self.start_incarnation(cx),
             _ => {}
         }
@@ -330,6 +338,7 @@ impl Engine {
     fn start_incarnation(&mut self, cx: &mut Context<'_>) {
         self.end_all_exchanges(cx);
         self.questions = Questions::default();
+        self.merges.start_incarnation();
         self.seen.start_incarnation(&cx.config.broadcast);
         self.cache = Cache::default();
         self.missing = Missing::default();
@@ -380,21 +389,32 @@ impl Engine {
         let (now, most) = (cx.now, config.idle_timeout);
         self.own.retain(|_, tree| now.since(tree.used) < most);
         if now.since(self.looked) >= config.cache.age {
-            self.look_for_losses(cx);
+            self.looked = now;
+            let missed = self.seen.look_for_losses();
+            self.report_missed(cx, missed, None);
         }
+        self.expire_backlogs(cx);
         let busy = !self.cache.is_empty() || !self.own.is_empty();
         if !busy {
             self.recent.clear();
         }
-        if busy || self.seen.may_have_losses() {
+        if busy || self.seen.may_have_losses() || !self.merges.is_empty() {
             self.tidy_later(cx);
         }
     }
 
-    /// Reports messages that no node keeps.
-    fn look_for_losses(&mut self, cx: &mut Context<'_>) {
-        self.looked = cx.now;
-        for (origin, count) in self.seen.look_for_losses() {
+    /// Reports messages that the application will not get, and starts an exchange of the store that
+    /// lacks them. The handler of a message that never arrived is unknown, so that may be any store.
+    pub(super) fn report_missed(
+        &mut self,
+        cx: &mut Context<'_>,
+        missed: Vec<(Instance, u64)>,
+        handler: Option<HandlerId>,
+    ) {
+        if !missed.is_empty() {
+            self.repair_stores(cx, handler);
+        }
+        for (origin, count) in missed {
             self.counters.missed = self.counters.missed.saturating_add(count);
             cx.notify(Notification::BroadcastsMissed { origin, count });
         }
@@ -417,5 +437,6 @@ impl Hash for Engine {
         (&self.seen, &self.cache, &self.links, &self.missing).hash(state);
         (&self.shared, &self.own, &self.lags, &self.congested).hash(state);
         (&self.root_state, &self.sender, &self.streak, &self.exchanges).hash(state);
+        self.merges.backlogs.hash(state);
     }
 }

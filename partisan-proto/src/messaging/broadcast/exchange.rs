@@ -105,6 +105,18 @@ impl Engine {
         self.start_exchanges_later(cx);
     }
 
+    /// Starts an exchange now, within the limits: for the store of one handler, or for all stores.
+    pub(super) fn repair_stores(&mut self, cx: &mut Context<'_>, only: Option<HandlerId>) {
+        let config = &cx.config.broadcast.exchange;
+        let stores = self.handlers.keepers().map(|handler| handler.id);
+        let stores: Vec<_> = stores.filter(|id| only.is_none_or(|only| only == *id)).collect();
+        for handler in stores {
+            if config.enabled && self.exchanges.running.len() < config.limit {
+                self.start_exchange(cx, Some(handler));
+            }
+        }
+    }
+
     fn start_exchange(&mut self, cx: &mut Context<'_>, handler: Option<HandlerId>) {
         let most = match handler.and_then(|id| self.handlers.get(id)) {
             Some(handler) => handler.options.exchanges,

@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::slice;
 
 use super::engine::Engine;
 use super::lazy::generation;
@@ -10,7 +9,7 @@ use super::news::{STALE, has_reached, is_announced, is_direct, is_fleeting, is_f
 use super::reused_numbers::hash_content;
 use super::run::{Run, id_after, run_len};
 use super::tree::Tree;
-use crate::interface::{Action, Change, Context, Merged, Question, Room, Routes, Share};
+use crate::interface::{Action, Change, Context, Room, Routes, Share};
 use crate::types::{Bounded, CommandError, ConnectionId, HandlerId, MessageId, NodeId};
 use crate::wire::{
     Announcement, BroadcastMessage, ControlMessage, Frame, PlumtreeMessage, Subject, TreeId,
@@ -22,13 +21,13 @@ const MAX_DUPLICATES: u8 = 16;
 
 impl Engine {
     /// Notes a message as seen. Returns whether it is new and of use.
-    pub(super) fn see(&mut self, cx: &Context<'_>, id: MessageId, stored: bool) -> bool {
-        self.seen.insert(id, stored, cx.now, &cx.config.broadcast, &mut self.counters)
+    pub(super) fn see(&mut self, cx: &Context<'_>, id: MessageId) -> bool {
+        self.seen.insert(id, cx.now, &cx.config.broadcast, &mut self.counters)
     }
 
     /// As [`Engine::see`]. A run of several messages must be ahead of all that were seen.
     pub(super) fn see_run(&mut self, cx: &Context<'_>, run: &Run) -> bool {
-        let is_new = self.see(cx, run[0].id, run[0].stored);
+        let is_new = self.see(cx, run[0].id);
         if let [first, .., last] = run {
             self.seen.extend(first.id, last.id.sequence);
         }
@@ -182,9 +181,7 @@ impl Engine {
         }
         let keeps = self.handlers.get(message.handler).is_some_and(|handler| handler.keeps());
         if keeps {
-            return run
-                .iter()
-                .for_each(|one| self.ask_to_merge(cx, one.clone(), from, known.clone()));
+            return run.iter().for_each(|one| self.merge(cx, one.clone(), from, known.clone()));
         }
         self.deliver(cx, run);
         self.pass_on(cx, run, Some(from), &known);
@@ -221,44 +218,6 @@ impl Engine {
         }
         self.counters.delivered += run.len() as u64;
         run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
-    }
-
-    /// Asks a handler that stores its messages to merge one. The message is forwarded after the
-    /// answer.
-    fn ask_to_merge(
-        &mut self,
-        cx: &mut Context<'_>,
-        message: Arc<BroadcastMessage>,
-        via: NodeId,
-        known: Vec<NodeId>,
-    ) {
-        if self.questions.is_full(cx) {
-            return self.merged(cx, &message, via, &known, Merged::Failed);
-        }
-        let id = cx.ask(Question::Merge(message.clone()));
-        self.questions.merge(cx, id, message, via, known);
-    }
-
-    /// Handles the answer of a handler that was asked to merge a message.
-    pub(super) fn merged(
-        &mut self,
-        cx: &mut Context<'_>,
-        message: &Arc<BroadcastMessage>,
-        via: NodeId,
-        known: &[NodeId],
-        how: Merged,
-    ) {
-        match how {
-            Merged::New => self.counters.delivered += 1,
-            Merged::Stale => {}
-            Merged::Invalid => {
-                self.counters.invalid += 1;
-                return;
-            }
-            // Other nodes may still use the message. An exchange brings what this store has missed.
-            Merged::Failed => self.counters.failed_questions += 1,
-        }
-        self.pass_on(cx, slice::from_ref(message), Some(via), known);
     }
 
     /// Keeps a run, sends it on eager links and announces it on lazy ones. Skips `via`, which sent

@@ -15,6 +15,7 @@ use super::announcements::Age;
 use super::engine::Engine;
 use super::missing::{Choice, Missing, News, Noted};
 use super::news::replayed;
+use super::questions::Asked;
 use super::tree::Tree;
 use crate::config::BroadcastConfig;
 use crate::interface::{BroadcastTimer, Context, Question, Timer};
@@ -208,6 +209,10 @@ impl Engine {
         self.learn_from_missing_answers(cx, &due);
         let mut loads = self.missing.loads(&due);
         for id in due {
+            if self.is_paused_for(id) {
+                self.missing.set_due(id, cx.now + cx.config.broadcast.max_graft_timeout);
+                continue;
+            }
             if self.ask_whether_stale(cx, id) {
                 continue;
             }
@@ -261,7 +266,7 @@ impl Engine {
         }
         let (handler, key) = (subject.handler, subject.key.to_vec().into());
         let question = cx.ask(Question::IsStale { handler, id, key });
-        self.questions.is_stale(cx, question, id);
+        self.await_answer(cx, question, Asked::IsStale(id));
         self.missing.set_due(id, cx.now + cx.config.broadcast.question_timeout);
         true
     }
@@ -270,7 +275,7 @@ impl Engine {
     pub(super) fn judged(&mut self, cx: &mut Context<'_>, id: MessageId, stale: bool) {
         if stale {
             if let Some(noted) = self.forget_missing(id) {
-                self.see(cx, id, true);
+                self.see(cx, id);
                 self.announce_stored(cx, id, &noted);
             }
         } else {

@@ -10,6 +10,8 @@
 //! less than is sent loses messages. It is told how many
 //! ([`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed)).
 //!
+//! A store of the application gets backpressure and retries: see `merging.rs`.
+//!
 //! Each sender numbers its messages, so a node recognizes a duplicate without a cache. Neighbors
 //! compare now and then what they hold, which finds what a partition kept from one side.
 //!
@@ -21,6 +23,7 @@
 //! The state is allocated on first use, since one process may simulate a hundred thousand nodes.
 
 mod announcements;
+mod backlog;
 mod cache;
 mod engine;
 mod exchange;
@@ -31,6 +34,7 @@ mod info;
 mod lag;
 mod lazy;
 mod links;
+mod merging;
 mod missing;
 mod news;
 mod parents;

@@ -1,12 +1,9 @@
-//! Questions to handlers that store their messages, and the answers.
+//! Questions to handlers that store their messages, and the answers. Merges are in `merging.rs`.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use super::engine::Engine;
-use crate::interface::{
-    BroadcastTimer, Context, Fetched, Merged, Question, QuestionId, Response, Timer,
-};
+use crate::interface::{BroadcastTimer, Context, Fetched, Question, QuestionId, Response, Timer};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Instant, MessageId, NodeId};
 use crate::wire::{BroadcastMessage, Subject, TreeId};
@@ -16,9 +13,7 @@ use crate::wire::{BroadcastMessage, Subject, TreeId};
 pub(super) struct Questions(OrderedMap<QuestionId, (Instant, Asked)>);
 
 #[derive(Debug)]
-enum Asked {
-    /// Asks to merge a message. `via` sent it, and the nodes in `known` have it.
-    Merge { message: Arc<BroadcastMessage>, via: NodeId, known: Vec<NodeId> },
+pub(super) enum Asked {
     /// Asks whether a missing message is stale.
     IsStale(MessageId),
     /// Asks for the payload of a message that a neighbor requested.
@@ -26,30 +21,9 @@ enum Asked {
 }
 
 impl Questions {
-    /// Whether there is no room for another question.
+    /// Whether there is no room for another question. The other half of the limit is for merges.
     pub(super) fn is_full(&self, cx: &Context<'_>) -> bool {
-        self.0.len() >= cx.config.broadcast.max_questions
-    }
-
-    pub(super) fn merge(
-        &mut self,
-        cx: &mut Context<'_>,
-        id: QuestionId,
-        message: Arc<BroadcastMessage>,
-        via: NodeId,
-        known: Vec<NodeId>,
-    ) {
-        self.add(cx, id, Asked::Merge { message, via, known });
-    }
-
-    pub(super) fn is_stale(&mut self, cx: &mut Context<'_>, id: QuestionId, message: MessageId) {
-        self.add(cx, id, Asked::IsStale(message));
-    }
-
-    fn add(&mut self, cx: &mut Context<'_>, id: QuestionId, asked: Asked) {
-        let deadline = cx.now + cx.config.broadcast.question_timeout;
-        self.0.insert(id, (deadline, asked));
-        self.set_timer(cx);
+        self.0.len() >= cx.config.broadcast.max_questions.div_ceil(2)
     }
 
     /// Removes a question that was not answered in time.
@@ -57,14 +31,6 @@ impl Questions {
         let (_, (deadline, _)) = self.0.first_key_value()?;
         let (_, (_, asked)) = (*deadline <= now).then(|| self.0.pop_first())??;
         Some(asked)
-    }
-
-    fn set_timer(&self, cx: &mut Context<'_>) {
-        let timer = Timer::Broadcast(BroadcastTimer::Questions);
-        match self.0.first_key_value() {
-            Some((_, (deadline, _))) => cx.timers.set(timer, (*deadline).max(cx.now)),
-            None => _ = cx.timers.cancel(timer),
-        }
     }
 
     /// Drops the requests of a neighbor that is gone.
@@ -75,17 +41,33 @@ impl Questions {
 }
 
 impl Engine {
+    /// Notes a question that was just asked.
+    pub(super) fn await_answer(&mut self, cx: &mut Context<'_>, id: QuestionId, asked: Asked) {
+        let deadline = cx.now + cx.config.broadcast.question_timeout;
+        self.questions.0.insert(id, (deadline, asked));
+        self.set_questions_timer(cx);
+    }
+
+    pub(super) fn set_questions_timer(&self, cx: &mut Context<'_>) {
+        let timer = Timer::Broadcast(BroadcastTimer::Questions);
+        let deadline = self.questions.0.first_key_value().map(|(_, (deadline, _))| *deadline);
+        match deadline.into_iter().chain(self.merges.next_due(&cx.config.broadcast)).min() {
+            Some(due) => cx.timers.set(timer, due.max(cx.now)),
+            None => _ = cx.timers.cancel(timer),
+        }
+    }
+
     /// Handles a handler's answer.
     pub(super) fn answered(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
         let response = match response {
             Response::ExchangeEnded(result) => return self.exchange_answered(cx, id, result),
+            Response::Merge(merged) => return self.on_merged(cx, id, merged),
             response => response,
         };
         let fits = self.questions.0.get(&id).is_some_and(|(_, asked)| {
             matches!(
                 (asked, &response),
-                (Asked::Merge { .. }, Response::Merge(_))
-                    | (Asked::IsStale(_), Response::IsStale(_))
+                (Asked::IsStale(_), Response::IsStale(_))
                     | (Asked::Fetch { .. }, Response::Fetch(_))
             )
         });
@@ -93,11 +75,8 @@ impl Engine {
             return;
         }
         let asked = self.questions.0.remove(&id);
-        self.questions.set_timer(cx);
+        self.set_questions_timer(cx);
         match (asked, response) {
-            (Some((_, Asked::Merge { message, via, known })), Response::Merge(how)) => {
-                self.merged(cx, &message, via, &known, how);
-            }
             (Some((_, Asked::IsStale(id))), Response::IsStale(stale)) => {
                 self.judged(cx, id, stale);
             }
@@ -112,9 +91,6 @@ impl Engine {
     pub(super) fn end_questions(&mut self, cx: &mut Context<'_>) {
         while let Some(asked) = self.questions.pop_due(cx.now) {
             match asked {
-                Asked::Merge { message, via, known } => {
-                    self.merged(cx, &message, via, &known, Merged::Failed);
-                }
                 Asked::IsStale(id) => {
                     self.counters.failed_questions += 1;
                     self.judged(cx, id, false);
@@ -125,7 +101,8 @@ impl Engine {
                 }
             }
         }
-        self.questions.set_timer(cx);
+        self.on_merge_timer(cx);
+        self.set_questions_timer(cx);
     }
 
     /// Asks the handler that stores a message for its payload, because a neighbor requested it.
@@ -153,7 +130,7 @@ impl Engine {
         let payload = bytes::Bytes::new();
         // The real hop count is not kept; 1 is its minimum.
         let message = BroadcastMessage { id, hops: 1, own, stored: true, handler, key, payload };
-        self.questions.add(cx, question, Asked::Fetch { to, message });
+        self.await_answer(cx, question, Asked::Fetch { to, message });
         true
     }
 

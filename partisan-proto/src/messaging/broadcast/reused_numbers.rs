@@ -74,7 +74,7 @@ impl Engine {
         for message in messages {
             self.sequence += 1;
             let id = MessageId { origin: cx.me.instance, sequence: self.sequence };
-            self.see(cx, id, message.stored);
+            self.see(cx, id);
             let message = BroadcastMessage { id, hops: 0, ..message };
             self.pass_on(cx, &[Arc::new(message)], None, &[]);
         }

@@ -31,9 +31,6 @@ struct Origin {
 /// message that has been missing for longer cannot be obtained.
 #[derive(Debug, Default, Hash)]
 struct Losses {
-    /// Whether losses are counted. They are not if all messages belong to handlers that store them,
-    /// because such handlers catch up by exchanges.
-    counted: bool,
     /// Losses up to this number are already reported, or precede the first message that arrived.
     told: u64,
     /// The highest number at the last check.
@@ -60,12 +57,11 @@ impl Seen {
         self.0.get(&id.origin).is_some_and(|origin| origin.numbers.contains(id.sequence))
     }
 
-    /// Adds a message. `stored` says that its handler stores it. Returns whether it is new. If
-    /// there is no room, this forgets other origins, or fills the lowest gaps.
+    /// Adds a message. Returns whether it is new. If there is no room, this forgets other origins,
+    /// or fills the lowest gaps.
     pub(super) fn insert(
         &mut self,
         id: MessageId,
-        stored: bool,
         now: Instant,
         config: &BroadcastConfig,
         counters: &mut BroadcastCounters,
@@ -75,7 +71,6 @@ impl Seen {
         }
         let origin = self.0.entry(id.origin).or_default();
         origin.used = now;
-        origin.losses.counted |= !stored;
         if origin.numbers.last().is_none() {
             origin.losses.told = id.sequence;
         }
@@ -116,7 +111,7 @@ impl Seen {
             let count = core::mem::take(&mut losses.dropped).saturating_add(missing);
             losses.told = losses.told.max(losses.looked);
             losses.looked = newest;
-            (losses.counted && count > 0).then_some((*id, count))
+            (count > 0).then_some((*id, count))
         };
         self.0.iter_mut().filter_map(lost).collect()
     }
@@ -232,8 +227,7 @@ mod tests {
     fn a_duplicate_is_recognized_however_late_it_arrives() {
         let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
         let config = BroadcastConfig::default();
-        let mut insert =
-            |at, id| seen.insert(id, false, Instant::from_secs(at), &config, &mut counters);
+        let mut insert = |at, id| seen.insert(id, Instant::from_secs(at), &config, &mut counters);
         assert!(insert(0, id(1, 1)));
         (2..10_000).for_each(|n| assert!(insert(n, id(1, n))));
         assert!(!insert(1 << 40, id(1, 1)) && !insert(1 << 40, id(1, 9_999)));
@@ -246,9 +240,8 @@ mod tests {
     fn a_new_incarnation_accepts_known_messages_and_remembers_them() {
         let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
         let config = BroadcastConfig::default();
-        let mut insert = |seen: &mut Seen, n| {
-            seen.insert(id(1, n), false, Instant::ZERO, &config, &mut counters)
-        };
+        let mut insert =
+            |seen: &mut Seen, n| seen.insert(id(1, n), Instant::ZERO, &config, &mut counters);
         assert!(insert(&mut seen, 1));
         seen.start_incarnation(&config);
         assert!(insert(&mut seen, 1) && insert(&mut seen, 2) && !insert(&mut seen, 2));
@@ -262,7 +255,7 @@ mod tests {
         let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
         let config = config(16, 4);
         for node in 0..40 {
-            seen.insert(id(node, 1), false, Instant::from_secs(node), &config, &mut counters);
+            seen.insert(id(node, 1), Instant::from_secs(node), &config, &mut counters);
             assert!(seen.origins() <= 16);
         }
         assert!(seen.contains(id(39, 1)) && !seen.contains(id(0, 1)));
@@ -274,7 +267,7 @@ mod tests {
         let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
         let config = config(16, 4);
         for n in (1..=21).step_by(2) {
-            seen.insert(id(1, n), false, Instant::ZERO, &config, &mut counters);
+            seen.insert(id(1, n), Instant::ZERO, &config, &mut counters);
         }
         assert_eq!(counters.forgotten_gaps, 6);
         let missing: Vec<_> = seen.missing(id(1, 1).origin, (1, 21)).collect();
@@ -297,7 +290,7 @@ mod tests {
         for (node, numbers) in [(1, [u64::MAX, 1, 3]), (2, [1, u64::MAX, 3]), (3, [1, 3, u64::MAX])]
         {
             for n in numbers {
-                seen.insert(id(node, n), false, Instant::ZERO, &config, &mut counters);
+                seen.insert(id(node, n), Instant::ZERO, &config, &mut counters);
             }
         }
         let told = [seen.look_for_losses(), seen.look_for_losses()].concat();
@@ -310,16 +303,15 @@ mod tests {
     fn messages_missing_at_two_checks_are_lost_and_counted_once() {
         let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
         let config = BroadcastConfig::default();
-        let mut insert = |seen: &mut Seen, node, n, stored| {
-            seen.insert(id(node, n), stored, Instant::ZERO, &config, &mut counters);
+        let mut insert = |seen: &mut Seen, node, n| {
+            seen.insert(id(node, n), Instant::ZERO, &config, &mut counters);
         };
         // Messages from before the first one to arrive do not count: this node may have joined
         // later.
-        [7, 8, 12, 15].iter().for_each(|n| insert(&mut seen, 1, *n, false));
-        [1, 9].iter().for_each(|n| insert(&mut seen, 2, *n, true));
+        [7, 8, 12, 15].iter().for_each(|n| insert(&mut seen, 1, *n));
         assert!(seen.look_for_losses().is_empty() && seen.may_have_losses());
-        insert(&mut seen, 1, 10, false);
-        insert(&mut seen, 1, 18, false);
+        insert(&mut seen, 1, 10);
+        insert(&mut seen, 1, 18);
         assert_eq!(seen.look_for_losses(), [(id(1, 1).origin, 4)], "9, 11, 13 and 14");
         assert_eq!(seen.look_for_losses(), [(id(1, 1).origin, 2)], "16 and 17");
         assert!(seen.look_for_losses().is_empty() && !seen.may_have_losses());

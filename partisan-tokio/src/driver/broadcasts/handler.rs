@@ -11,6 +11,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::config::BroadcastConfig;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{
@@ -23,7 +24,8 @@ use tokio::task::{AbortHandle, JoinSet};
 use crate::driver::event_loop::LoopEvent;
 use crate::types::sync::Mutex;
 
-/// How many questions may wait for one store or oracle. Further ones are not answered.
+/// How many jobs may wait for one store or oracle, besides the open questions of broadcasts: exchanges,
+/// costs, and questions that have timed out. Further ones are not answered.
 const MAX_WAITING: usize = 1024;
 
 /// An error of a store. It is logged and reported to the protocol.
@@ -35,6 +37,10 @@ pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 /// The node asks one question at a time. Only exchanges run beside other questions. An answer that
 /// takes longer than [`DriverConfig::answer_deadline`](crate::DriverConfig::answer_deadline) counts
 /// as a failure, and so does a panic. The store is asked again all the same.
+///
+/// A slow store gets backpressure, and a late or failing one gets retries. Messages that it still does not
+/// get are reported as [`BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed). A store does not
+/// get the broadcasts of its own node.
 pub trait BroadcastHandler: Send + 'static {
     /// Whether this message is valid for this handler. An invalid message is not forwarded to other
     /// nodes. Called before [`BroadcastHandler::merge`].
@@ -45,7 +51,9 @@ pub trait BroadcastHandler: Send + 'static {
     /// Adds a message to the store (`merge/2`). Returns whether it was new.
     ///
     /// # Errors
-    /// Any error of the store. The store is asked again when the message arrives again.
+    /// Any error of the store. The node retries with a backoff, for about
+    /// [`CacheConfig::age`](partisan_proto::config::CacheConfig::age). It also retries after a timeout, so
+    /// merging a message twice must do no harm.
     fn merge(
         &mut self,
         message: Arc<BroadcastMessage>,
@@ -115,13 +123,16 @@ enum Job {
 #[derive(Debug)]
 pub(crate) struct Answerers {
     deadline: Duration,
+    /// The limit of the core on open questions to stores.
+    max_questions: usize,
     stores: Mutex<OrderedMap<HandlerId, mpsc::Sender<Job>>>,
     oracle: Mutex<Option<mpsc::Sender<Job>>>,
 }
 
 impl Answerers {
-    pub(crate) fn new(deadline: Duration) -> Self {
-        Self { deadline, stores: Mutex::default(), oracle: Mutex::default() }
+    pub(crate) fn new(deadline: Duration, config: &BroadcastConfig) -> Self {
+        let max_questions = config.max_questions;
+        Self { deadline, max_questions, stores: Mutex::default(), oracle: Mutex::default() }
     }
 
     /// Registers a store. `None` while the handler has another one.
@@ -136,7 +147,7 @@ impl Answerers {
         if stores.contains_key(&handler) {
             return None;
         }
-        let (sender, jobs) = mpsc::channel(MAX_WAITING);
+        let (sender, jobs) = mpsc::channel(self.max_questions + MAX_WAITING);
         stores.insert(handler, sender);
         let answering = Answering { name: name.into(), deadline: self.deadline, events };
         let task = tokio::spawn(serve_store(store, jobs, answering)).abort_handle();

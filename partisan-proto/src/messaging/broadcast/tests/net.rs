@@ -18,7 +18,7 @@ use crate::types::{
     CommandError, Duration, HandlerId, HandlerName, Incarnation, Instance, Instant, MessageId,
     NodeId,
 };
-use crate::wire::{BroadcastMessage, ControlMessage, Frame, PlumtreeMessage};
+use crate::wire::{BroadcastMessage, ControlMessage, FlowMessage, Frame, PlumtreeMessage};
 
 /// After so many steps without an end, a test fails.
 const MAX_STEPS: usize = 2_000_000;
@@ -289,6 +289,12 @@ impl Net {
             }
             Frame::Control(ControlMessage::Plumtree(message)) => {
                 self.run(to, |part, cx| part.receive(cx, from, message));
+            }
+            Frame::Control(ControlMessage::Flow(FlowMessage::Hold(receiver))) => {
+                self.nodes[to].routes.hold(from.node, receiver);
+            }
+            Frame::Control(ControlMessage::Flow(FlowMessage::Resume(receiver))) => {
+                self.nodes[to].routes.resume(from.node, receiver);
             }
             other => panic!("{other:?}"),
         }

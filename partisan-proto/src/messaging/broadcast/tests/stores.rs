@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::config;
 use super::net::{Net, handler, ms, plumtree};
 use crate::config::{BroadcastConfig, HandlerOptions, StoreConfig};
-use crate::interface::{ExchangeResult, Fetched, Merged, Question, Response};
+use crate::interface::{ExchangeResult, Fetched, Merged, Notification, Question, Response};
 use crate::types::{Duration, HandlerName, MessageId};
 use crate::wire::PlumtreeMessage;
 
@@ -121,8 +121,13 @@ fn a_failing_handler_prunes_no_link_and_blocks_no_message() {
             assert_eq!(stores.have(id), [0, 2, 3], "all nodes but the failing one");
         }
         let counters = net.peers[1].part.counters();
-        assert_eq!((counters.failed_questions, counters.prunes), (2, 0));
+        assert!(counters.failed_questions > 0);
+        assert_eq!(counters.prunes, 0);
         assert!(net.peers[1].engine().shared.is_eager(net.id(0)));
+        stores.silent.clear();
+        stores.failing.clear();
+        stores.serve(&mut net, 6_000);
+        assert!(ids.iter().all(|id| stores.have(*id) == [0, 1, 2, 3]), "the node asks again");
     }
 }
 
@@ -219,28 +224,80 @@ fn another_node_is_asked_if_a_store_has_lost_a_message() {
     assert!(ids.iter().all(|id| stores.have(*id).contains(&3)), "{:?}", stores.kept);
 }
 
-/// Above the limit, a message is treated as if its question had failed.
 #[test]
-fn questions_are_bounded() {
+fn questions_are_bounded_and_further_messages_wait() {
     let change = |broadcast: &mut BroadcastConfig| {
         stored(broadcast);
-        broadcast.max_questions = 3;
+        broadcast.max_questions = 6;
     };
     let mut net = Net::with(3, config(change));
     net.connect_all(&[(0, 1), (1, 2)]);
-    for _ in 0..10 {
-        net.try_broadcast(0, handler("store"), b"x").unwrap();
-    }
+    let mut stores = Stores::default();
+    let ids = [(); 10].map(|()| send(&mut net, 0, &mut stores, b"x"));
     net.pass(ms(100));
-    let merges = |net: &Net, number: usize| {
-        let asked = net.peers[number].asked.iter();
-        asked.filter(|(_, asked)| matches!(asked, Question::Merge(_))).count()
-    };
-    assert_eq!(merges(&net, 1), 3);
-    assert_eq!(net.peers[1].part.counters().failed_questions, 7);
-    net.pass(Duration::from_secs(12));
-    let counters = net.peers[2].part.counters();
-    assert_eq!(counters.received, 10, "all are forwarded");
+    assert_eq!(net.peers[1].asked.len(), 3);
+    assert_eq!(net.peers[2].part.counters().received, 4, "only six wait for their check");
+    let refused = net.try_broadcast(0, handler("store"), b"x");
+    assert!(refused.is_err(), "the only neighbor has asked for a pause");
+    stores.serve(&mut net, 200);
+    assert!(ids.iter().all(|id| stores.have(*id) == [0, 1, 2]));
+    assert_eq!(stores.merges, 20);
+    net.try_broadcast(0, handler("store"), b"x").unwrap();
+}
+
+/// Each message costs 132 bytes, so ten fit.
+#[test]
+fn what_exceeds_the_backlog_is_reported_and_starts_an_exchange() {
+    for is_failing in [false, true] {
+        let change = |broadcast: &mut BroadcastConfig| {
+            stored(broadcast);
+            broadcast.max_questions = 2;
+            broadcast.cache.bytes = 1_320;
+            broadcast.exchange.interval = Duration::from_secs(1_000);
+        };
+        let mut net = Net::with(2, config(change));
+        net.connect(0, 1);
+        let mut stores = Stores::default();
+        stores.failing.extend(is_failing.then_some(1));
+        for _ in 0..25 {
+            send(&mut net, 0, &mut stores, b"x");
+            // A failing store gets its messages one by one, after its neighbor has stopped pausing.
+            if is_failing {
+                stores.serve(&mut net, if stores.merges == 0 { 5_100 } else { 20 });
+            }
+        }
+        stores.serve(&mut net, 1_500);
+        stores.failing.clear();
+        stores.serve(&mut net, 5_100);
+        assert_eq!(stores.kept[&1].len(), 10);
+        let missed = net.peers[1].notifications.iter().map(|told| match told {
+            Notification::BroadcastsMissed { count, .. } => *count,
+            _ => 0,
+        });
+        assert_eq!(missed.sum::<u64>(), 15);
+        assert_eq!(net.peers[1].part.counters().exchanges, 1);
+    }
+}
+
+#[test]
+fn a_message_that_always_fails_is_reported_while_the_store_takes_others() {
+    let mut net = Net::with(2, config(stored));
+    net.connect(0, 1);
+    let poison = net.try_broadcast(0, handler("store"), b"poison").unwrap();
+    let mut attempts = 0;
+    for _ in 0..200 {
+        net.try_broadcast(0, handler("store"), b"x").unwrap();
+        net.pass(Duration::from_secs(1));
+        for (id, question) in core::mem::take(&mut net.peers[1].asked) {
+            let Question::Merge(message) = question else { continue };
+            attempts += usize::from(message.id == poison);
+            let merged = if message.id == poison { Merged::Failed } else { Merged::New };
+            net.answer(1, id, Response::Merge(merged));
+        }
+    }
+    let counters = net.peers[1].part.counters();
+    assert_eq!((counters.delivered, counters.missed), (200, 1));
+    assert!((8..40).contains(&attempts), "{attempts}");
 }
 
 #[test]

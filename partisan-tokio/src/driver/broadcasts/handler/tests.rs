@@ -78,7 +78,14 @@ struct Asked {
 impl Asked {
     fn new() -> Self {
         let (events, answers) = mpsc::channel(16);
-        Self { answerers: Arc::new(Answerers::new(Duration::from_secs(5))), events, answers }
+        Self {
+            answerers: Arc::new(Answerers::new(
+                Duration::from_secs(5),
+                &BroadcastConfig::default(),
+            )),
+            events,
+            answers,
+        }
     }
 
     fn keep(&self) -> Option<Registration> {

@@ -1,0 +1,265 @@
+//! An application's store that is slow, late or failing gets every broadcast, or is told.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use partisan_proto::config::{HandlerOptions, ManagerConfig, StaticConfig, StoreConfig};
+use partisan_proto::endpoint::{EndpointEvent, Network};
+use partisan_proto::wire::BroadcastMessage;
+use partisan_proto::{
+    Broadcast, Fetched, HandlerId, Merged, MessageId, Question, QuestionId, Response,
+};
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_sim::tier;
+use partisan_tokio::messaging::{BroadcastHandler, HandlerError};
+use partisan_tokio::{Config, Contact, LocalCluster, Node};
+use tokio::time::Instant;
+
+use crate::support::{MILLISECOND, MINUTE, Outcome, SECOND, cluster_with, pass, start_unjoined};
+
+const HANDLER: &str = "store";
+
+#[derive(Clone, Default)]
+struct Store {
+    /// How long each merge takes.
+    latency: Duration,
+    /// How many merges of each key fail.
+    failures: usize,
+    /// How often each key was merged.
+    merges: Arc<Mutex<BTreeMap<Bytes, usize>>>,
+}
+
+impl Store {
+    fn slow(latency: Duration) -> Self {
+        Self { latency, ..Self::default() }
+    }
+
+    fn len(&self) -> usize {
+        self.merges.lock().unwrap().values().filter(|merges| **merges > self.failures).count()
+    }
+
+    fn has(&self, key: &Bytes) -> bool {
+        self.merges.lock().unwrap().get(key).is_some_and(|merges| *merges > self.failures)
+    }
+
+    fn merges(&self) -> usize {
+        self.merges.lock().unwrap().values().sum()
+    }
+}
+
+impl BroadcastHandler for Store {
+    async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
+        if !self.latency.is_zero() {
+            pass(self.latency).await;
+        }
+        *self.merges.lock().unwrap().entry(message.key.clone()).or_default() += 1;
+        if self.has(&message.key) { Ok(true) } else { Err("the disk is busy".into()) }
+    }
+
+    async fn is_stale(&mut self, _: MessageId, key: Bytes) -> bool {
+        self.has(&key)
+    }
+
+    async fn fetch(&mut self, _: MessageId, key: Bytes) -> Fetched {
+        if self.has(&key) { Fetched::Found(key) } else { Fetched::Missing }
+    }
+}
+
+fn config(max_questions: usize) -> Config {
+    let mut config = Config::default();
+    let options = HandlerOptions { store: StoreConfig::Application, ..HandlerOptions::default() };
+    config.broadcast.handlers.insert(HANDLER.parse().unwrap(), options);
+    config.broadcast.max_questions = max_questions;
+    config
+}
+
+/// Three nodes, of which the second is the only way from the first to the third.
+async fn line(simulation: &Simulation, mut config: Config) -> Outcome<LocalCluster> {
+    config.manager = ManagerConfig::Static(StaticConfig::default());
+    let cluster = start_unjoined(simulation, 3, config).await?;
+    for end in [0, 2] {
+        cluster.node(end).join(cluster.contact(1)).await?;
+    }
+    pass(5 * SECOND).await;
+    Ok(cluster)
+}
+
+/// Broadcasts `count` keys, one in each `interval`.
+async fn write(node: &Node, count: usize, interval: Duration) -> Outcome {
+    for number in 0..count {
+        let key = Bytes::from(number.to_string());
+        node.broadcast_bytes(HANDLER, key.clone(), key).await?;
+        if !interval.is_zero() {
+            pass(interval).await;
+        }
+    }
+    Ok(())
+}
+
+fn missed(node: &Node) -> usize {
+    node.counters().protocol.broadcast.missed as usize
+}
+
+fn sweep() -> Sweep {
+    Sweep::new(0..tier::pick(1, 3)).once()
+}
+
+/// With the longer latency, the queue of the store is much longer than `question_timeout`.
+#[test]
+fn a_slow_store_gets_each_broadcast_of_a_burst_once() {
+    for (burst, latency) in [(tier::pick(1_500, 20_000), MILLISECOND), (200, SECOND)] {
+        sweep().run(async |simulation: Simulation| -> Outcome {
+            let cluster = cluster_with(&simulation, 3, config(1_024)).await?;
+            let stores = [(); 2].map(|()| Store::slow(latency));
+            let _first = cluster.node(1).keep_broadcasts(HANDLER, stores[0].clone())?;
+            let _second = cluster.node(2).keep_broadcasts(HANDLER, stores[1].clone())?;
+            write(cluster.node(0), burst, Duration::ZERO).await?;
+            pass(latency * 2 * burst as u32 + 30 * SECOND).await;
+            for store in &stores {
+                assert_eq!((store.len(), store.merges()), (burst, burst));
+            }
+            assert_eq!(cluster.node(1).counters().protocol.broadcast.failed_questions, 0);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_slow_store_slows_the_sender_down() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = cluster_with(&simulation, 2, config(16)).await?;
+        let store = Store::slow(20 * MILLISECOND);
+        let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+        write(cluster.node(0), 400, MILLISECOND).await?;
+        assert!(store.len() > 300, "the store has {} when the sender is done", store.len());
+        pass(5 * SECOND).await;
+        assert_eq!(store.len(), 400);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_store_that_registers_late_gets_what_arrived_before() {
+    for delay in [2 * SECOND, MINUTE] {
+        sweep().run(async |simulation: Simulation| -> Outcome {
+            let cluster = cluster_with(&simulation, 2, config(1_024)).await?;
+            write(cluster.node(0), 100, Duration::ZERO).await?;
+            pass(delay).await;
+            let store = Store::default();
+            let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+            pass(6 * SECOND).await;
+            assert_eq!((store.len(), store.merges()), (100, 100));
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_store_that_replaces_another_gets_what_waited_for_that_one() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = cluster_with(&simulation, 2, config(64)).await?;
+        let store = Store::slow(100 * MILLISECOND);
+        let first = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+        write(cluster.node(0), 50, Duration::ZERO).await?;
+        pass(SECOND).await;
+        drop(first);
+        let _second = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+        pass(20 * SECOND).await;
+        assert_eq!(store.len(), 50);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_failed_merge_is_retried() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = cluster_with(&simulation, 2, config(1_024)).await?;
+        let store = Store { failures: 3, ..Store::default() };
+        let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+        write(cluster.node(0), 100, Duration::ZERO).await?;
+        pass(10 * SECOND).await;
+        assert_eq!((store.len(), store.merges()), (100, 400));
+        Ok(())
+    });
+}
+
+/// The store in the middle fails at once, fails slowly, or hangs.
+#[test]
+fn a_failing_store_is_told_what_it_missed_and_does_not_stall_forwarding() {
+    const COUNT: usize = 100;
+    for latency in [Duration::ZERO, SECOND, 60 * MINUTE] {
+        sweep().run(async |simulation: Simulation| -> Outcome {
+            let cluster = line(&simulation, config(16)).await?;
+            let failing = Store { failures: usize::MAX, ..Store::slow(latency) };
+            let healthy = Store::default();
+            let _failing = cluster.node(1).keep_broadcasts(HANDLER, failing.clone())?;
+            let _healthy = cluster.node(2).keep_broadcasts(HANDLER, healthy.clone())?;
+            let began = Instant::now();
+            write(cluster.node(0), COUNT, 10 * MILLISECOND).await?;
+            assert!(began.elapsed() < 7 * SECOND, "the sender took {:?}", began.elapsed());
+            pass(6 * SECOND).await;
+            assert_eq!(healthy.len(), COUNT);
+            pass(3 * MINUTE).await;
+            assert_eq!(missed(cluster.node(1)), COUNT);
+            assert!(failing.merges() <= 40 * COUNT, "{} merges", failing.merges());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_store_is_told_of_broadcasts_that_left_all_caches_while_it_was_away() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let mut config = config(1_024);
+        config.broadcast.cache.age = 10 * SECOND;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let [writer, reader] = cluster.nodes() else { unreachable!() };
+        let _kept = reader.keep_broadcasts(HANDLER, Store::default())?;
+        write(writer, 1, SECOND).await?;
+        simulation.network().cut(writer.id(), reader.id());
+        pass(MINUTE).await;
+        write(writer, 7, Duration::ZERO).await?;
+        pass(MINUTE).await;
+        simulation.network().heal();
+        pass(MINUTE).await;
+        write(writer, 1, MINUTE).await?;
+        assert_eq!(missed(reader), 7);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_slow_store_behind_an_endpoint_slows_the_sender_down_and_gets_everything() {
+    const COUNT: usize = 400;
+    let mut network = Network::default();
+    (0..2).for_each(|_| _ = network.start(|options| options.config = config(16)).unwrap());
+    let now = network.now();
+    network[0].join(now, Contact::at(Network::address(1))).unwrap();
+    network.run_for(SECOND);
+    let handler = HandlerId::of(&HANDLER.parse().unwrap());
+    let mut questions = std::collections::VecDeque::<(QuestionId, MessageId)>::new();
+    let mut merged = BTreeSet::new();
+    let mut sent = 0;
+    // In each round the sender tries to send five messages, and the store merges one.
+    for _ in 0..2 * COUNT {
+        let now = network.now();
+        for _ in 0..5.min(COUNT - sent) {
+            let broadcast = Broadcast { handler, key: "key".into(), payload: "value".into() };
+            sent += usize::from(network[0].broadcast(now, broadcast).is_ok());
+        }
+        for event in network.events(1) {
+            if let EndpointEvent::Question { id, question: Question::Merge(message) } = event {
+                questions.push_back((id, message.id));
+            }
+        }
+        if let Some((id, message)) = questions.pop_front() {
+            assert!(merged.insert(message));
+            network[1].answer(now, id, Response::Merge(Merged::New));
+        }
+        assert!(sent - merged.len() < 50, "{sent} are sent, and {} merged", merged.len());
+        network.run_for(10 * MILLISECOND);
+    }
+    assert_eq!(merged.len(), COUNT);
+}
