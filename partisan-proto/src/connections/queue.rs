@@ -3,7 +3,9 @@
 //! A driver keeps the frames, and a [`QueueGauge`] beside them. It writes control frames first.
 //!
 //! Control frames cannot wait, so a connection whose peer does not read them is closed as
-//! [`CloseReason::Stalled`].
+//! [`CloseReason::Stalled`]. Their number alone does not show that: one turn of a node can produce a short
+//! frame for each of its members or mailboxes before the driver writes any. So short frames are counted
+//! together, by their bytes.
 //!
 //! The node's frames with payloads are never refused. [`LaneShares`](super::LaneShares) tells it which
 //! kinds must wait. A simpler driver uses the gauge for that too: it reports [`Event::Congested`] while
@@ -23,12 +25,15 @@ pub const FLUSH_DEADLINE: Duration = Duration::from_secs(5);
 /// A driver reports [`Event::Heard`](crate::Event::Heard) at most this often for one connection.
 pub const HEARD_EVERY: Duration = Duration::from_millis(500);
 
+/// Shorter control frames count as one for each this many bytes.
+const CONTROL_UNIT: usize = 4 << 10;
+
 /// How much may wait to be written on one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueLimits {
     /// The bytes of frames with payloads. Default 1 MiB.
     pub payload_bytes: usize,
-    /// The number of control frames. Default 1,024.
+    /// The number of control frames. Short ones count together, as one for each 4 KiB. Default 1,024.
     pub control_frames: usize,
     /// The bytes of signals between processes on the membership connection. Processes wait at half
     /// of it. The other half is for signals that the node sends on their behalf. Default 32 MiB.
@@ -48,7 +53,8 @@ impl Default for QueueLimits {
 pub struct QueueGauge {
     limits: QueueLimits,
     is_congested: bool,
-    control_frames: usize,
+    /// The bytes of the control frames, but at most [`CONTROL_UNIT`] for each.
+    control_bytes: usize,
     signal_bytes: usize,
 }
 
@@ -56,7 +62,7 @@ impl QueueGauge {
     /// For an empty queue.
     #[must_use]
     pub const fn new(limits: QueueLimits) -> Self {
-        Self { limits, is_congested: false, control_frames: 0, signal_bytes: 0 }
+        Self { limits, is_congested: false, control_bytes: 0, signal_bytes: 0 }
     }
 
     /// Counts a frame without a payload, if there is room for it. `enqueue` then adds it to the queue
@@ -69,18 +75,15 @@ impl QueueGauge {
                 }
                 self.signal_bytes += enqueue();
             }
-            _ if self.control_frames >= self.limits.control_frames => return false,
-            _ => {
-                enqueue();
-                self.control_frames += 1;
-            }
+            _ if self.control_bytes / CONTROL_UNIT >= self.limits.control_frames => return false,
+            _ => self.control_bytes += enqueue().min(CONTROL_UNIT),
         }
         true
     }
 
     /// The writer has taken all control frames.
     pub const fn on_control_taken(&mut self) {
-        (self.control_frames, self.signal_bytes) = (0, 0);
+        (self.control_bytes, self.signal_bytes) = (0, 0);
     }
 
     /// Whether processes may send signals.
@@ -158,9 +161,10 @@ mod tests {
     #[test]
     fn control_frames_beyond_the_limit_stall_the_connection() {
         let mut gauge = QueueGauge::new(LIMITS);
-        assert_eq!([(); 3].map(|()| gauge.admit_control(&PING, || 9)), [true, true, false]);
+        assert_eq!([(); 3].map(|()| gauge.admit_control(&PING, || 60_000)), [true, true, false]);
         gauge.on_control_taken();
-        assert!(gauge.admit_control(&PING, || 9));
+        let admitted = (0..10_000).take_while(|_| gauge.admit_control(&PING, || 8)).count();
+        assert_eq!(admitted, 2 * CONTROL_UNIT / 8, "short frames count together");
     }
 
     #[test]

@@ -23,8 +23,9 @@ pub struct DriverConfig {
     /// 1 GiB. A longer frame waits until the queue is empty. When the queue is full, `send` waits
     /// and `try_send` fails. Default 1 MiB.
     pub lane_queue_bytes: usize,
-    /// The maximum number of control frames that wait on one connection: 16 to 65,536. At the limit
-    /// the peer evidently does not read, and the connection is closed as stalled. Default 1,024.
+    /// The maximum number of control frames that wait on one connection: 16 to 65,536. Short frames count
+    /// together, as one for each 4 KiB. At the limit the peer evidently does not read, and the connection is
+    /// closed as stalled. Default 1,024.
     pub control_queue_frames: usize,
     /// The maximum bytes of signals between processes (monitors, links, exit signals; not messages
     /// and calls) that wait on one connection: 64 KiB to 1 GiB, and at least twice `loop_bytes`. At

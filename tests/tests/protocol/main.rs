@@ -5,6 +5,7 @@ mod addresses;
 mod applications;
 mod broadcast;
 mod clients;
+mod control_bursts;
 mod costs;
 mod deliveries;
 mod determinism;

@@ -18,7 +18,8 @@
 //! - *Finding a client.* Each server tells every other server which clients are connected to it,
 //!   for as long as the session between the two servers lasts. So a message to a client goes
 //!   through its server ([`Manager::next_hop`](super::Manager::next_hop)), and a message from a
-//!   client through any of its servers.
+//!   client through any of its servers. Clients are often lost together, so losses are collected for
+//!   `news_interval`.
 //!
 //! The pluggable manager handles commands, joins and storage; this module is a [`Strategy`] for it.
 
@@ -77,6 +78,8 @@ pub struct ClientServer {
     remote_clients: OrderedMap<NodeId, OrderedSet<NodeId>>,
     /// On a server: the clients whose sessions ended since the last round.
     lost: OrderedSet<NodeId>,
+    /// On a server: the clients whose sessions ended since the other servers were last told.
+    unannounced: OrderedSet<NodeId>,
 }
 
 /// A connected peer.
@@ -128,6 +131,7 @@ impl ClientServer {
                 servers: OrderedSet::new(),
                 remote_clients: OrderedMap::new(),
                 lost: OrderedSet::new(),
+                unannounced: OrderedSet::new(),
             })
         })
     }
@@ -345,7 +349,7 @@ impl Strategy for ClientServer {
             }
             (Role::Server, _) if peer.synced => {
                 out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
-                self.announce_clients(cx, &[node], false);
+                self.unannounced.insert(node);
                 self.lost.insert(node);
             }
             (Role::Client, Role::Server) => {
@@ -417,6 +421,7 @@ impl Strategy for ClientServer {
         self.servers.clear();
         self.remote_clients.clear();
         self.lost.clear();
+        self.unannounced.clear();
     }
 
     fn announce(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
@@ -425,11 +430,13 @@ impl Strategy for ClientServer {
     }
 
     fn has_news(&self) -> bool {
-        self.full.has_news()
+        self.full.has_news() || !self.unannounced.is_empty()
     }
 
     fn send_news(&mut self, cx: &mut Context<'_>) {
         self.full.send_news(cx);
+        let lost: Vec<NodeId> = core::mem::take(&mut self.unannounced).into_iter().collect();
+        self.announce_clients(cx, &lost, false);
     }
 
     fn is_synced(&self, node: NodeId) -> bool {
@@ -514,5 +521,6 @@ impl Strategy for ClientServer {
         self.attempts.hash(hasher);
         self.remote_clients.hash(hasher);
         self.lost.hash(hasher);
+        self.unannounced.hash(hasher);
     }
 }

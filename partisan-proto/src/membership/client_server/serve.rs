@@ -50,6 +50,7 @@ impl ClientServer {
                 // session: clients dial.
                 out.push(Outcome::Keep { instance, spec });
             }
+            self.unannounced.remove(&from);
             self.announce_clients(cx, &[from], true);
             out.push(Outcome::Synced { node: from });
         }
@@ -109,6 +110,9 @@ impl ClientServer {
         clients: &[NodeId],
         attached: bool,
     ) {
+        if clients.is_empty() {
+            return;
+        }
         for server in self.peers_of(Role::Server) {
             send_clients(cx, server, clients, attached);
         }

@@ -513,7 +513,9 @@ mod tests {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
-        for _ in 0..16 {
+        let mut encoded = Vec::new();
+        wire::encode(&ping, &mut encoded);
+        for _ in 0..(16_usize << 12).div_ceil(encoded.len()) {
             queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
         }
         assert_eq!(queue.enqueue(Outgoing::Frame(&ping), Admit::Always), Err(EnqueueError::Full));
