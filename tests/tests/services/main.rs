@@ -44,6 +44,7 @@ mod flow;
 mod keyed;
 mod lag;
 mod lanes;
+mod large_broadcasts;
 mod ledger;
 mod limits;
 mod machines;

@@ -224,6 +224,8 @@ impl Engine {
     /// Messages may have been lost with a lane. A neighbor that has no other link would learn of them
     /// only at the next comparison.
     fn lane_closed(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        self.missing.on_lane_closed(node, cx.now + cx.config.broadcast.max_graft_timeout);
+        self.set_graft_timer(cx);
         if self.links.contains(node) && !self.cache.is_empty() {
             self.send_holdings(cx, node, false);
         }

@@ -4,6 +4,10 @@
 //! and of the trees that are still renewed. How long an answer may take is learned for each link,
 //! as in TCP.
 //!
+//! A large message may take far longer than that, and announcements give no size. So a node that answers a
+//! request with one first announces it again, with [`IN_TRANSIT`] hops. The other node then waits for it, and
+//! asks nobody else. Nodes before 0.1.5 take that for a repeated announcement.
+//!
 //! In a fast stream, messages would leave the cache before `announce_interval` has passed. Then the
 //! number of messages takes the place of the time: see [`generation`].
 
@@ -23,11 +27,17 @@ use crate::types::ordered::OrderedMap;
 use crate::types::planted::Bug;
 use crate::types::{Bounded, Duration, Instant, MessageId, NodeId};
 use crate::wire::{
-    Announcement, ControlMessage, Graft, MAX_ANNOUNCED, PlumtreeMessage, Subject, TreeId, Wanted,
+    Announcement, BroadcastMessage, ControlMessage, Graft, MAX_ANNOUNCED, PlumtreeMessage, Subject,
+    TreeId, Wanted,
 };
 
 /// The minimum wait for an answer to a graft.
 const MIN_WAIT: Duration = Duration::from_millis(20);
+
+/// The size from which a requested message is announced as in transit, in bytes.
+const LARGE_PAYLOAD: usize = 32 << 10;
+/// The hop count of an announcement that says that the message is on its way. Others count at least one hop.
+const IN_TRANSIT: u8 = 0;
 
 /// How many missing messages one neighbor may have announced. The limit leaves room for others.
 fn share_of_missing(config: &BroadcastConfig) -> usize {
@@ -88,6 +98,11 @@ impl Engine {
             self.check_own_number(cx, id.origin, id.sequence);
             if id.origin == cx.me.instance {
                 self.on_confirmed(from, id.sequence);
+            }
+            // Three quarters of the time in the caches remain for other neighbors.
+            let deadline = cx.now + cx.config.broadcast.cache.age / 4;
+            if hops == IN_TRANSIT && self.missing.on_in_transit(id, from, deadline) {
+                continue;
             }
             self.note(cx, from, News { id, hops, own, promote: true, subject });
         }
@@ -387,13 +402,31 @@ impl Engine {
         let mut lacking = Vec::new();
         for Wanted { id, subject } in wanted {
             match self.cache.get(id) {
-                // If the lane is full, the neighbor asks again later.
-                Some(message) => _ = self.push(cx, from, &[Arc::new(replayed(message))]),
+                Some(message) => self.send_requested(cx, from, replayed(message)),
                 None if self.fetch(cx, from, id, subject.as_deref(), tree) => {}
                 None => lacking.push(id),
             }
         }
         self.send_not_found(cx, from, lacking);
+    }
+
+    /// Sends a message that a neighbor has requested. If the lane is full, the neighbor asks again later.
+    pub(super) fn send_requested(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        message: BroadcastMessage,
+    ) {
+        let BroadcastMessage { id, handler, hops, own, .. } = message;
+        // The announcement goes first, because the two connections may share one slow link.
+        if message.payload.len() >= LARGE_PAYLOAD
+            && self.lane(cx.routes, node, (id, handler), hops, message.frame_len()).is_ok()
+        {
+            let list =
+                Bounded::from_first([Announcement { id, hops: IN_TRANSIT, own, subject: None }]);
+            cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::IHave(list)));
+        }
+        self.push(cx, node, &[Arc::new(message)]);
     }
 
     pub(super) fn send_not_found(

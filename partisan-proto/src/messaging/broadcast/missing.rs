@@ -213,6 +213,26 @@ impl Missing {
         choice
     }
 
+    /// A neighbor that was asked for a message is sending it: waits for it until `deadline`. Returns `false` if
+    /// the message is not missing, or this neighbor was not asked.
+    pub(super) fn on_in_transit(&mut self, id: MessageId, from: NodeId, deadline: Instant) -> bool {
+        let Some(noted) = self.messages.get_mut(&id).filter(|noted| noted.was_asked(from)) else {
+            return false;
+        };
+        let before = noted.awaited.replace(from);
+        self.end_wait(before);
+        *self.awaited.entry(from).or_default() += 1;
+        self.set_due(id, deadline);
+        true
+    }
+
+    /// Waits for this neighbor's answers only until `soon`, because they may have been lost with a lane.
+    pub(super) fn on_lane_closed(&mut self, node: NodeId, soon: Instant) {
+        let is_lost = |(_, noted): &(_, &Noted)| noted.awaited == Some(node) && noted.due > soon;
+        let ids: Vec<_> = self.messages.iter().filter(is_lost).map(|(id, _)| *id).collect();
+        ids.into_iter().for_each(|id| self.set_due(id, soon));
+    }
+
     /// Counts an answer that is no longer awaited, if one was.
     fn end_wait(&mut self, awaited: Option<NodeId>) {
         if let Some(node) = awaited

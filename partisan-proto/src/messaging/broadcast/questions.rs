@@ -1,7 +1,5 @@
 //! Questions to handlers that store their messages, and the answers. Merges are in `merging.rs`.
 
-use alloc::sync::Arc;
-
 use super::engine::Engine;
 use crate::interface::{BroadcastTimer, Context, Fetched, Question, QuestionId, Response, Timer};
 use crate::types::ordered::OrderedMap;
@@ -143,8 +141,7 @@ impl Engine {
     ) {
         match fetched {
             Fetched::Found(payload) => {
-                let message = Arc::new(BroadcastMessage { payload, ..message });
-                self.push(cx, to, &[message]);
+                self.send_requested(cx, to, BroadcastMessage { payload, ..message });
             }
             Fetched::Stale | Fetched::Missing => {
                 self.send_not_found(cx, to, alloc::vec![message.id]);

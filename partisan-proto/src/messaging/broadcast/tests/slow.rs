@@ -3,11 +3,11 @@
 use alloc::vec::Vec;
 
 use super::config;
-use super::net::{Net, Peer, ms};
+use super::net::{Net, Peer, handler, ms};
 use crate::config::Config;
 use crate::interface::Notification;
 use crate::types::{Bounded, Duration};
-use crate::wire::{Graft, PlumtreeMessage, TreeId};
+use crate::wire::{Frame, Graft, PlumtreeMessage, TreeId};
 
 /// The two links on which node 3 can get the messages of node 0.
 const WAYS: [(usize, usize); 2] = [(1, 3), (2, 3)];
@@ -129,4 +129,26 @@ fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
     };
     assert_eq!(net.peers.iter().map(missed).collect::<Vec<_>>(), [0, 0, 0, 6]);
     assert_eq!(net.peers[3].part.counters().missed, 6);
+}
+
+/// Node 3 requests a large message, and the frame with it does not arrive.
+#[test]
+fn a_large_message_in_transit_is_requested_again_only_after_a_lost_lane_or_a_long_wait() {
+    for (loses_lane, within) in [(true, 6), (false, 21)] {
+        let mut net = two_ways(Config::default());
+        WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
+        let id = net.try_broadcast(0, handler("default"), &[7; 100_000]).unwrap();
+        net.pass(ms(30));
+        WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
+        for _ in 0..2_000 {
+            net.pass(ms(5));
+            net.in_flight.retain(|sent| !matches!(sent.frame, Frame::Broadcast(_)));
+        }
+        assert_eq!(net.peers[3].part.counters().grafts, 1);
+        if loses_lane {
+            WAYS.iter().for_each(|(from, to)| net.lose_lane(*from, *to));
+        }
+        net.pass(Duration::from_secs(within));
+        assert_eq!(net.receivers(id), net.all());
+    }
 }

@@ -1,0 +1,43 @@
+//! A broadcast that takes much longer to transfer than a round trip is not fetched again and again.
+
+use bytes::Bytes;
+use partisan_proto::config::HyParViewConfig;
+use partisan_sim::services::{Simulation, Sweep};
+use partisan_tokio::Config;
+
+use crate::support::{MINUTE, Outcome, SECOND, join_as_tree, ms, pass, start_unjoined};
+
+const NODES: usize = 20;
+
+async fn spread(simulation: Simulation, config: Config, bytes_per_second: u64) -> Outcome {
+    let cluster = start_unjoined(&simulation, NODES, config).await?;
+    join_as_tree(&cluster, NODES, SECOND).await?;
+    pass(10 * SECOND).await;
+    for from in cluster.nodes() {
+        for to in cluster.nodes() {
+            simulation.network().slow(from.id(), to.id(), Some(bytes_per_second));
+        }
+    }
+    _ = simulation.network().clone().latency(ms(10), ms(20));
+    let payload = Bytes::from(vec![7; 1_000_000]);
+    cluster.node(3).broadcast_bytes("default", Bytes::new(), payload).await?;
+    pass(2 * MINUTE).await;
+    let counters = cluster.nodes().iter().map(|node| node.counters().protocol.broadcast);
+    let received: u64 = counters.clone().map(|counters| counters.received).sum();
+    let copies: u64 = counters.map(|counters| counters.payloads).sum();
+    assert_eq!(received, NODES as u64 - 1);
+    // A node may request the message from one neighbor while another one sends it along the tree.
+    assert!(copies <= 2 * received, "{copies} copies at {bytes_per_second} bytes/s");
+    Ok(())
+}
+
+#[test]
+#[ignore = "long tier"]
+fn the_first_large_broadcast_on_slow_links_costs_at_most_two_copies_for_each_node() {
+    let hyparview = Config { manager: HyParViewConfig::default().into(), ..Config::default() };
+    for config in [Config::default(), hyparview] {
+        for speed in [60_000, 1_000_000] {
+            Sweep::new(0..1).once().run(|simulation| spread(simulation, config.clone(), speed));
+        }
+    }
+}
