@@ -21,6 +21,8 @@ pub(super) const MAX_ABSENT: usize = 1 << 16;
 pub(super) struct Absent {
     nodes: OrderedMap<NodeId, Absence>,
     members: OrderedSet<NodeId>,
+    /// The incarnations that have returned and have not started a server yet.
+    returned: OrderedMap<NodeId, Incarnation>,
 }
 
 /// Why a node counts as absent.
@@ -121,6 +123,18 @@ impl Absent {
             (Some(_), _) => Loss::Gap,
         };
         self.nodes.remove(&node);
+        if server.is_none() {
+            if self.returned.len() >= MAX_ABSENT {
+                self.returned.clear();
+            }
+            self.returned.insert(node, run);
+        }
         loss
+    }
+
+    /// Handles a new server. Returns whether the earlier runs of its node are accounted for, because the node was
+    /// absent and has returned before.
+    pub(super) fn take_returned(&mut self, server: ProcessId) -> bool {
+        self.returned.remove(&server.node).is_some_and(|run| server.birth <= run)
     }
 }

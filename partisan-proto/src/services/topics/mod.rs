@@ -88,7 +88,8 @@
 //!   [`TopicEvent::Gap`] if not. A partitioned node causes one gap when it is declared dead. It may
 //!   keep publishing, so it causes another when it returns or leaves the membership.
 //! - A node that shut down gracefully causes a gap when it returns, unless its stored state proves
-//!   that it did not run in between.
+//!   that it did not run in between. Under a partial view, so does a node that is first met after a restart
+//!   with stored state.
 //!
 //! **Mixed clusters.** Nodes before 0.1.2 have no topics. They get one call at the start of each
 //! session, and relay publications like any message. Nodes of 0.1.2 do not report their

@@ -4,6 +4,10 @@
 //! knows its previous incarnation. If that is the one that said goodbye, nothing was lost. Any
 //! other answer causes a gap. So does a missing answer, as from a node before 0.1.3.
 //!
+//! Under a partial view no node lists all members, so a node may be met for the first time after a restart. It
+//! is asked too, and any previous incarnation causes a gap. Here a missing answer causes none, because most such
+//! nodes are new, and may stop again before they can answer.
+//!
 //! A connected node is asked through a built-in function, because it may not run a topic server
 //! yet. Calls are not relayed, so any other node is asked by a message to its server.
 
@@ -40,9 +44,8 @@ pub(super) struct Restarts {
 /// The pending question to one node about its previous incarnation.
 #[derive(Debug)]
 struct Check {
-    /// The server that has said goodbye, and the incarnation of its node.
-    server: ProcessId,
-    run: Incarnation,
+    /// The server that has said goodbye, and the incarnation of its node. `None` at the first contact.
+    stopped: Option<(ProcessId, Incarnation)>,
     since: Instant,
     /// When the next relayed request is due, if the node is not connected.
     relay_at: Instant,
@@ -62,19 +65,34 @@ impl Restarts {
         server: ProcessId,
         run: Incarnation,
     ) -> bool {
-        let check = Check { server, run, since: now, relay_at: now, call: None };
-        self.checks.insert(server.node, check).is_some()
+        let check = Check { stopped: Some((server, run)), since: now, relay_at: now, call: None };
+        self.checks.insert(server.node, check).is_some_and(|open| open.stopped.is_some())
+    }
+
+    /// Starts the check for a node of which no earlier incarnation is known.
+    pub(super) fn check_stranger(&mut self, now: Instant, node: NodeId) {
+        self.checks.entry(node).or_insert(Check {
+            stopped: None,
+            since: now,
+            relay_at: now,
+            call: None,
+        });
     }
 
     /// Drops the check of a node, and returns the absence that has led to it.
     pub(super) fn cancel(&mut self, node: NodeId) -> Option<Absence> {
-        self.checks.remove(&node).map(|check| Absence::Stopped(check.server, check.run))
+        let (server, run) = self.checks.remove(&node)?.stopped?;
+        Some(Absence::Stopped(server, run))
     }
 
     /// Sends the requests that are due. Returns `true` if one has timed out, which requires a gap.
     pub(super) fn ask(&mut self, cx: &mut ActorContext<'_>, discovery: &Discovery) -> bool {
-        let before = self.checks.len();
-        self.checks.retain(|_, check| cx.now().since(check.since) < cx.rtt().scale(CHECK_TIMEOUT));
+        let mut has_gap = false;
+        self.checks.retain(|_, check| {
+            let is_open = cx.now().since(check.since) < cx.rtt().scale(CHECK_TIMEOUT);
+            has_gap |= !is_open && check.stopped.is_some();
+            is_open
+        });
         for (node, check) in &mut self.checks {
             if discovery.is_connected(*node) {
                 check.call.get_or_insert_with(|| call(cx, *node));
@@ -83,7 +101,7 @@ impl Restarts {
                 cx.relay(TopicServer::on(*node).target(), ServerMessage::AskPreviousRun.write());
             }
         }
-        self.checks.len() < before
+        has_gap
     }
 
     /// Answers another server. The first request only starts the local lookup; its retransmission
@@ -98,7 +116,10 @@ impl Restarts {
 
     /// Ends the check of a node with its answer, if it has one. Returns whether a gap is required.
     pub(super) fn on_previous(&mut self, node: NodeId, previous: Option<Incarnation>) -> bool {
-        self.checks.remove(&node).is_some_and(|check| Some(check.run) != previous)
+        self.checks.remove(&node).is_some_and(|check| match check.stopped {
+            Some((_, run)) => previous != Some(run),
+            None => previous.is_some_and(|run| run != Incarnation::NONE),
+        })
     }
 
     /// Handles the answer to any call. Returns whether there is a gap.

@@ -192,3 +192,49 @@ fn a_process_with_the_name_of_the_topic_server_holds_up_subscriptions_only_at_fi
     world.run_for(6 * SECOND);
     assert!(can_subscribe(&mut world, &trial));
 }
+
+/// Nodes under HyParView. Node 1 has a subscriber of topic 0.
+fn partial_view() -> (World, Trial) {
+    subscribed(HyParViewConfig { active_size: 3, ..HyParViewConfig::default() }.into(), 8)
+}
+
+#[test]
+fn under_a_partial_view_a_gap_follows_a_publisher_that_restarted_before_the_first_contact() {
+    for (contact, has_restarted) in [(1, true), (7, true), (7, false)] {
+        let (mut world, trial) = partial_view();
+        let node = world.add_node();
+        if has_restarted {
+            world.partition(&[&[node], &Vec::from_iter(0..node)]);
+            world.join(node, contact);
+            publish(&mut world, &trial, node, 5);
+            world.crash(node);
+            world.restart(node, RESTART);
+            world.heal();
+        }
+        world.join(node, contact);
+        world.run_for(30 * SECOND);
+        assert_eq!(events(&trial), *has_restarted.then_some(Gap).as_slice(), "through {contact}");
+    }
+}
+
+/// The node is connected for a while before its topic server starts.
+#[test]
+fn under_a_partial_view_a_proven_restart_leaves_no_gap_when_its_server_starts_later() {
+    let (mut world, trial) = partial_view();
+    let node = world.add_node();
+    world.join(node, 1);
+    world.run_for(10 * SECOND);
+    stop(&mut world, node);
+    start_services(&mut world, &[]);
+    world.restart(node, RESTART);
+    world.join(node, 1);
+    assert!(world.run_until(|world| world.is_connected(node, 1), 10 * SECOND));
+    world.run_for(2 * SECOND);
+    for service in BOTH {
+        let (actor, options) = service().program();
+        world.spawn_with(node, actor, options);
+    }
+    world.run_for(10 * SECOND);
+    publish(&mut world, &trial, node, 1);
+    assert_eq!(events(&trial), [Message(0)]);
+}

@@ -97,9 +97,29 @@ impl TopicServer {
                 peer.round_state.held_until =
                     Some(self.rounds.on_peer_added(cx.now(), cx.rtt(), server));
             }
+            if !self.absent.take_returned(server)
+                && peer.is_stranger
+                && self.may_have_unknown_predecessor(cx, server)
+            {
+                self.restarts.check_stranger(cx.now(), server.node);
+            }
             self.peers.insert(server, peer);
             self.on_returned(cx, server.node, Some(server));
         }
+    }
+
+    /// Whether an earlier incarnation of a new server's node may have published behind a network partition,
+    /// although it was never absent here. A full mesh would have listed it as a member.
+    fn may_have_unknown_predecessor(&self, cx: &ActorContext<'_>, server: ProcessId) -> bool {
+        // The end of a known server of that node has its own gap or goodbye.
+        let is_known = peer_on(&self.peers, server.node).is_some()
+            || self.departed.keys().any(|(other, _)| other.node == server.node);
+        // A predecessor that ended before this node started, or before any subscription returned, missed nobody.
+        let has_subscribers = self.subscriptions.confirmed > 0 && self.subscriptions.topics() > 0;
+        !matches!(self.search, Search::NotNeeded)
+            && has_subscribers
+            && server.birth > cx.me().birth
+            && !is_known
     }
 
     /// Handles contact with a node that may have been absent. Reports a gap if it may have
