@@ -42,6 +42,7 @@ mod report;
 mod rush;
 mod service_faults;
 mod sweep;
+mod tally;
 mod test_server;
 mod trouble;
 
@@ -86,7 +87,7 @@ impl Simulation {
     /// fail is told to `failed`.
     fn new(
         seed: u64,
-        only: Option<Vec<usize>>,
+        faults: Faults,
         failed: mpsc::UnboundedSender<(FailureKind, String)>,
     ) -> Self {
         let network = SimulatedNetwork::new(seed);
@@ -96,7 +97,7 @@ impl Simulation {
             frames: frames::count_frames(&network),
             network,
             machines: Machines::new(failed),
-            faults: Faults::new(only),
+            faults,
             rushes: Rushes::default(),
             recorder: Recorder::default(),
         }))

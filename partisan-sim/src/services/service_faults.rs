@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use partisan_proto::config::CacheConfig;
 use partisan_tokio::{NodeId, NodeName, SendOptions};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -14,6 +15,8 @@ use crate::picture::sequence::Tone;
 
 /// Separates the random streams of these classes from those of `FaultClass`.
 const FIRST_STREAM: u64 = 1 << 32;
+/// An absence lasts at least this much longer than the caches of broadcasts.
+const MIN_ABSENCE_MARGIN: Duration = Duration::from_secs(30);
 /// The most links that one fault fills.
 const MAX_LINKS: usize = 4;
 /// The length of one message of bulk data.
@@ -44,10 +47,15 @@ pub enum ServiceFault {
     /// A machine is suspended for a while: see [`suspend`](partisan_tokio::testing::SimulatedNetwork::suspend).
     /// It is not in [`ServiceFault::ALL`], so name it in addition.
     Suspend,
+    /// A node is cut off from all others for 30 to 60 s longer than they cache broadcasts
+    /// ([`CacheConfig::age`](partisan_proto::config::CacheConfig::age)). Only the application's own anti-entropy
+    /// can repair what it misses. Unlike other classes, it strikes in every run. It is not in
+    /// [`ServiceFault::ALL`], so name it in addition.
+    Absence,
 }
 
 impl ServiceFault {
-    /// All classes but [`Suspend`](Self::Suspend). A later release may add some, which changes the runs of tests
+    /// All classes but [`Suspend`](Self::Suspend) and [`Absence`](Self::Absence). A later release may add some, which changes the runs of tests
     /// that use this.
     pub const ALL: &'static [Self] = &[
         Self::Pause,
@@ -79,11 +87,11 @@ pub(super) fn draw_service_faults(
     let mut plan = Vec::new();
     for &class in classes {
         let mut stream = Stream::new(seed, Label::Faults, FIRST_STREAM + class as u64);
-        if nodes == 0 || stream.one_in(2) {
+        if nodes == 0 || (class != ServiceFault::Absence && stream.one_in(2)) {
             continue;
         }
         let strikes = match class {
-            ServiceFault::RollingRestart => 1,
+            ServiceFault::RollingRestart | ServiceFault::Absence => 1,
             _ => 1 + stream.below(1 + (span.as_secs() / 15) as usize),
         };
         for _ in 0..strikes {
@@ -101,9 +109,11 @@ impl Planned {
     pub(super) async fn run(mut self, simulation: Simulation, nodes: Vec<NodeName>) {
         let (name, lasts, network) = (&nodes[self.node], self.lasts, simulation.network());
         let id = name.id();
-        let note =
-            |what: &str| simulation.note_fault(&format!("{name} {what}{}", for_how_long(lasts)));
-        match self.class {
+        let class = self.class;
+        let note = |what: &str| {
+            simulation.note_fault(class, &format!("{name} {what}{}", for_how_long(lasts)))
+        };
+        match class {
             ServiceFault::Pause => {
                 note("pauses");
                 network.pause(id);
@@ -129,8 +139,12 @@ impl Planned {
                 simulation.restart(id);
             }
             ServiceFault::Stop => {}
+            ServiceFault::Absence => {
+                let margin = self.random.span(MIN_ABSENCE_MARGIN, 2 * MIN_ABSENCE_MARGIN);
+                simulation.outlast_caches(name, &nodes, margin).await;
+            }
             ServiceFault::RollingRestart => {
-                simulation.note_fault("all machines restart in turn");
+                simulation.note_fault(class, "all machines restart in turn");
                 simulation.restart_in_turn().await;
             }
             ServiceFault::ClockJump => {
@@ -140,22 +154,19 @@ impl Planned {
                     true => (now + by, "forward"),
                     false => (now - by, "back"),
                 };
-                simulation.note_fault(&format!("the clock of {name} jumps {how} by {by:.1?}"));
+                simulation
+                    .note_fault(class, &format!("the clock of {name} jumps {how} by {by:.1?}"));
                 network.set_wall_clock(id, time);
             }
             ServiceFault::Rush => {
                 let rushes: Vec<_> = simulation.0.rushes.all().values().cloned().collect();
                 let Some(rush) = rushes.get(self.random.below(rushes.len())) else { return };
                 let times = 2 << self.random.below(4);
-                simulation.note_fault(&(rush.describe(times) + &for_how_long(lasts)));
+                simulation.note_fault(class, &(rush.describe(times) + &for_how_long(lasts)));
                 rush.arrive(times, Instant::now() + lasts).await.detach_all();
             }
             ServiceFault::Bulk => {
-                let mut others: Vec<_> = nodes.iter().filter(|other| *other != name).collect();
-                let count = 1 + self.random.below(MAX_LINKS);
-                while others.len() > count {
-                    others.remove(self.random.below(others.len()));
-                }
+                let others = self.draw_links(&nodes);
                 let speed = 64_000 << self.random.below(3);
                 let names: Vec<_> = others.iter().map(|other| other.as_str()).collect();
                 note(&format!("fills links of {speed} bytes/s to {}", names.join(", ")));
@@ -163,6 +174,16 @@ impl Planned {
                 simulation.flood(id, &others, speed, lasts).await;
             }
         }
+    }
+
+    /// Draws the nodes to which the node of this fault sends bulk data.
+    fn draw_links<'a>(&mut self, nodes: &'a [NodeName]) -> Vec<&'a NodeName> {
+        let mut others: Vec<_> = nodes.iter().filter(|other| **other != nodes[self.node]).collect();
+        let count = 1 + self.random.below(MAX_LINKS);
+        while others.len() > count {
+            others.remove(self.random.below(others.len()));
+        }
+        others
     }
 }
 
@@ -181,6 +202,25 @@ impl Simulation {
         }
         tasks.join_all().await;
         to.iter().for_each(|to| self.network().slow(from, *to, None));
+    }
+
+    /// Cuts a node off from the others for `margin` longer than any of them caches broadcasts.
+    async fn outlast_caches(&self, name: &NodeName, nodes: &[NodeName], margin: Duration) {
+        let network = self.network();
+        let running = nodes.iter().filter_map(|node| network.node(node.id()));
+        let age = running.map(|node| node.config().broadcast.cache.age).max();
+        let lasts = age.unwrap_or_else(|| CacheConfig::default().age).saturating_add(margin);
+        self.note_fault(
+            ServiceFault::Absence,
+            &format!("{name} is cut off{}", for_how_long(lasts)),
+        );
+        let others = nodes.iter().filter(|other| *other != name).map(NodeName::id);
+        others.clone().for_each(|other| network.cut(name.id(), other));
+        sleep(lasts).await;
+        for other in others {
+            network.heal_one_way(name.id(), other);
+            network.heal_one_way(other, name.id());
+        }
     }
 
     /// Sends bulk data until it is canceled. It goes on after restarts of both nodes.

@@ -15,6 +15,8 @@ use tokio::time::timeout;
 
 use super::recording::{Recording, Scope};
 use super::report::{Narrator, Verdict};
+use super::tally::Tally;
+use super::trouble::Faults;
 use super::{Failure, FailureKind, Simulation, panics};
 use crate::run::shrink::minimize;
 use crate::run::{number_in, selected};
@@ -45,6 +47,8 @@ const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, 
 ///
 /// A panic of a handler or a task ends only that process, as in production, so the test may still pass. The sweep
 /// then prints a warning, or [fails](Sweep::fail_on_panics).
+///
+/// If the test [injects faults](Simulation::trouble) and passes, the sweep prints how many of each class struck.
 #[derive(Clone, Debug)]
 #[doc(alias = "seeds")]
 pub struct Sweep {
@@ -54,6 +58,7 @@ pub struct Sweep {
     lines: usize,
     has_library: bool,
     fails_on_panics: bool,
+    scales_faults: bool,
 }
 
 /// What is wrong with a seed.
@@ -97,6 +102,7 @@ struct Runner<'a, F> {
     test: &'a F,
     sweep: &'a Sweep,
     survived: panics::Survived,
+    tally: Mutex<Tally>,
 }
 
 impl Sweep {
@@ -110,6 +116,7 @@ impl Sweep {
             lines: 20,
             has_library: false,
             fails_on_panics: false,
+            scales_faults: false,
         }
     }
 
@@ -126,6 +133,15 @@ impl Sweep {
     #[must_use]
     pub const fn fail_on_panics(mut self) -> Self {
         self.fails_on_panics = true;
+        self
+    }
+
+    /// Lets the number of faults follow the size of the cluster: [`Simulation::trouble`] draws its faults once for
+    /// each three nodes. Otherwise 30 nodes get as few faults as 3. Rolling restarts and load spikes concern the
+    /// whole cluster, so their number stays.
+    #[must_use]
+    pub const fn scale_faults(mut self) -> Self {
+        self.scales_faults = true;
         self
     }
 
@@ -190,7 +206,12 @@ impl Sweep {
         T: Future<Output = Result<(), E>>,
         E: fmt::Display,
     {
-        let runner = Runner { test: &test, sweep: self, survived: panics::Survived::default() };
+        let runner = Runner {
+            test: &test,
+            sweep: self,
+            survived: panics::Survived::default(),
+            tally: Mutex::default(),
+        };
         let next = AtomicU64::new(self.seeds.start);
         let first: Mutex<Option<Finding>> = Mutex::new(None);
         let first = || first.lock().unwrap_or_else(|lock| lock.into_inner());
@@ -225,8 +246,16 @@ impl Sweep {
                 thread::current().name().unwrap_or("sweep")
             );
         }
-        let finding = first().take()?;
-        Some(runner.explain(finding))
+        let finding = first().take();
+        let struck = runner.tally.lock().unwrap_or_else(|lock| lock.into_inner()).summary();
+        if let Some(summary) = struck.filter(|_| finding.is_none()) {
+            _ = writeln!(
+                io::stderr(),
+                "{}: {summary}",
+                thread::current().name().unwrap_or("sweep")
+            );
+        }
+        finding.map(|finding| runner.explain(finding))
     }
 }
 
@@ -240,6 +269,9 @@ where
     fn examine(&self, seed: u64, compares: bool) -> Option<Finding> {
         let one = self.run_once(seed, Mode::default());
         self.survived.add(seed, &one.panics);
+        if let Some(classes) = one.simulation.0.faults.classes() {
+            self.tally.lock().unwrap_or_else(|lock| lock.into_inner()).add(classes);
+        }
         if !compares {
             return one.verdict.map(|verdict| Finding { seed, verdict, differs: false });
         }
@@ -318,7 +350,8 @@ where
         // The run ends at the panic, so that the last events of its report lead there.
         let strict = self.sweep.fails_on_panics.then(|| tell.clone());
         let on_panic = move || strict.iter().for_each(|tell| _ = tell.send(task_panicked()));
-        let simulation = runtime.block_on(async { Simulation::new(seed, mode.only, tell) });
+        let faults = Faults::new(mode.only, self.sweep.scales_faults);
+        let simulation = runtime.block_on(async { Simulation::new(seed, faults, tell) });
         let (events, has_library) = (self.sweep.lines.max(EVENTS_MIN), self.sweep.has_library);
         let scope = Scope { events, has_library, compares: mode.compares };
         if mode.records {

@@ -1,5 +1,6 @@
 //! Faults that are drawn from the seed, strike for a while and are healed.
 
+use std::fmt::Debug;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -18,11 +19,15 @@ use crate::run::fault::{Fault, FaultClass, draw_faults};
 /// How long a fault lasts that only the end of all faults ends.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 
+/// With [`Sweep::scale_faults`](super::Sweep::scale_faults), faults are drawn once for each this many nodes.
+const NODES_PER_DRAW: usize = 3;
+
 /// The faults of a run.
 #[derive(Debug)]
 pub(super) struct Faults {
     /// The numbers of the planned faults that may strike. `None`: all.
     only: Option<Vec<usize>>,
+    is_scaled: bool,
     record: Mutex<Record>,
 }
 
@@ -30,6 +35,8 @@ pub(super) struct Faults {
 struct Record {
     planned: usize,
     struck: Vec<String>,
+    /// The class of each fault that struck. `None` until the test asks for faults.
+    classes: Option<Vec<String>>,
 }
 
 /// Ends a fault.
@@ -43,8 +50,8 @@ enum Step {
 }
 
 impl Faults {
-    pub(super) fn new(only: Option<Vec<usize>>) -> Self {
-        Self { only, record: Mutex::default() }
+    pub(super) fn new(only: Option<Vec<usize>>, is_scaled: bool) -> Self {
+        Self { only, is_scaled, record: Mutex::default() }
     }
 
     fn record(&self) -> MutexGuard<'_, Record> {
@@ -63,11 +70,22 @@ impl Faults {
         let classes: Vec<_> = classes.iter().copied().filter(known).collect();
         let mut record = self.record();
         let first = record.planned;
-        let seed = mix(seed ^ first as u64);
-        let plan = draw_faults(seed, nodes, span, &classes).into_iter();
-        let plan = plan.map(|(at, fault)| (at.since(SimulatedInstant::ZERO), Step::Strike(fault)));
-        let more = draw_service_faults(seed, nodes, span, more).into_iter();
-        let plan: Vec<_> = plan.chain(more.map(|(at, fault)| (at, Step::Run(fault)))).collect();
+        record.classes.get_or_insert_default();
+        let draws = if self.is_scaled { nodes.div_ceil(NODES_PER_DRAW) } else { 1 };
+        let mut more = more.to_vec();
+        let mut plan = Vec::new();
+        for draw in 0..draws as u64 {
+            let seed = mix(seed ^ first as u64 ^ (draw << 40));
+            for (at, fault) in draw_faults(seed, nodes, span, &classes) {
+                plan.push((at.since(SimulatedInstant::ZERO), Step::Strike(fault)));
+            }
+            for (at, fault) in draw_service_faults(seed, nodes, span, &more) {
+                plan.push((at, Step::Run(fault)));
+            }
+            more.retain(|class| {
+                !matches!(class, ServiceFault::RollingRestart | ServiceFault::Rush)
+            });
+        }
         record.planned += plan.len();
         let may_strike = |number| self.only.as_ref().is_none_or(|only| only.contains(&number));
         let numbered = (first..).zip(plan).filter(|(number, _)| may_strike(*number));
@@ -77,6 +95,11 @@ impl Faults {
     /// How many faults were planned.
     pub(super) fn planned(&self) -> usize {
         self.record().planned
+    }
+
+    /// The class of each fault that struck. `None` if the test has asked for none.
+    pub(super) fn classes(&self) -> Option<Vec<String>> {
+        self.record().classes.clone()
     }
 
     /// The faults that struck, as text.
@@ -125,7 +148,7 @@ impl Simulation {
         self.trouble_with(span, classes, &[]).await;
     }
 
-    /// As [`Simulation::trouble`], with faults of services as well. An orderly stop or a rolling
+    /// As [`Simulation::trouble`], with faults of services as well. An orderly stop, an absence or a rolling
     /// restart that has begun runs to its end, so this may return after `span`.
     pub async fn trouble_with(
         &self,
@@ -145,8 +168,9 @@ impl Simulation {
                 Step::Cure(cure) => cure(self),
                 Step::Run(fault) => drop(running.spawn(fault.run(self.clone(), nodes.clone()))),
                 Step::Strike(fault) => {
+                    let class = class_of(&fault);
                     let Some((text, lasts, cure)) = self.strike(fault, &nodes) else { continue };
-                    self.note_fault(&text);
+                    self.note_fault(class, &text);
                     steps.insert((at + lasts, number), Step::Cure(cure));
                 }
             }
@@ -160,8 +184,10 @@ impl Simulation {
     }
 
     /// Notes for the report that a fault strikes now.
-    pub(super) fn note_fault(&self, text: &str) {
-        self.0.faults.record().struck.push(format!("{:?}: {text}", self.elapsed()));
+    pub(super) fn note_fault(&self, class: impl Debug, text: &str) {
+        let mut record = self.0.faults.record();
+        record.struck.push(format!("{:?}: {text}", self.elapsed()));
+        record.classes.get_or_insert_default().push(format!("{class:?}"));
     }
 
     /// Lets a fault strike. Returns what it is, how long it lasts, and what ends it.
@@ -239,6 +265,18 @@ impl Simulation {
             links.iter().for_each(|(from, to)| simulation.network().heal_one_way(*from, *to));
         };
         Some((text + &for_how_long(span), span, Box::new(cure)))
+    }
+}
+
+/// The class of a fault that was drawn from [`Simulation::FAULTS`].
+const fn class_of(fault: &Fault) -> FaultClass {
+    match fault {
+        Fault::Crash { .. } => FaultClass::Crash,
+        Fault::Partition { .. } => FaultClass::Partition,
+        Fault::BlackHole { .. } => FaultClass::BlackHole,
+        Fault::Clog { .. } => FaultClass::Clog,
+        Fault::Slow { .. } => FaultClass::Slow,
+        _ => FaultClass::Cut,
     }
 }
 

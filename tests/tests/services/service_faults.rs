@@ -166,3 +166,50 @@ fn a_failure_is_shrunk_to_the_service_fault_that_causes_it() {
     );
     assert!(found.faults[0].contains("a@one stops in order"), "{found}");
 }
+
+/// Node 0 broadcasts once a second. No other class of faults lasts long enough to lose a broadcast.
+#[test]
+fn an_absence_outlasts_the_caches_of_broadcasts() {
+    Sweep::new(0..3).run(async |simulation: Simulation| -> Outcome {
+        let mut config = partisan_tokio::Config::default();
+        config.broadcast.cache.age = 25 * SECOND;
+        let cluster = crate::support::cluster_with(&simulation, 2, config).await?;
+        let write = async {
+            while cluster.node(0).broadcast("default", &()).await.is_ok() {
+                pass(SECOND).await;
+            }
+        };
+        let test = async {
+            pass(SECOND).await;
+            simulation.trouble_with(10 * SECOND, &[], &[ServiceFault::Absence]).await;
+            pass(2 * MINUTE).await;
+        };
+        tokio::select! { biased; () = write => {} () = test => {} }
+        assert!(cluster.node(0).is_connected(cluster.node(1).id()), "the absence has ended");
+        assert!(cluster.node(1).counters().protocol.broadcast.missed > 0);
+        Ok(())
+    });
+}
+
+#[test]
+fn scaled_faults_follow_the_number_of_nodes() {
+    let cuts = |sweep: Sweep, nodes: usize| {
+        let cuts = Arc::new(AtomicU32::new(0));
+        sweep.once().run(async |simulation: Simulation| -> Outcome {
+            let config = partisan_tokio::Config::default();
+            let _cluster = crate::support::start_unjoined(&simulation, nodes, config).await?;
+            let cuts = cuts.clone();
+            simulation.network().observe_nodes(move |_, _, event| {
+                let is_cut = matches!(event, partisan_tokio::testing::NodeActivity::Disturbed(_));
+                cuts.fetch_add(u32::from(is_cut), Relaxed);
+            });
+            simulation.trouble(MINUTE, &[partisan_sim::run::fault::FaultClass::Clog]).await;
+            Ok(())
+        });
+        cuts.load(Relaxed)
+    };
+    let usual = cuts(Sweep::new(0..8), 3);
+    assert_eq!(cuts(Sweep::new(0..8).scale_faults(), 3), usual);
+    assert_eq!(cuts(Sweep::new(0..8), 15), usual);
+    assert!(cuts(Sweep::new(0..8).scale_faults(), 15) > 2 * usual);
+}
