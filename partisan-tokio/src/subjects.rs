@@ -53,14 +53,14 @@ pub mod messaging {
     //!
     //! See [which way to send](crate::Node#choose-a-way-to-send).
 
-    pub use partisan_proto::interface::{Lane, SendReliable};
+    pub use partisan_proto::interface::{ExchangeResult, Fetched, Lane, SendReliable};
     pub use partisan_proto::processes::groups::SendOutcome;
     pub use partisan_proto::processes::streams::{InvalidWindow, StreamWindow};
-    pub use partisan_proto::types::{ChannelId, LabelId, LabelName, Target};
-    pub use partisan_proto::wire::Destination;
+    pub use partisan_proto::types::{ChannelId, LabelId, LabelName, MessageId, Target};
+    pub use partisan_proto::wire::{BroadcastMessage, Destination};
 
     pub use crate::api::broadcasts::{
-        Broadcast, BroadcastHandler, Broadcasts, Exchange, HandlerError, Overflow,
+        Broadcast, BroadcastHandler, BroadcastStore, Broadcasts, Exchange, HandlerError, Overflow,
         ReceivedBroadcast, Registration,
     };
     pub use crate::api::sending::Recipient;

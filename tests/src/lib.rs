@@ -472,6 +472,10 @@ pub struct Interfaces;
 pub struct Topics;
 
 #[cfg(doctest)]
+#[doc = include_str!("../../docs/replicated-store.md")]
+pub struct ReplicatedStore;
+
+#[cfg(doctest)]
 #[doc = include_str!("../../docs/simulator.md")]
 pub struct Simulator;
 

@@ -263,3 +263,45 @@ fn a_slow_store_behind_an_endpoint_slows_the_sender_down_and_gets_everything() {
     }
     assert_eq!(merged.len(), COUNT);
 }
+
+/// A typed store of names by number, whose exchanges fail.
+#[derive(Default)]
+struct Names(Mutex<BTreeMap<u32, String>>);
+
+impl partisan_tokio::messaging::BroadcastStore for Names {
+    type Key = u32;
+    type Value = String;
+
+    async fn merge(&self, key: u32, name: String) -> Result<bool, HandlerError> {
+        Ok(self.0.lock().unwrap().insert(key, name).is_none())
+    }
+
+    async fn is_stale(&self, key: u32) -> bool {
+        self.0.lock().unwrap().contains_key(&key)
+    }
+
+    async fn fetch(&self, key: u32) -> Option<String> {
+        self.0.lock().unwrap().get(&key).cloned()
+    }
+
+    async fn exchange(&self, _: partisan_tokio::NodeId) -> Result<(), HandlerError> {
+        Err("not today".into())
+    }
+}
+
+#[test]
+fn a_typed_store_gets_what_decodes_and_the_rest_is_forwarded_and_reported() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let cluster = line(&simulation, config(1_024)).await?;
+        let (typed, untyped) = (Arc::new(Names::default()), Store::default());
+        let _typed = cluster.node(1).keep_broadcasts_in(HANDLER, typed.clone())?;
+        let _untyped = cluster.node(2).keep_broadcasts(HANDLER, untyped.clone())?;
+        cluster.node(0).broadcast_with_key(HANDLER, &7_u32, "seven").await?;
+        cluster.node(0).broadcast_with_key(HANDLER, &8_u32, &200_u8).await?;
+        pass(3 * MINUTE).await;
+        assert_eq!(*typed.0.lock().unwrap(), [(7, "seven".to_owned())].into());
+        assert_eq!((untyped.len(), missed(cluster.node(1))), (2, 1));
+        assert!(cluster.node(1).counters().protocol.broadcast.exchanges_failed > 0);
+        Ok(())
+    });
+}

@@ -138,6 +138,27 @@ impl BroadcastHandler for Echo {
     }
 }
 
+impl messaging::BroadcastStore for Echo {
+    type Key = u8;
+    type Value = ();
+
+    async fn merge(&self, _: u8, (): ()) -> Result<bool, HandlerError> {
+        Ok(true)
+    }
+
+    async fn is_stale(&self, _: u8) -> bool {
+        false
+    }
+
+    async fn fetch(&self, _: u8) -> Option<()> {
+        None
+    }
+
+    async fn exchange(&self, _: NodeId) -> Result<(), HandlerError> {
+        Ok(())
+    }
+}
+
 impl CostOracle for Echo {
     async fn cost(&mut self, _: Arc<NodeSpec>) -> Option<u32> {
         Some(1)
@@ -209,6 +230,7 @@ async fn messages(task: &Task) -> Outcome {
         timeout(SECOND, async { node.begin_reliable(causal).await?.await }).await;
         node.recall_causal_past(label, node.causal_past(label).await?).await;
         node.broadcast("default", &task.number).await;
+        node.broadcast_with_key("typed", &task.number, &()).await;
         node.broadcast_bytes("stored", Bytes::from_static(b"key"), bytes).await;
         timeout(SECOND, heard.next()).await.map(|message| message.map(|it| it.id()));
         (node.broadcast_handler("default"), node.broadcast_tree(peer).await);
@@ -422,7 +444,7 @@ async fn program(
 ) -> Outcome {
     settings.driver.lane_queue_bytes = 1 << 10;
     settings.config.delivery.labels = vec![LabelName::new("room")?];
-    for name in ["stored", "served"] {
+    for name in ["stored", "served", "typed"] {
         let options =
             HandlerOptions { store: StoreConfig::Application, ..HandlerOptions::default() };
         settings.config.broadcast.handlers.insert(HandlerName::new(name)?, options);
@@ -438,6 +460,7 @@ async fn program(
     let _kept = (
         node.keep_broadcasts("stored", Echo)?,
         node.keep_broadcasts_by("served", store)?,
+        node.keep_broadcasts_in("typed", Arc::new(Echo))?,
         node.tell_costs(Echo)?,
     );
     for number in 0..3 {

@@ -1,6 +1,9 @@
 //! Broadcasts: sending and receiving them, and the stores and cost oracles that an application
 //! provides.
 
+mod typed_store;
+
+pub use self::typed_store::BroadcastStore;
 pub use crate::driver::broadcasts::handler::{
     BroadcastHandler, CostOracle, Exchange, HandlerError, Registration,
 };

@@ -41,6 +41,8 @@ pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 /// A slow store gets backpressure, and a late or failing one gets retries. Messages that it still does not
 /// get are reported as [`BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed). A store does not
 /// get the broadcasts of its own node.
+///
+/// [`BroadcastStore`](crate::messaging::BroadcastStore) is the typed form of this trait.
 pub trait BroadcastHandler: Send + 'static {
     /// Whether this message is valid for this handler. An invalid message is not forwarded to other
     /// nodes. Called before [`BroadcastHandler::merge`].

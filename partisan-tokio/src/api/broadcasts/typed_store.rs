@@ -1,0 +1,127 @@
+//! Stores whose keys and values are typed. An adapter decodes the questions of a [`BroadcastHandler`] for them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use partisan_proto::types::{read_whole, write_whole};
+use partisan_proto::wire::BroadcastMessage;
+use partisan_proto::{ExchangeResult, Fetched, MessageId, NodeId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{BroadcastHandler, Exchange, HandlerError, Registration};
+use crate::api::Node;
+use crate::types::error::{NodeError, SendError};
+
+/// A replicated store of the application, which gets the broadcasts of [`Node::broadcast_with_key`]
+/// (`partisan_plumtree_broadcast_handler`). Register it with [`Node::keep_broadcasts_in`].
+///
+/// The node calls one method at a time, except that exchanges run beside other calls. Backpressure, retries and
+/// timeouts are those of a [`BroadcastHandler`]. A store does not get the broadcasts of its own node, so write to
+/// it before you broadcast. `docs/replicated-store.md` builds and tests a complete store.
+#[doc(alias("anti-entropy", "replica"))]
+pub trait BroadcastStore: Send + Sync + 'static {
+    /// Identifies one write, for example by a name and a version. It has at most 255 bytes when serialized.
+    type Key: DeserializeOwned + Send;
+    /// The content of a write.
+    type Value: Serialize + DeserializeOwned + Send;
+
+    /// Applies a write of another node (`merge/2`). Returns whether it was new. It may be called again for the
+    /// same write.
+    ///
+    /// # Errors
+    /// Any error of the store. The node logs it and retries, as it does for a write that does not decode.
+    fn merge(
+        &self,
+        key: Self::Key,
+        value: Self::Value,
+    ) -> impl Future<Output = Result<bool, HandlerError>> + Send;
+
+    /// Whether the store has this write, or one that supersedes it (`is_stale/1`).
+    fn is_stale(&self, key: Self::Key) -> impl Future<Output = bool> + Send;
+
+    /// The content of this write, for a neighbor that lacks it (`graft/1`). `None` if it is superseded or unknown.
+    fn fetch(&self, key: Self::Key) -> impl Future<Output = Option<Self::Value>> + Send;
+
+    /// Gets what this store lacks from the store of a neighbor, by messages of the application (`exchange/1`). The
+    /// future is dropped if the exchange is canceled or passes its deadline.
+    ///
+    /// # Errors
+    /// Any error. The exchange counts as failed, and a later one tries again.
+    fn exchange(&self, peer: NodeId) -> impl Future<Output = Result<(), HandlerError>> + Send;
+}
+
+/// # Replicated stores
+impl Node {
+    /// Registers a typed store for the messages of a handler.
+    ///
+    /// # Errors
+    /// As [`Node::keep_broadcasts`].
+    pub fn keep_broadcasts_in(
+        &self,
+        handler: &str,
+        store: Arc<impl BroadcastStore>,
+    ) -> Result<Registration, NodeError> {
+        self.keep_broadcasts(handler, Typed(store))
+    }
+
+    /// Sends a write to the [stores](BroadcastStore) of all other nodes. The key and the value are serialized
+    /// with postcard. This waits as [`Node::broadcast`] does.
+    ///
+    /// # Errors
+    /// [`SendError`].
+    pub async fn broadcast_with_key<K, V>(
+        &self,
+        handler: &str,
+        key: &K,
+        value: &V,
+    ) -> Result<MessageId, SendError>
+    where
+        K: Serialize + ?Sized + Sync,
+        V: Serialize + ?Sized + Sync,
+    {
+        let key = write_whole(key).map_err(SendError::Encode)?;
+        let payload = write_whole(value).map_err(SendError::Encode)?;
+        self.broadcast_bytes(handler, key, payload).await
+    }
+}
+
+struct Typed<S>(Arc<S>);
+
+impl<S: BroadcastStore> BroadcastHandler for Typed<S> {
+    /// A write that does not decode is a failure, and not invalid, because upgraded nodes behind this one may
+    /// understand it.
+    async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
+        let undecodable = |error| format!("the broadcast does not decode: {error}");
+        let key = read_whole(&message.key).map_err(undecodable)?;
+        let value = read_whole(&message.payload).map_err(undecodable)?;
+        self.0.merge(key, value).await
+    }
+
+    async fn is_stale(&mut self, _: MessageId, key: Bytes) -> bool {
+        let Ok(key) = read_whole(&key) else { return false };
+        self.0.is_stale(key).await
+    }
+
+    async fn fetch(&mut self, _: MessageId, key: Bytes) -> Fetched {
+        let Ok(key) = read_whole(&key) else { return Fetched::Missing };
+        let payload = self.0.fetch(key).await.and_then(|value| write_whole(&value).ok());
+        payload.map_or(Fetched::Missing, Fetched::Found)
+    }
+
+    fn exchange(
+        &mut self,
+        exchange: Exchange,
+    ) -> impl Future<Output = ExchangeResult> + Send + 'static {
+        let store = Arc::clone(&self.0);
+        async move {
+            match store.exchange(exchange.peer.node).await {
+                Ok(()) => ExchangeResult::Done,
+                Err(error) => {
+                    tracing::warn!(peer = %exchange.peer.node, %error, "an exchange of stores failed");
+                    ExchangeResult::Failed
+                }
+            }
+        }
+    }
+}
