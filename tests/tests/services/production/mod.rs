@@ -70,7 +70,7 @@ impl Run {
         };
         let has_stated_limit = pick(&[0, 1]) == 1;
         if has_stated_limit {
-            shape = shape.with_stated_limit();
+            shape = shape.with_stated_limit(1);
         }
         let time_for_all = ms(1_000 * keys / capacity);
         let is_grace_sized = pick(&[0, 1]) == 1;

@@ -131,9 +131,9 @@ impl Shape {
     }
 
     /// Adds a stated limit, under which the hosts together keep the first store busy.
-    pub(super) fn with_stated_limit(mut self) -> Self {
+    pub(super) fn with_stated_limit(mut self, places_per_call: usize) -> Self {
         let limit = (2 * self.stores[0].connections as usize).div_ceil(self.hosts);
-        self.options = self.options.max_concurrency(limit);
+        self.options = self.options.max_concurrency(limit * places_per_call);
         self
     }
 

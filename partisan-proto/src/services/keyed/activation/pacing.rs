@@ -126,7 +126,7 @@ impl KeyedProcess {
         };
         let now = cx.now();
         let held_back = now.since(self.pacing.wait(now).since);
-        let arrived = request.and(self.work.queued_since()).unwrap_or(now);
+        let arrived = self.work.queued_since().filter(|_| request.is_some()).unwrap_or(now);
         let waited = now.since(arrived);
         let sheddable = request.filter(|_| !cx.carries_out_late_requests());
         let time_left = sheddable.and_then(|request| cx.time_left_of(&request));
@@ -307,7 +307,7 @@ impl KeyedProcess {
             let class = call_class.unwrap_or(CallClass::NO_CALL);
             let is_nested = begun.is_some_and(|begun| begun.is_nested) || self.work.has_nested();
             let stage = Stage::Handler { class, is_nested };
-            let since = begun.map_or(cx.now(), |begun| begun.arrived);
+            let since = begun.map_or_else(|| cx.now(), |begun| begun.arrived);
             let ticket =
                 ticket.unwrap_or_else(|| self.kind.admission.register_handler(cx, stage, since));
             let request = begun.map(|begun| begun.request);

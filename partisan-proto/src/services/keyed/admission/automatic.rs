@@ -8,8 +8,8 @@
 //!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
 //!   count toward the limit.
 //!
-//! The limit then grows while jobs take less than half of their timeout. A slower or late job cuts it by
-//! Little's law, to the concurrency at which it would have taken a quarter. The limit is lifted if the first
+//! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
+//! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
 //! success overtakes most others, or when it has done no good for two timeouts.
 
 use super::Outcome;
@@ -87,8 +87,8 @@ impl AutomaticLimit {
         }
         let Some(limit) = self.limit.as_mut().filter(|_| is_counted) else { return };
         let scale = |factor: f64| (job.concurrency as f64 * factor) as usize;
-        let fitting = (limit.timeout / 4).div_duration_f64(latency);
-        if latency > limit.timeout / 2 || outcome != Outcome::InTime {
+        let fitting = (limit.timeout / 6).div_duration_f64(latency);
+        if latency > limit.timeout / 3 || outcome != Outcome::InTime {
             limit.jobs = limit.jobs.min(scale(fitting)).max(1);
         } else {
             // The additive part evens out the shares of hosts that use the same database.

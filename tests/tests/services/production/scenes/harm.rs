@@ -38,7 +38,7 @@ fn nested_calls_do_not_freeze_a_shard_that_moves() {
 #[ignore = "long tier"]
 fn a_burst_that_the_database_finishes_in_time_is_not_shed() {
     let shape = Shape::new(3_000, DATABASE);
-    for shape in [shape.clone(), shape.with_stated_limit()] {
+    for shape in [shape.clone(), shape.with_stated_limit(1)] {
         run(&shape, async |service| {
             deposit(service).await?;
             let query = |random| (random % 3_000, Request::Query(random));

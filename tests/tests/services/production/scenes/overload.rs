@@ -7,9 +7,10 @@ use crate::production::DRAIN_TIME;
 /// promised to work, and the share of the capacity that is useful in them.
 fn under_each_limit(
     shape: &Shape,
+    places_per_call: usize,
     scene: impl AsyncFn(&Service, Range<u32>, f64) -> Outcome + Sync,
 ) {
-    run(&shape.clone().with_stated_limit(), async |service| {
+    run(&shape.clone().with_stated_limit(places_per_call), async |service| {
         scene(service, 0..20, 0.9).await?;
         demand(service.total(|it| it.shed_by_limit().stated) > 0, "nothing was shed".into())
     });
@@ -22,23 +23,29 @@ fn under_each_limit(
 #[test]
 #[ignore = "long tier"]
 fn a_cold_start_begins_only_the_starts_that_a_caller_waits_for() {
-    under_each_limit(&Shape::new(0, Store::pooled(5, ms(100))), async |service, seconds, share| {
-        let new_key = |random| (random, Request::Deposit);
-        let length = seconds.end;
-        let goodput =
-            CALLERS.offer(service, 150, new_key, pass(length * SECOND)).await.goodput(seconds);
-        demand(goodput >= share * 50.0, format!("{goodput} of 50 a second"))?;
-        pass(10 * SECOND).await;
-        let starts = service.state().starts;
-        demand(starts <= u64::from(length + 7) * 50, format!("{starts} starts"))
-    });
+    under_each_limit(
+        &Shape::new(0, Store::pooled(5, ms(100))),
+        1,
+        async |service, seconds, share| {
+            let new_key = |random| (random, Request::Deposit);
+            let length = seconds.end;
+            let goodput =
+                CALLERS.offer(service, 150, new_key, pass(length * SECOND)).await.goodput(seconds);
+            demand(goodput >= share * 50.0, format!("{goodput} of 50 a second"))?;
+            pass(10 * SECOND).await;
+            let starts = service.state().starts;
+            demand(starts <= u64::from(length + 7) * 50, format!("{starts} starts"))
+        },
+    );
 }
 
 #[test]
 #[ignore = "long tier"]
 fn chains_of_keys_survive_a_load_spike_and_recover() {
-    for forward in [Request::Forward, Request::ForwardByTask] {
-        under_each_limit(&slow_database(), async |service, seconds, _| {
+    // A call through a task takes a place of its own, beside that of its caller.
+    let forwards: [fn(u64) -> Request; 2] = [Request::Forward, Request::ForwardByTask];
+    for (forward, places_per_call) in forwards.into_iter().zip([1, 2]) {
+        under_each_limit(&slow_database(), places_per_call, async |service, seconds, _| {
             deposit(service).await?;
             let chain = |random| (random % 1_000, forward(1_000 + scatter(random) % 1_000));
             let callers = Callers { retries: 2, ..CALLERS };
@@ -61,7 +68,7 @@ fn chains_of_keys_survive_a_load_spike_and_recover() {
 #[test]
 #[ignore = "long tier"]
 fn cheap_requests_pass_while_expensive_ones_are_shed() {
-    under_each_limit(&slow_database(), async |service, seconds, share| {
+    under_each_limit(&slow_database(), 1, async |service, seconds, share| {
         deposit(service).await?;
         // A stated limit counts every method that awaits something.
         let cheap = if seconds.start == 0 { Request::Read } else { Request::Wait(ms(2)) };
