@@ -111,6 +111,15 @@ impl Slot {
         Some(ExitReason::from_text(text))
     }
 
+    /// Returns until when a paced stop may be queueing behind others. `None` while the server is
+    /// stuck in earlier work, and has not begun its final write.
+    pub(super) fn extended_grace_end(&self) -> Option<Instant> {
+        let ticket = self.ticket.as_ref().filter(|_| self.state == State::Stopping)?;
+        // The activity has whole milliseconds.
+        let is_earlier = |work: Instant| work + Duration::from_millis(1) < ticket.since();
+        if self.activity.busy_since().is_some_and(is_earlier) { None } else { ticket.grace_end() }
+    }
+
     /// Ends the start or the stop that holds the ticket.
     pub(super) fn finish_job(&mut self, cx: &mut ActorContext<'_>) {
         let Some(ticket) = self.ticket.take() else { return };

@@ -165,7 +165,11 @@ impl Stops {
         let is_oldest = self.in_flight.keys().next() == Some(&number);
         let Some(stop) = self.in_flight.remove(&number) else { return };
         self.writes.lock().advanced_at.remove(&stop.write);
-        let Some((now, outcome)) = end else { return };
+        let Some((now, outcome)) = end else {
+            // A stop that is canceled at its admission gives its place in the window back.
+            self.next_number -= u64::from(number + 1 == self.next_number);
+            return;
+        };
         let latency = now.since(stop.began);
         if outcome != Outcome::InTime {
             self.estimate.are_writes_hung = true;

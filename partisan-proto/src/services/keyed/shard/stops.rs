@@ -9,7 +9,7 @@ use super::{
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Report;
 use crate::services::keyed::activation::CHECK_INTERVAL;
-use crate::services::keyed::admission::{Priority, Stage, Ticket};
+use crate::services::keyed::admission::{Priority, Stage};
 use crate::services::keyed::local::RESTART;
 use crate::services::keyed::messages::STOP;
 use crate::services::keyed::moving::MIN_PAUSE;
@@ -50,9 +50,7 @@ impl Shard {
         let idle_at = last_used.unwrap_or(now) + options.idle;
         // The grace period does not run while a caller waits for a request in progress.
         let grace_end = slot.activity.awaited_until().unwrap_or(now) + options.grace;
-        // It is extended while the stop may be queueing behind others.
-        let stop = slot.ticket.as_ref().filter(|_| slot.state == State::Stopping);
-        let grace_end = stop.and_then(Ticket::grace_end).map_or(grace_end, |it| it.max(grace_end));
+        let grace_end = slot.extended_grace_end().map_or(grace_end, |it| it.max(grace_end));
         // A server can neither start nor stop while it waits for a renewal, so it gets a new grace period.
         let extension = resumed_at.map_or(now, |at| at + options.grace);
         match slot.state {
