@@ -215,7 +215,6 @@ impl Driver {
             operations: entrance.guard(operation_queue),
         };
         let (room, bytes) = (Arc::clone(&loop_room), limits.loop_bytes);
-        let operations = OperationSender::new(operations, entrance.clone(), room, bytes);
         let Instance { node, incarnation: birth } = core.instance();
         let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());
         let published = Published::new(View::new(core, None), HashMap::default());
@@ -236,7 +235,7 @@ impl Driver {
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
             subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
             answerers: Arc::new(Answerers::new(limits.answer_deadline, &config.broadcast)),
-            operations,
+            operations: OperationSender::new(operations, entrance.clone(), room, bytes),
             own: Arc::new(ProcessState::new(ProcessId { node, birth, serial: Serial::NODE }, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),
             functions: Functions::new(limits.running_functions),
