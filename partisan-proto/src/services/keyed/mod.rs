@@ -344,7 +344,8 @@ impl KeyedOptions {
     ///
     /// The excess of each method waits in the order of arrival, so a burst that drains in time loses nothing. Once
     /// a caller has waited in vain, the newest requests go first, and the others fail with
-    /// [`Overloaded`](crate::types::Failure::Overloaded) after 1/32 of their timeout. A call whose
+    /// [`Overloaded`](crate::types::Failure::Overloaded) after 1/32 of their timeout. A request
+    /// keeps waiting if its timeout is over twice as long as any caller has waited in vain. A call whose
     /// server waits to start fails with [`KeyedError::Starting`] at its timeout.
     ///
     /// A handler counts until it ends, even after its caller has gone. So give queries a timeout.
@@ -353,7 +354,8 @@ impl KeyedOptions {
     /// - A call that a handler or `before_start` makes to another key, and the start that it causes.
     ///   These run in the place of their caller, so they cannot deadlock. Limit the calling kind too.
     /// - Methods that have never awaited anything, such as reads from memory.
-    /// - `terminate`. Stops are paced separately, and keep to the part of the limit that is spare.
+    /// - `terminate`. Stops are paced separately. They keep to the part of the limit that is spare,
+    ///   unless a shard or a shutdown is waiting for them, or hung writes would block a move.
     ///
     /// A call from a spawned task does count, so all running handlers may be waiting for calls that
     /// are queued. If no start or handler has begun or ended for half a second, a method that has none

@@ -431,7 +431,12 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         let Some(admission) = &self.admission else { return };
         match self.stage {
-            Stage::Stop => admission.state.lock().stops.end(self.place, None),
+            Stage::Stop => {
+                let stops = &mut admission.state.lock().stops;
+                stops.end(self.place, None);
+                // If its shard was killed, no later update may tell the other kinds.
+                admission.pool.lock().share_with_stops(admission.kind, stops.in_flight());
+            }
             stage => admission.pool.lock().end(admission.method(stage), self.place, None),
         }
     }

@@ -254,7 +254,11 @@ impl Stops {
         // Handlers under a stated limit could not keep up with a queue of stops in their database.
         let spare = self.stated.map_or(usize::MAX, |limit| match priority {
             Priority::High => limit.max,
-            _ => limit.max.saturating_sub(limit.jobs).max(1).saturating_sub(limit.stops_of_others),
+            // A move must not starve behind the stops of another kind.
+            Priority::Normal => limit.max.saturating_sub(limit.jobs + limit.stops_of_others).max(1),
+            Priority::Low => {
+                limit.max.saturating_sub(limit.jobs).max(1).saturating_sub(limit.stops_of_others)
+            }
         });
         let is_blocked = self.estimate.are_writes_hung && priority != Priority::Low;
         let is_urgent = is_behind || is_blocked || self.estimate.window == usize::MAX;

@@ -225,6 +225,16 @@ fn a_stop_gets_more_time_while_earlier_stops_of_another_kind_leave_a_queue() {
 }
 
 #[test]
+fn the_stops_of_other_kinds_delay_idle_servers_but_no_move() {
+    for (priority, admitted) in [(Priority::Low, 0), (Priority::Normal, 1)] {
+        let mut stops = paced();
+        stops.stated = Some(stops::StatedLimit { max: 2, jobs: 0, stops_of_others: 2 });
+        (0..3).for_each(|id| stops.request(Instant::ZERO, place(priority, id), WAITER));
+        assert_eq!(stops.in_flight(), admitted);
+    }
+}
+
+#[test]
 fn a_reservation_keeps_out_all_but_the_stops_that_it_is_made_for() {
     let now = Instant::ZERO;
     let mut stops = paced();
