@@ -141,7 +141,7 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
             Notification::UnconfiguredPeer { spec } => write!(
                 f,
                 "{0} is not in `manager.static.peers`, but stays a member because an earlier version \
-                 stored it; remove it with `partisan remove {0}` or `Node::remove`, or list it",
+                 stored it; list it, or remove it with `partisan ctl remove {0}` or `Node::remove`",
                 spec.name()
             ),
             Notification::Stopped => f.write_str("the node has stopped"),
