@@ -9,7 +9,7 @@
 //! not data, so the grace period gives: see [`Stops::grace_end`].
 //!
 //! The deadline of a shutdown cannot give. Its *schedule* is to finish within half of the grace period,
-//! which the manual's estimate allows. Behind schedule, the window only grows.
+//! which the manual's estimate allows. Behind schedule, any quick stop widens the window, and none shrinks it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
