@@ -41,7 +41,7 @@ pub enum Timer {
     Promote,
     /// HyParView: dial a node that was unreachable before. A partition may have healed.
     Reconcile,
-    /// HyParView: store the views.
+    /// The manager may store its state again.
     Store,
     /// HyParView: a peer did not answer in time, or the session with it is not needed any longer.
     Peer(NodeId),

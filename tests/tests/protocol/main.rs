@@ -34,6 +34,7 @@ mod setup;
 mod silence;
 mod spans;
 mod static_lists;
+mod stored_state;
 mod supervisors;
 mod topics;
 mod tree_check;

@@ -183,8 +183,7 @@ impl ClientServer {
 
     /// The servers that may be tried now, and the time at which the next one of the others may be.
     fn candidates(&self, now: Instant) -> (Vec<NodeId>, Option<Instant>) {
-        let servers = self.full.set().members().map(|(node, _)| node);
-        let servers = servers.filter(|node| *node != self.me && self.is_server(*node));
+        let servers = self.known_servers().into_iter();
         let (mut ready, mut next) = (Vec::new(), None);
         for node in servers.filter(|node| !self.peers.contains_key(node)) {
             match self.attempts.0.get(&node) {

@@ -72,9 +72,9 @@ pub struct ClientServer {
     /// On a client: since when no connected server has told it of the members. `None` while one
     /// has.
     uninformed_since: Option<Instant>,
-    /// On a server: the servers that clients were told of.
+    /// On a server: the other servers. Clients were told of them.
     servers: OrderedSet<NodeId>,
-    /// On a server: the clients that are connected to each other server.
+    /// On a server: each connected server, with the clients that are connected to it.
     remote_clients: OrderedMap<NodeId, OrderedSet<NodeId>>,
     /// On a server: the clients whose sessions ended since the last round.
     lost: OrderedSet<NodeId>,
@@ -143,9 +143,19 @@ impl ClientServer {
 
     /// The entries of all servers.
     fn server_entries(&self) -> impl Iterator<Item = Entry> {
-        let members = self.full.set().members().map(|(node, _)| node);
-        let servers = members.filter(|node| self.is_server(*node));
-        servers.filter_map(|node| self.full.set().entry(node))
+        self.known_servers().into_iter().filter_map(|node| self.full.set().entry(node))
+    }
+
+    /// All servers among the members, sorted. A server needs them at each join, so it does not
+    /// search its clients.
+    fn known_servers(&self) -> Vec<NodeId> {
+        let mut nodes: Vec<NodeId> = match self.role {
+            Role::Server => self.servers.iter().copied().chain([self.me]).collect(),
+            Role::Client | Role::Other => self.full.set().members().map(|(node, _)| node).collect(),
+        };
+        nodes.retain(|node| self.is_server(*node));
+        nodes.sort_unstable();
+        nodes
     }
 
     /// The connected peers of a role.
@@ -301,6 +311,7 @@ impl Strategy for ClientServer {
         self.peers.insert(node, peer);
         match (acceptance(self.role, role), self.role, role) {
             (Acceptance::Accept, Role::Server, Role::Server) => {
+                self.remote_clients.entry(node).or_default();
                 self.within_full(cx, out, |full, cx, out| {
                     full.peer_up(cx, out, (instance, spec), joining);
                 });

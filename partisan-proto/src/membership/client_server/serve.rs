@@ -113,8 +113,8 @@ impl ClientServer {
         if clients.is_empty() {
             return;
         }
-        for server in self.peers_of(Role::Server) {
-            send_clients(cx, server, clients, attached);
+        for server in self.remote_clients.keys() {
+            send_clients(cx, *server, clients, attached);
         }
     }
 

@@ -37,13 +37,17 @@ use crate::interface::{
     Action, Change, Command, ContactId, Context, Me, Notification, Snapshot, Timer,
 };
 use crate::types::{
-    CloseReason, CommandError, ConfigError, ConnectionId, Incarnation, Instance, Instant,
+    CloseReason, CommandError, ConfigError, ConnectionId, Duration, Incarnation, Instance, Instant,
     JoinError, NodeId, NodeSpec, Random, Refusal, Seed, SnapshotError, Ticket,
 };
 use crate::wire::{ControlMessage, Entry, StableHasher};
 use full::Full;
 use scamp::{Scamp, Version};
 use strategy::{Outcome, Outcomes, Saved, Strategy};
+
+/// How long each stored entry delays the next write. A write holds the whole state, so this bounds
+/// the rate at 5,000 entries per second, whatever the size of the cluster.
+const STORE_DELAY_PER_ENTRY: Duration = Duration::from_micros(200);
 
 /// The pluggable manager.
 #[derive(Debug)]
@@ -229,16 +233,19 @@ impl Pluggable {
     }
 
     /// Sends news and stores changes: at once, or at the end of `news_interval` if that was done
-    /// within it.
+    /// within it. A large state also waits for [`Timer::Store`].
     fn settle(&mut self, cx: &mut Context<'_>) {
         let news = self.strategy.has_news();
-        if !(news || self.unsaved) || cx.timers.due(Timer::News).is_some() || cx.me.stopping {
+        let must_save = self.unsaved && cx.timers.due(Timer::Store).is_none();
+        if !(news || must_save) || cx.timers.due(Timer::News).is_some() || cx.me.stopping {
             return;
         }
         if news {
             self.strategy.send_news(cx);
         }
-        self.save(cx);
+        if must_save {
+            self.save(cx);
+        }
         cx.set_timer(Timer::News, self.config.news_interval);
     }
 
@@ -249,6 +256,11 @@ impl Pluggable {
         }
         let Saved { joined, mut entries } = self.strategy.saved();
         self.former.store(cx.me, &mut entries);
+        let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
+        let delay = STORE_DELAY_PER_ENTRY.saturating_mul(count);
+        if delay > self.config.news_interval && !cx.me.stopping {
+            cx.set_timer(Timer::Store, delay);
+        }
         let snapshot = Snapshot {
             name: cx.me.spec.name().clone(),
             incarnation: cx.me.instance.incarnation,
@@ -321,6 +333,8 @@ impl Pluggable {
         (self.duplicate, self.told_duplicate) = (None, false);
         cx.catch_up(known);
         cx.change(Change::Verify);
+        // Not delayed, because the node would reuse this incarnation after a crash.
+        cx.timers.cancel(Timer::Store);
         self.unsaved = true;
         self.step(cx, |strategy, cx, out| strategy.announce(cx, out));
     }
@@ -398,6 +412,7 @@ impl Pluggable {
     fn stop(&mut self, cx: &mut Context<'_>) {
         cx.timers.cancel(Timer::Gossip);
         cx.timers.cancel(Timer::News);
+        cx.timers.cancel(Timer::Store);
         cx.timers.cancel(Timer::Strategy);
         self.joining.cancel_all(cx, &CommandError::Stopping);
         self.save(cx);
@@ -488,7 +503,7 @@ impl Manager for Pluggable {
             }
             Timer::EndJoin(ticket) => self.joining.expire(cx, ticket),
             Timer::Strategy => self.step(cx, |strategy, cx, out| strategy.fire(cx, out)),
-            // News that was collected is sent below.
+            // What was collected is sent and stored below.
             _ => {}
         }
         self.settle(cx);

@@ -72,7 +72,7 @@ fn delta(entries: &[Entry]) -> ControlMessage {
 
 /// The digest of a node that knows these entries.
 fn digest_of(entries: &[Entry]) -> ControlMessage {
-    let spans = crate::types::Duration::from_secs(60);
+    let spans = Duration::from_secs(60);
     let limits = Limits { members: 100, removals: 100, spread: spans, memory: spans };
     let mut set = MemberSet::new(limits);
     for entry in entries {
@@ -90,7 +90,7 @@ fn member(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSp
     let spec = spec_at(name, port);
     machine.up(&spec, 1, ConnectionId::accepted(u64::from(port)), None);
     machine.receive(instance(&spec, 1), delta(&[entry_of(&spec, 1, 1)]));
-    machine.pass(core::time::Duration::from_millis(200));
+    machine.pass(Duration::from_millis(200));
     spec
 }
 
@@ -128,7 +128,7 @@ fn cluster(count: usize) -> Mesh<Pluggable> {
         mesh.join(i, 0);
         mesh.settle();
     }
-    mesh.pass(core::time::Duration::from_secs(1));
+    mesh.pass(Duration::from_secs(1));
     for machine in &mesh.machines {
         assert_eq!(machine.manager.members().len(), count, "{:?}", machine.me);
     }
