@@ -15,9 +15,9 @@ pub struct ClientServerConfig {
     pub server_tag: Tag,
     /// The tag of clients. Default `client`, as in Partisan.
     pub client_tag: Tag,
-    /// The number of servers to which a client stays connected, if there are that many. Servers
-    /// that its application joins do not count. Default 2, so that a client stays connected when it
-    /// loses one server.
+    /// The number of servers to which a client stays connected, if there are that many. A client
+    /// whose application joins more servers keeps more, until it loses them. Default 2, so that a
+    /// client stays connected when it loses one server.
     pub servers: usize,
     /// The longest wait before a client first dials a lost server again. It doubles with each
     /// failure. The actual wait is random, between half of this time and all of it. Default 1 s.

@@ -33,6 +33,10 @@ pub(crate) enum Step {
     Opened(NodeId),
     Failed(NodeId, ReachError),
 
+    // From the manager.
+    /// It has a better peer than this one, and drops it unless something needs the session.
+    Replaced(NodeId),
+
     // From the parts that send.
     /// A part waits for a session, and keeps what it has to send.
     Wanted(NodeId),

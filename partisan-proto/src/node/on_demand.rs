@@ -163,6 +163,7 @@ impl Parts<'_> {
                     CloseReason::NotWanted,
                 );
             }
+            Step::Replaced(node) => transport.connections.release_unless_used(cx, *services, *node),
             Step::Outdated(known) => transport.connections.tell_outdated(cx, *known),
             Step::Poll(node) => transport.connections.poll(cx, *services, *node),
             Step::Opened(node) => self.end_wait(cx, *node, None),

@@ -13,6 +13,7 @@ use crate::types::NodeId;
 /// ```text
 /// client                                  server
 /// | Attach: itself, known servers ------> |   in pieces, the last one marked
+/// | <--- Clients: which servers are up -- |   and again whenever that changes
 /// | <---------- Servers, all that differ  |   in pieces, the last one marked
 /// | <--------------------------- Servers  |   whenever a server joins, moves or leaves
 /// | News: it leaves, or removes a node -> |
@@ -32,11 +33,12 @@ pub enum StarMessage {
     Refer(Box<StarPiece>),
     /// A client reports a change that begins with it: it leaves, or it removes a node.
     News(Box<StarPiece>),
-    /// A server tells another server which clients attached to it or detached from it.
+    /// A server tells another server which clients attached to it or detached from it. It
+    /// tells a client the same of other servers, which clients before 0.1.5 ignore.
     Clients {
-        /// The clients.
+        /// The clients, or the servers.
         nodes: Bounded<NodeId, MAX_SUMMARY>,
-        /// Whether the clients are now connected to the sender.
+        /// Whether they are now connected to the sender.
         attached: bool,
     },
 }

@@ -33,6 +33,7 @@ mod set_back;
 mod setup;
 mod silence;
 mod spans;
+mod star;
 mod static_lists;
 mod stored_state;
 mod supervisors;

@@ -8,7 +8,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Standing, Users, send};
+use super::{Standing, Users, has_users, send};
 use crate::connections::Connections;
 use crate::connections::session::{Lane, LaneState};
 use crate::interface::{Change, Context, Gate, Step};
@@ -167,9 +167,7 @@ impl Connections {
             .is_none_or(|it| it.standing != Standing::Outside || it.lanes.iter().any(is_opening))
             || self.on_demand.as_ref().is_some_and(|state| state.demands.contains_key(&node))
             || self.open_lanes_of(node).any(|lane| self.is_congested(lane))
-            || cx.routes.holds_any(node)
-            || cx.receivers.as_ref().is_some_and(|driver| driver.has_calls_with(node))
-            || users.need(node)
+            || has_users(cx, users, node)
     }
 
     /// Pauses the senders, and tells the peer.

@@ -202,6 +202,13 @@ impl Connections {
     }
 }
 
+/// Whether a part of the node or of its driver needs the session with a node.
+fn has_users(cx: &Context<'_>, users: &impl Users, node: NodeId) -> bool {
+    cx.routes.holds_any(node)
+        || cx.receivers.as_ref().is_some_and(|driver| driver.has_calls_with(node))
+        || users.need(node)
+}
+
 fn send(cx: &mut Context<'_>, node: NodeId, message: OnDemandMessage) {
     cx.send_in_session(node, ControlMessage::OnDemand(message.into()));
 }

@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 
 use super::ending::Use;
-use super::send;
+use super::{Users, has_users, send};
 use crate::connections::session::Session;
 use crate::connections::{Connections, Slot};
 use crate::interface::{self, Change, ContactId, Context, DialError, Notification, Step};
@@ -214,6 +214,19 @@ impl Connections {
             self.leave_overlay(cx, node);
         }
         true
+    }
+
+    /// Drops a peer from the overlay if its session can go on, and nothing needs it. A needed session
+    /// would stay anyway, and would count toward `max_sessions` at the peer.
+    pub(crate) fn release_unless_used(
+        &mut self,
+        cx: &mut Context<'_>,
+        users: &impl Users,
+        node: NodeId,
+    ) {
+        if self.shares_sessions(cx, node) && !has_users(cx, users, node) {
+            self.release_from_overlay(cx, node);
+        }
     }
 
     /// Tells the manager that a session has ended, while it goes on for all other parts.

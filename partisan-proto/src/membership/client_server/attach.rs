@@ -3,6 +3,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::hash::Hasher;
 
 use super::{ClientServer, Role};
 use crate::interface::{Change, Context, Timer};
@@ -10,7 +11,7 @@ use crate::membership::pluggable::full::is_empty_entry;
 use crate::membership::pluggable::strategy::{Outcome, Outcomes};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Instance, Instant, NodeId, NodeSpec};
-use crate::wire::{Entry, StarMessage, StarPiece};
+use crate::wire::{Entry, StableHasher, StarMessage, StarPiece};
 
 /// The attempts to connect to servers, at most one for each known server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -20,6 +21,7 @@ pub(super) struct Attempts(OrderedMap<NodeId, Attempt>);
 struct Attempt {
     /// Whether a session was asked for that has neither begun nor failed.
     under_way: bool,
+    /// The failed dials since the last session. The loss of that session counts as one.
     failures: u32,
     /// The server is not tried again before this time.
     wait: Option<Instant>,
@@ -82,16 +84,31 @@ impl ClientServer {
         }
         peer.synced = true;
         self.uninformed_since = None;
+        self.up.insert(from);
         self.forget_untold(cx, out);
         let Some(peer) = self.peers.get(&from) else { return };
         let (instance, spec, joining) = (peer.instance, peer.spec.clone(), peer.joining);
         out.push(Outcome::Synced { node: from });
-        if joining || self.kept.len() < self.config.servers {
+        let lacks_server = self.kept.len() < self.config.servers;
+        let is_move = self.moves.on_synced(from, lacks_server);
+        if joining || lacks_server || is_move {
             self.kept.insert(from);
             self.attempts.0.remove(&from);
             out.push(Outcome::Keep { instance, spec });
         } else {
             out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
+        }
+        self.seek(cx);
+    }
+
+    /// A server reports that other servers are connected to it, or that they are not.
+    pub(super) fn on_server_states(&mut self, cx: &mut Context<'_>, nodes: &[NodeId], is_up: bool) {
+        for node in nodes {
+            if !is_up {
+                self.up.remove(node);
+            } else if self.up.len() < self.config.max_members {
+                self.up.insert(*node);
+            }
         }
         self.seek(cx);
     }
@@ -112,7 +129,8 @@ impl ClientServer {
             // A client stays connected only to the servers that it chose.
             Outcome::Keep { instance, .. } if !self.kept.contains(&instance.node) => return,
             Outcome::Left { node } | Outcome::Forgotten { node } => {
-                self.kept.remove(node);
+                self.moves.on_lost(*node, self.kept.remove(node));
+                self.up.remove(node);
                 self.attempts.0.remove(node);
             }
             _ => {}
@@ -131,7 +149,7 @@ impl ClientServer {
     /// A server was lost or could not be reached. It is tried again after a back-off; other servers
     /// are tried at once.
     pub(super) fn lost_server(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        self.kept.remove(&node);
+        self.moves.on_lost(node, self.kept.remove(&node));
         if self.role != Role::Client {
             return;
         }
@@ -156,33 +174,50 @@ impl ClientServer {
         if cx.me.stopping {
             return;
         }
-        let attempts = self.attempts.0.values().filter(|attempt| attempt.under_way).count();
         let unsynced = |peer: &&super::Peer| peer.role == Role::Server && !peer.synced;
-        let coming = attempts + self.peers.values().filter(unsynced).count();
+        let coming = self.peers.values().filter(unsynced).count();
         let missing = self.config.servers.saturating_sub(self.kept.len() + coming);
         if missing == 0 {
             return;
         }
-        let (mut ready, wait) = self.candidates(cx.now);
-        self.random.shuffle_front(&mut ready, missing);
-        if ready.len() < missing
-            && let Some(wait) = wait
-        {
+        let (ready, wait) = self.candidates(cx.now);
+        let (up, down): (Vec<_>, Vec<_>) = ready.iter().partition(|node| self.up.contains(*node));
+        // A dial may take its whole timeout. So one to a server that is down does not hold up those
+        // that are up. And since that knowledge may be outdated, a server that has failed a dial
+        // does not hold up the others.
+        let dials = self.count_dials(|node, _| self.up.contains(&node));
+        up.into_iter().take(missing.saturating_sub(dials)).for_each(|node| self.dial(cx, node));
+        let dials = self.count_dials(|node, it| !self.up.contains(&node) || it.failures <= 1);
+        down.into_iter().take(missing.saturating_sub(dials)).for_each(|node| self.dial(cx, node));
+        if let Some(wait) = wait {
             cx.timers.set(Timer::Strategy, wait.max(cx.now + Duration::from_millis(1)));
-        }
-        for node in ready.into_iter().take(missing) {
-            let Some(known) = self.full.set().presence(node) else {
-                continue;
-            };
-            let attempt = self.attempts.0.entry(node).or_default();
-            attempt.under_way = true;
-            let instance = Instance { node, incarnation: known.incarnation };
-            cx.change(Change::Probe { instance, spec: attempt.target(&known.spec) });
         }
     }
 
-    /// The servers that may be tried now, and the time at which the next one of the others may be.
-    fn candidates(&self, now: Instant) -> (Vec<NodeId>, Option<Instant>) {
+    fn count_dials(&self, counts: impl Fn(NodeId, &Attempt) -> bool) -> usize {
+        self.attempts.0.iter().filter(|(node, it)| it.under_way && counts(**node, it)).count()
+    }
+
+    pub(super) fn dial(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let Some(known) = self.full.set().presence(node) else { return };
+        let attempt = self.attempts.0.entry(node).or_default();
+        attempt.under_way = true;
+        let instance = Instance { node, incarnation: known.incarnation };
+        cx.change(Change::Probe { instance, spec: attempt.target(&known.spec) });
+    }
+
+    /// The place of a server in this client's own order, in which the least comes first. A server
+    /// that comes or goes does not change the order of the others (Thaler and Ravishankar 1998).
+    pub(super) fn rank(&self, server: NodeId) -> u64 {
+        let mut hasher = StableHasher::default();
+        hasher.write_u64(server.as_u64());
+        hasher.write_u64(self.me.as_u64());
+        hasher.finish()
+    }
+
+    /// The servers that may be tried now, best first, and the time at which the next one of the
+    /// others may be.
+    pub(super) fn candidates(&self, now: Instant) -> (Vec<NodeId>, Option<Instant>) {
         let servers = self.known_servers().into_iter();
         let (mut ready, mut next) = (Vec::new(), None);
         for node in servers.filter(|node| !self.peers.contains_key(node)) {
@@ -194,6 +229,8 @@ impl ClientServer {
                 _ => ready.push(node),
             }
         }
+        let failures = |node: &NodeId| self.attempts.0.get(node).map_or(0, |it| it.failures);
+        ready.sort_unstable_by_key(|node| (failures(node), self.rank(*node)));
         (ready, next)
     }
 

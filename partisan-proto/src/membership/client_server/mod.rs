@@ -15,6 +15,10 @@
 //!   answers with everything that differs, so both then know the same of them. From then on the
 //!   server tells the client of each server that joins, moves or leaves, and the client answers if it
 //!   knows something later.
+//! - *Choosing servers.* A server tells its clients which other servers it is connected to, because
+//!   servers that are gone stay members for long. A client dials those first, in an order of its own
+//!   that spreads the clients evenly (rendezvous hashing). Over time it moves to the first ones in
+//!   that order.
 //! - *Finding a client.* Each server tells every other server which clients are connected to it,
 //!   for as long as the session between the two servers lasts. So a message to a client goes
 //!   through its server ([`Manager::next_hop`](super::Manager::next_hop)), and a message from a
@@ -24,6 +28,7 @@
 //! The pluggable manager handles commands, joins and storage; this module is a [`Strategy`] for it.
 
 mod attach;
+mod balance;
 mod roles;
 mod serve;
 #[cfg(test)]
@@ -53,6 +58,7 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, Entry, StableHasher, StarMessage, StarPiece};
 use attach::Attempts;
+use balance::Moves;
 
 /// The rules of the client-server manager.
 #[derive(Debug)]
@@ -67,8 +73,12 @@ pub struct ClientServer {
     peers: OrderedMap<NodeId, Peer>,
     /// On a client: the servers that it stays connected to.
     kept: OrderedSet<NodeId>,
+    /// On a client: the servers that were up when a server last told of them.
+    up: OrderedSet<NodeId>,
     /// On a client: the attempts to connect to servers.
     attempts: Attempts,
+    /// On a client: its moves to better servers.
+    moves: Moves,
     /// On a client: since when no connected server has told it of the members. `None` while one
     /// has.
     uninformed_since: Option<Instant>,
@@ -126,7 +136,9 @@ impl ClientServer {
                 random: Random::fork(seed, "client-server manager"),
                 peers: OrderedMap::new(),
                 kept: OrderedSet::new(),
+                up: OrderedSet::new(),
                 attempts: Attempts::default(),
+                moves: Moves::default(),
                 uninformed_since: None,
                 servers: OrderedSet::new(),
                 remote_clients: OrderedMap::new(),
@@ -257,6 +269,9 @@ impl ClientServer {
             (Role::Client, Role::Server, StarMessage::Servers(piece)) => {
                 self.on_servers(cx, out, from, &piece);
             }
+            (Role::Client, Role::Server, StarMessage::Clients { nodes, attached }) => {
+                self.on_server_states(cx, &nodes, attached);
+            }
             (Role::Client, Role::Client, StarMessage::Refer(piece)) => {
                 self.on_referral(cx, out, from, &piece);
             }
@@ -316,6 +331,7 @@ impl Strategy for ClientServer {
                     full.peer_up(cx, out, (instance, spec), joining);
                 });
                 self.tell_clients(cx, node);
+                self.announce_server(cx, node, true);
             }
             // The client sends the first message.
             (Acceptance::Accept, Role::Server, _) => {}
@@ -356,6 +372,7 @@ impl Strategy for ClientServer {
         match (self.role, peer.role) {
             (Role::Server, Role::Server) => {
                 self.remote_clients.remove(&node);
+                self.announce_server(cx, node, false);
                 self.within_full(cx, out, |full, cx, out| full.peer_down(cx, out, instance));
             }
             (Role::Server, _) if peer.synced => {
@@ -394,6 +411,7 @@ impl Strategy for ClientServer {
         self.note_attached(cx, out);
         self.within_full(cx, out, |full, cx, out| full.round(cx, out));
         self.look_for_clients(cx);
+        self.rebalance(cx);
     }
 
     fn remove(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, nodes: &[NodeId]) {
@@ -428,7 +446,9 @@ impl Strategy for ClientServer {
         out.extend(outcomes.into_iter().filter(|outcome| !hidden.contains(outcome)));
         self.peers.clear();
         self.kept.clear();
+        self.up.clear();
         self.attempts = Attempts::default();
+        self.moves = Moves::default();
         self.servers.clear();
         self.remote_clients.clear();
         self.lost.clear();
@@ -529,7 +549,9 @@ impl Strategy for ClientServer {
             (node, peer.synced, peer.joining).hash(hasher);
         }
         self.kept.hash(hasher);
+        self.up.hash(hasher);
         self.attempts.hash(hasher);
+        self.moves.hash(hasher);
         self.remote_clients.hash(hasher);
         self.lost.hash(hasher);
         self.unannounced.hash(hasher);

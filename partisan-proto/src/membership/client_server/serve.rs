@@ -36,6 +36,8 @@ impl ClientServer {
             }
             return;
         }
+        // Before the list, because the client chooses its other servers at the end of that.
+        self.tell_server_states(cx, from);
         let entries = gone.into_iter().chain(self.server_entries());
         Self::send_entries(cx, from, entries, StarMessage::Servers);
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.synced) {
@@ -95,12 +97,28 @@ impl ClientServer {
         out.push(outcome);
     }
 
+    /// Tells a client which other servers are connected here, and which are not.
+    fn tell_server_states(&self, cx: &mut Context<'_>, client: NodeId) {
+        let up: Vec<NodeId> = self.remote_clients.keys().copied().collect();
+        let down = self.servers.iter().filter(|node| !self.remote_clients.contains_key(*node));
+        let down: Vec<NodeId> = down.copied().collect();
+        send_attached(cx, client, &up, true);
+        send_attached(cx, client, &down, false);
+    }
+
+    /// Tells all clients that another server connected or disconnected here.
+    pub(super) fn announce_server(&self, cx: &mut Context<'_>, server: NodeId, attached: bool) {
+        for client in self.peers_of(Role::Client) {
+            send_attached(cx, client, &[server], attached);
+        }
+    }
+
     /// Tells another server which clients are connected here.
     pub(super) fn tell_clients(&self, cx: &mut Context<'_>, server: NodeId) {
         let clients =
             self.peers.iter().filter(|(_, peer)| peer.role == Role::Client && peer.synced);
         let clients: Vec<NodeId> = clients.map(|(node, _)| *node).collect();
-        send_clients(cx, server, &clients, true);
+        send_attached(cx, server, &clients, true);
     }
 
     /// Tells all other servers that clients connected or disconnected here.
@@ -114,7 +132,7 @@ impl ClientServer {
             return;
         }
         for server in self.remote_clients.keys() {
-            send_clients(cx, *server, clients, attached);
+            send_attached(cx, *server, clients, attached);
         }
     }
 
@@ -191,9 +209,10 @@ impl ClientServer {
     }
 }
 
-fn send_clients(cx: &mut Context<'_>, server: NodeId, clients: &[NodeId], attached: bool) {
-    for clients in clients.chunks(MAX_SUMMARY) {
-        let nodes = Bounded::from_first(clients.iter().copied());
-        cx.send(server, ControlMessage::Star(StarMessage::Clients { nodes, attached }));
+/// Tells a peer that these nodes are connected here, or that they are not.
+fn send_attached(cx: &mut Context<'_>, peer: NodeId, nodes: &[NodeId], attached: bool) {
+    for nodes in nodes.chunks(MAX_SUMMARY) {
+        let nodes = Bounded::from_first(nodes.iter().copied());
+        cx.send(peer, ControlMessage::Star(StarMessage::Clients { nodes, attached }));
     }
 }

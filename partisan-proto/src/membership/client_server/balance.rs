@@ -1,0 +1,77 @@
+//! How a client moves to the servers that it ranks first, so that servers that were restarted or
+//! added get their share.
+//!
+//! A client connects before it drops: it keeps the better server as a *spare*, and releases its worst
+//! one in a later round, once all lanes are open. A released session goes on as a
+//! [session on demand](crate::config::OnDemandConfig), which ends by agreement, so nothing is lost
+//! and the application can still reach that server. Without such sessions a client does not move.
+
+use alloc::vec::Vec;
+
+use super::{ClientServer, Role};
+use crate::interface::{Context, Step};
+use crate::types::{Duration, Instant, NodeId};
+use crate::wire::FEATURE_ON_DEMAND;
+
+/// The shortest and the longest time between two moves of a client. The spread keeps the clients
+/// from dialing a new server all at once.
+const MIN_INTERVAL: Duration = Duration::from_secs(30);
+const MAX_INTERVAL: Duration = Duration::from_secs(90);
+
+/// The moves of a client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Moves {
+    /// When the client next checks for a better server.
+    next_check: Option<Instant>,
+    /// The better server, until the attempt to connect to it has ended.
+    target: Option<NodeId>,
+    /// How many servers moves have added for which none was dropped yet.
+    spares: usize,
+}
+
+impl Moves {
+    /// A server has answered. Returns whether the client moves to it.
+    pub(super) fn on_synced(&mut self, server: NodeId, lacks_server: bool) -> bool {
+        let is_target = self.target.take_if(|target| *target == server).is_some();
+        self.spares += usize::from(is_target && !lacks_server);
+        is_target
+    }
+
+    /// A dial has failed, or a session has ended.
+    pub(super) fn on_lost(&mut self, server: NodeId, was_kept: bool) {
+        self.target.take_if(|target| *target == server);
+        self.spares = self.spares.saturating_sub(usize::from(was_kept));
+    }
+}
+
+impl ClientServer {
+    /// Drops the servers that better ones have replaced, and dials a better one if that is due.
+    pub(super) fn rebalance(&mut self, cx: &mut Context<'_>) {
+        if self.role != Role::Client || !cx.config.on_demand.enabled {
+            return;
+        }
+        let mut kept: Vec<NodeId> = self.kept.iter().copied().collect();
+        kept.sort_unstable_by_key(|node| self.rank(*node));
+        let (chosen, replaced) = kept.split_at(kept.len().saturating_sub(self.moves.spares));
+        if chosen.iter().all(|node| cx.routes.peer(*node).is_some_and(|peer| peer.is_full())) {
+            replaced.iter().for_each(|node| cx.on_demand(Step::Replaced(*node)));
+        }
+        if self.moves.next_check.is_some_and(|at| cx.now < at) {
+            return;
+        }
+        let interval = MIN_INTERVAL + self.random.up_to(MAX_INTERVAL - MIN_INTERVAL);
+        let is_first = self.moves.next_check.replace(cx.now + interval).is_none();
+        if is_first || self.moves.target.is_some() || chosen.len() < self.config.servers {
+            return;
+        }
+        let worst = chosen.last().filter(|node| cx.routes.has_feature(**node, FEATURE_ON_DEMAND));
+        let Some(worst) = worst else { return };
+        let is_better =
+            |node: &NodeId| self.up.contains(node) && self.rank(*node) < self.rank(*worst);
+        let (ready, _) = self.candidates(cx.now);
+        if let Some(better) = ready.into_iter().find(is_better) {
+            self.moves.target = Some(better);
+            self.dial(cx, better);
+        }
+    }
+}
