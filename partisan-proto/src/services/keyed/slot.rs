@@ -5,11 +5,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::KeyedError;
 use super::admission::{Outcome, Ticket};
 use super::messages::{Found, QUESTION_TIMEOUT, answer};
 use super::shard::EXPLAIN_AFTER;
 use super::shared::Activity;
+use super::{KeyedError, START_TIMEOUT};
 use crate::processes::ActorContext;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo, TraceParent};
 
@@ -132,7 +132,7 @@ impl Slot {
             }
             state => state == State::Aborted,
         };
-        let timeout = self.located_at.since(ticket.since()) + EXPLAIN_AFTER;
+        let timeout = START_TIMEOUT.min(self.located_at.since(ticket.since()) + EXPLAIN_AFTER);
         ticket.finish(cx, if is_late { Outcome::Late { timeout } } else { Outcome::InTime });
     }
 

@@ -1,4 +1,4 @@
-//! The automatic concurrency limit of one method, which needs evidence of both harm and sharing.
+//! The automatic concurrency limit of one method, which needs evidence that it would help.
 //!
 //! Latency alone cannot tell jobs that queue from jobs that are slow, or broken. So there is no limit
 //! until nothing succeeds any more, and a limit has nothing left to harm:
@@ -7,10 +7,12 @@
 //! - **Sharing:** no job that began later has *overtaken* them, as it could not in a shared queue. A
 //!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
 //!   count toward the limit.
+//! - **Queueing:** their latency drifts, as the length of a queue does. In an outage, jobs all hang
+//!   until some fixed timeout.
 //!
 //! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
 //! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
-//! success overtakes most others, or when it has done no good for two timeouts.
+//! success overtakes most others and they go on hanging, or when it has done no good for two timeouts.
 
 use super::Outcome;
 use super::pool::Job;
@@ -19,20 +21,30 @@ use crate::types::{Duration, Instant};
 
 /// So many jobs in a row must miss their deadlines, because callers also cancel for their own reasons.
 const MIN_MISSES: u32 = 8;
-/// For the same reason, no job may have succeeded for this long.
+/// For the same reason, the misses must go on for this long.
 const MIN_OUTAGE: Duration = Duration::from_millis(250);
+/// After this long, even misses of equal latency count. A queue in which every start reaches its
+/// timeout has them too, and retries would keep it full for ever.
+const MAX_OUTAGE: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Default)]
 pub(super) struct AutomaticLimit {
     /// The jobs in flight that have not been overtaken, oldest first.
     counted: OrderedSet<(Instant, u64)>,
     admitted_at: Instant,
-    succeeded_at: Instant,
-    /// How many counted jobs have missed their deadlines since then.
-    misses: u32,
-    /// The least time within which the caller of one of them had gone.
-    timeout: Option<Duration>,
+    misses: Option<Misses>,
     limit: Option<Limit>,
+}
+
+/// The counted jobs that have missed their deadlines since the last success.
+#[derive(Clone, Copy, Debug)]
+struct Misses {
+    since: Instant,
+    count: u32,
+    /// The latency of the last one in `count`.
+    latency: Duration,
+    /// The least time within which the caller of one of them had gone.
+    timeout: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,10 +52,14 @@ struct Limit {
     jobs: usize,
     /// How long callers really wait. They may cancel long before the timeout that they declare.
     timeout: Duration,
+    /// When it was last cut. Jobs that began earlier do not raise it, or they would undo each cut.
+    cut_at: Instant,
     /// When a job last showed harm, or waited for its admission and was then quick.
     needed_at: Instant,
     /// Whether it was the latter, which shows that the limit cures the harm.
     is_confirmed: bool,
+    /// An old job that the first success has overtaken, and when that lifts the limit unless it has ended.
+    hanging: Option<(u64, Instant)>,
 }
 
 impl AutomaticLimit {
@@ -74,6 +90,9 @@ impl AutomaticLimit {
     /// Learns from a job that has ended.
     pub(super) fn end(&mut self, now: Instant, id: u64, job: &Job, outcome: Outcome) {
         let is_counted = self.counted.remove(&(job.began, id));
+        if let Some(limit) = &mut self.limit {
+            limit.hanging.take_if(|(hanging, _)| *hanging == id);
+        }
         let latency = now.since(job.began);
         // A job that is late because a limit has delayed it is no evidence, or the limit would justify itself.
         let was_delayed = job.was_queued && (self.limit.is_none() || job.waited > latency / 4);
@@ -86,13 +105,17 @@ impl AutomaticLimit {
             Outcome::Unknown => return,
         }
         let Some(limit) = self.limit.as_mut().filter(|_| is_counted) else { return };
+        let before = limit.jobs;
         let scale = |factor: f64| (job.concurrency as f64 * factor) as usize;
         let fitting = (limit.timeout / 6).div_duration_f64(latency);
         if latency > limit.timeout / 3 || outcome != Outcome::InTime {
             limit.jobs = limit.jobs.min(scale(fitting)).max(1);
+            limit.cut_at = if limit.jobs < before { now } else { limit.cut_at };
         } else {
-            // The additive part evens out the shares of hosts that use the same database.
-            limit.jobs = limit.jobs.max(scale(fitting.clamp(1.1, 2.0)) + 1);
+            if job.began >= limit.cut_at {
+                // The additive part evens out the shares of hosts that use the same database.
+                limit.jobs = limit.jobs.max(scale(fitting.clamp(1.1, 2.0)) + 1);
+            }
             if job.was_queued {
                 limit.needed_at = now;
                 limit.is_confirmed = true;
@@ -108,7 +131,9 @@ impl AutomaticLimit {
         // A backlog may take longer than that to drain.
         if max_age > limit.timeout {
             limit.needed_at = now;
-        } else if now.since(limit.needed_at) > limit.timeout.saturating_mul(2) {
+        }
+        let has_outage_ended = limit.hanging.is_some_and(|(_, until)| until <= now);
+        if has_outage_ended || now.since(limit.needed_at) > limit.timeout.saturating_mul(2) {
             self.limit = None;
         }
     }
@@ -118,32 +143,55 @@ impl AutomaticLimit {
     }
 
     fn on_success(&mut self, now: Instant, job: &Job) {
-        self.succeeded_at = now;
-        self.misses = 0;
-        self.timeout = None;
+        self.misses = None;
         // The connections of one pool finish slightly out of order, so overtaking needs a margin.
         let margin = now.since(job.began) / 4;
         let before = self.counted.len();
-        let max_age = self.max_age(now);
-        while self.counted.first().is_some_and(|(began, _)| *began + margin < job.began) {
+        let min_age = self.limit.map_or(Duration::MAX, |limit| limit.timeout / 2);
+        let mut old_job = None;
+        while let Some(&(began, id)) = self.counted.first()
+            && began + margin < job.began
+        {
             self.counted.pop_first();
+            old_job = if now.since(began) > min_age { Some(id) } else { old_job };
         }
-        // An outage has ended, and its jobs still hang.
-        let has_overtaken_most = 2 * self.counted.len() < before;
-        self.limit.take_if(|it| !it.is_confirmed && has_overtaken_most && max_age > it.timeout / 2);
+        // Either an outage has ended and its jobs still hang, or a backlog has drained and its last jobs
+        // run side by side. In the latter case they all end soon.
+        if let Some(limit) = &mut self.limit
+            && !limit.is_confirmed
+            && 2 * self.counted.len() < before
+        {
+            limit.hanging = limit.hanging.or(old_job.map(|id| (id, now + limit.timeout / 4)));
+        }
     }
 
     fn on_miss(&mut self, now: Instant, job: &Job, declared: Duration) {
         let latency = now.since(job.began);
-        let timeout = declared.min(job.waited + latency).min(self.timeout.unwrap_or(declared));
-        self.timeout = Some(timeout);
-        self.misses = self.misses.saturating_add(1);
+        let first = Misses { since: now, count: 0, latency: Duration::ZERO, timeout: declared };
+        let misses = self.misses.get_or_insert(first);
+        misses.timeout = misses.timeout.min(declared).min(job.waited + latency);
+        let timeout = misses.timeout;
+        let outage = now.since(misses.since);
         // A job that outlasts any caller may just be sick, and slow healthy jobs cannot overtake it.
-        let min_outage = if latency >= declared { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };
-        if self.misses >= MIN_MISSES && now.since(self.succeeded_at) >= min_outage {
+        let may_be_sick = latency >= declared;
+        let is_repeat = may_be_sick && latency.abs_diff(misses.latency) < latency / 256;
+        if is_repeat && outage < MAX_OUTAGE && self.limit.is_none() {
+            return;
+        }
+        misses.count = misses.count.saturating_add(1);
+        misses.latency = latency;
+        let min_outage = if may_be_sick { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };
+        if misses.count >= MIN_MISSES && outage >= min_outage {
             let jobs = self.limit.map_or(job.concurrency, |limit| limit.jobs);
             let timeout = self.limit.map_or(timeout, |limit| limit.timeout.min(timeout));
-            self.limit = Some(Limit { jobs, timeout, needed_at: now, is_confirmed: false });
+            self.limit = Some(Limit {
+                jobs,
+                timeout,
+                cut_at: now,
+                needed_at: now,
+                is_confirmed: false,
+                hanging: None,
+            });
         }
     }
 }

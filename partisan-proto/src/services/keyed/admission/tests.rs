@@ -338,6 +338,14 @@ fn jobs_that_are_slow_or_sick_are_not_limited_while_any_succeed() {
 }
 
 #[test]
+fn jobs_that_all_hang_until_a_fixed_timeout_are_not_limited() {
+    for (stall, usual) in [(6_000, 20), (6_000, 2_400), (20_000, 4_000)] {
+        let query = |_, second| Unlimited(if (5..30).contains(&second) { stall } else { usual });
+        assert_eq!(serve(pool(None, true), query).1, 0, "{stall} and {usual} ms");
+    }
+}
+
+#[test]
 fn the_automatic_limit_lifts_when_an_outage_ends() {
     for (stall, usual, recovered_at) in [
         (6_000, 20, 30),
@@ -346,7 +354,9 @@ fn the_automatic_limit_lifts_when_an_outage_ends() {
         (6_000, 2_000, 33),
         (10_000, 4_000, 37),
     ] {
-        let query = |_, second| Unlimited(if (5..30).contains(&second) { stall } else { usual });
+        let query = |id, second| {
+            Unlimited(if (5..30).contains(&second) { stall + mix(id) % 200 } else { usual })
+        };
         let (succeeded, delayed) = serve(pool(None, true), query);
         assert!(delayed > 0 && mean(&succeeded[recovered_at..]) >= 299, "{stall}: {succeeded:?}");
     }

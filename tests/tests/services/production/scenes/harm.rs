@@ -90,16 +90,35 @@ fn healthy_keys_are_not_delayed_while_another_store_is_down() {
 #[test]
 #[ignore = "long tier"]
 fn calls_succeed_as_soon_as_an_outage_of_the_only_store_ends() {
-    run(&Shape::new(6_000, Store::unlimited(ms(20))), async |service| {
-        deposit(service).await?;
-        service.state().outage = Some(Outage { percent: 100, stall: 10 * SECOND });
-        let query = |first: u64| move |it| (first + it % 3_000, Request::Query(it));
-        let (_, calls) = join!(CALLERS.offer(service, 300, query(0), pass(20 * SECOND)), async {
-            pass(20 * SECOND).await;
-            service.state().outage = None;
-            CALLERS.offer(service, 300, query(3_000), pass(10 * SECOND)).await
+    for (latency, is_warm) in [(20, true), (2_000, true), (2_000, false)] {
+        run(&Shape::new(6_000, Store::unlimited(ms(latency))), async |service| {
+            if is_warm {
+                deposit(service).await?;
+            }
+            service.state().outage = Some(Outage { percent: 100, stall: 10 * SECOND });
+            let sick = |random| (random % 3_000, Request::Query(random));
+            let next = Cell::new(3_000);
+            let healthy = |random| (next.replace(next.get() + 1), Request::Query(random));
+            let (_, calls) = join!(CALLERS.offer(service, 300, sick, pass(20 * SECOND)), async {
+                pass(20 * SECOND).await;
+                service.state().outage = None;
+                CALLERS.offer(service, 290, healthy, pass(10 * SECOND)).await
+            });
+            calls.check()
         });
-        demand(service.total(KeyedCounts::shed) > 0, "no limit was at work".into())?;
-        calls.check()
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
+fn starts_that_are_all_killed_in_an_outage_do_not_delay_later_ones() {
+    run(&Shape::new(0, Store::unlimited(25 * SECOND)), async |service| {
+        service.state().outage = Some(Outage { percent: 100, stall: 2 * MINUTE });
+        let new_key = |random| (random, Request::Read);
+        let (calls, ()) = join!(PATIENT.offer(service, 30, new_key, pass(80 * SECOND)), async {
+            pass(MINUTE).await;
+            service.state().outage = None;
+        });
+        calls.after(MINUTE).check()
     });
 }

@@ -41,6 +41,33 @@ fn a_cold_start_begins_only_the_starts_that_a_caller_waits_for() {
 
 #[test]
 #[ignore = "long tier"]
+fn a_queue_in_which_all_starts_are_killed_is_limited_after_two_minutes() {
+    run(&Shape::new(0, Store::pooled(1, ms(100))), async |service| {
+        let new_key = |random| (random, Request::Read);
+        let calls = PATIENT.offer(service, 30, new_key, pass(5 * MINUTE)).await;
+        let goodput = calls.goodput(240..300);
+        demand(goodput >= 7.0, format!("{goodput} of 10 a second"))
+    });
+}
+
+/// A query takes a tenth of the time that callers wait, and many finish out of order.
+#[test]
+#[ignore = "long tier"]
+fn the_automatic_limit_stays_in_front_of_a_large_pool_with_uneven_queries() {
+    let store = Store { spread: Spread::Uniform(ms(100)), ..Store::pooled(50, ms(200)) };
+    for keys in [750, 2_500] {
+        run(&Shape::new(keys, store), async |service| {
+            deposit(service).await?;
+            let callers = Callers { cancel_after: 2 * SECOND, retries: 1, ..CALLERS };
+            let query = |random| (random % keys, Request::Query(random));
+            let goodput = callers.offer(service, 750, query, pass(MINUTE)).await.goodput(30..60);
+            demand(goodput >= 0.7 * 250.0, format!("{goodput} of 250 a second"))
+        });
+    }
+}
+
+#[test]
+#[ignore = "long tier"]
 fn chains_of_keys_survive_a_load_spike_and_recover() {
     // A call through a task takes a place of its own, beside that of its caller.
     let forwards: [fn(u64) -> Request; 2] = [Request::Forward, Request::ForwardByTask];
