@@ -82,8 +82,8 @@ pub struct BroadcastConfig {
     #[serde(with = "duration_text")]
     pub question_timeout: Duration,
     /// The greatest number of open questions to handlers. The stores share half of it for merges, with at
-    /// least one each. Further messages wait in a queue of [`CacheConfig::bytes`] for each store, and
-    /// neighbors are asked to pause. Default 1,024.
+    /// least one each. Further messages wait in a queue of [`CacheConfig::bytes`] for each store, or of
+    /// this many messages if that is more, and neighbors are asked to pause. Default 1,024.
     pub max_questions: usize,
 }
 

@@ -128,8 +128,8 @@ pub enum Notification {
     /// ([`CacheConfig::age`](crate::config::CacheConfig::age)). The node is too slow for the rate
     /// of broadcasts, or it was disconnected for too long.
     ///
-    /// A gap is noticed only if a later message of the same sender arrives. It may include messages
-    /// that the stores of other nodes rejected as invalid, or that an exchange has brought since.
+    /// A gap is noticed only if a neighbor announces it, or a later message of the same sender arrives.
+    /// It may include messages that the stores of other nodes rejected as invalid, or that an exchange has brought since.
     ///
     /// This also reports messages that arrived, but that a store of the application did not take: it
     /// kept failing, or its queue was full. With each report, the node starts an exchange of its stores.

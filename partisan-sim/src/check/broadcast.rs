@@ -39,7 +39,7 @@ struct Merge {
     /// The start of the node, counted from 1.
     start: u32,
     question: QuestionId,
-    /// From when the node may ask again. `None` if the store took the message in time.
+    /// From when the node may ask again. `None` if the store has taken the message.
     retry_from: Option<Instant>,
 }
 
@@ -143,9 +143,9 @@ impl Known {
         let Some(id) = self.questions.remove(&(step.node, question)) else { return };
         if let Some(merge) = self.merges.get_mut(&(step.node, id))
             && merge.question == question
-            && merge.retry_from.is_some_and(|timeout| step.now < timeout)
         {
-            merge.retry_from = (merged == Merged::Failed).then_some(step.now);
+            let retry_from = merge.retry_from.filter(|_| merged == Merged::Failed);
+            merge.retry_from = retry_from.map(|timeout| timeout.min(step.now));
         }
     }
 

@@ -25,6 +25,7 @@ const HANDLER: &str = "store";
 struct Store {
     /// How long each merge takes.
     latency: Duration,
+    hangs_until: Option<Instant>,
     /// How many merges of each key fail.
     failures: usize,
     /// How often each key was merged.
@@ -51,6 +52,9 @@ impl Store {
 
 impl BroadcastHandler for Store {
     async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
+        if let Some(end) = self.hangs_until {
+            tokio::time::sleep_until(end).await;
+        }
         if !self.latency.is_zero() {
             pass(self.latency).await;
         }
@@ -124,6 +128,66 @@ fn a_slow_store_gets_each_broadcast_of_a_burst_once() {
             Ok(())
         });
     }
+}
+
+/// The fast store lets the sender go on, so the burst leaves the caches before the slow one has it.
+#[test]
+fn a_slow_store_beside_a_fast_one_is_told_of_the_end_of_a_burst() {
+    const COUNT: usize = 600;
+    for max_missing in [40, 8_192] {
+        sweep().run(async |simulation: Simulation| -> Outcome {
+            let mut config = config(16);
+            config.broadcast.cache.age = 10 * SECOND;
+            config.broadcast.max_missing = max_missing;
+            let cluster = cluster_with(&simulation, 3, config).await?;
+            let slow = Store::slow(100 * MILLISECOND);
+            let _fast = cluster.node(1).keep_broadcasts(HANDLER, Store::default())?;
+            let _slow = cluster.node(2).keep_broadcasts(HANDLER, slow.clone())?;
+            write(cluster.node(0), COUNT, MILLISECOND).await?;
+            pass(2 * MINUTE).await;
+            let missed = missed(cluster.node(2));
+            assert!(slow.len() + missed >= COUNT, "{} merged, {missed} reported", slow.len());
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_store_that_recovers_from_a_long_hang_slows_the_sender_down_again() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let mut config = config(256);
+        config.broadcast.cache.age = 10 * SECOND;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let hangs_until = Some(Instant::now() + MINUTE);
+        let store = Store { hangs_until, ..Store::slow(100 * MILLISECOND) };
+        let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+        let recovery = async {
+            pass(4 * MINUTE).await;
+            let before = missed(cluster.node(1));
+            pass(MINUTE).await;
+            assert!(before > 0 && missed(cluster.node(1)) == before);
+        };
+        tokio::select! {
+            biased;
+            result = write(cluster.node(0), usize::MAX, 50 * MILLISECOND) => result,
+            () = recovery => Ok(()),
+        }
+    });
+}
+
+#[test]
+fn a_merge_that_succeeds_after_its_timeout_is_not_reported() {
+    sweep().run(async |simulation: Simulation| -> Outcome {
+        let mut config = config(1_024);
+        config.broadcast.question_timeout = SECOND;
+        let cluster = cluster_with(&simulation, 2, config).await?;
+        let store = Store::slow(1_500 * MILLISECOND);
+        let _kept = cluster.node(1).keep_broadcasts(HANDLER, store.clone())?;
+        write(cluster.node(0), 50, Duration::ZERO).await?;
+        pass(8 * MINUTE).await;
+        assert_eq!((store.len(), missed(cluster.node(1))), (50, 0));
+        Ok(())
+    });
 }
 
 #[test]

@@ -10,7 +10,7 @@
 //! A store may answer one question after the other, so a long queue does not mean that it has failed. As
 //! with TCP's retransmission timer, only the oldest open question can time out, and its time starts when it
 //! becomes the oldest. If a later question was answered, the older ones were not queued but lost, and their
-//! time counts from their asking.
+//! time counts from their asking. An answer still counts after its timeout.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -32,6 +32,8 @@ const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// A store that takes other messages is asked this often for a message, however long it has waited.
 const MIN_ATTEMPTS: u32 = 8;
+/// How many questions are remembered after their timeout.
+const MAX_OVERDUE: usize = 4_096;
 /// Losses are collected for this long, and reported together.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
@@ -46,6 +48,8 @@ pub(super) struct Backlog {
     waiting: VecDeque<Pending>,
     /// With the time of asking.
     asked: OrderedMap<QuestionId, (Instant, Pending)>,
+    /// The questions that have timed out, with the serial numbers of their messages.
+    overdue: OrderedMap<QuestionId, u64>,
     /// By the time of the retry and the serial number.
     retries: OrderedMap<(Instant, u64), Pending>,
     /// The cost of `waiting` and `asked`.
@@ -69,6 +73,8 @@ struct Pending {
     message: Arc<BroadcastMessage>,
     arrived: Instant,
     failures: u32,
+    /// Whether it is already taken or reported as missed, and only waits for the answer to a question.
+    is_settled: bool,
 }
 
 impl Backlog {
@@ -79,6 +85,7 @@ impl Backlog {
             window,
             waiting: VecDeque::new(),
             asked: OrderedMap::new(),
+            overdue: OrderedMap::new(),
             retries: OrderedMap::new(),
             active_bytes: 0,
             retry_bytes: 0,
@@ -94,6 +101,10 @@ impl Backlog {
         self.waiting.is_empty() && self.asked.is_empty() && self.retries.is_empty()
     }
 
+    pub(super) fn is_busy(&self) -> bool {
+        !self.asked.is_empty()
+    }
+
     /// Adds a message that has arrived. A full backlog first drops messages that have failed, and
     /// then the new one.
     pub(super) fn push(&mut self, cx: &Context<'_>, serial: u64, message: Arc<BroadcastMessage>) {
@@ -101,7 +112,7 @@ impl Backlog {
         if self.is_empty() {
             self.last_progress = cx.now;
         }
-        let pending = Pending { serial, message, arrived: cx.now, failures: 0 };
+        let pending = Pending { serial, message, arrived: cx.now, failures: 0, is_settled: false };
         let is_full = self.active_bytes + pending.bytes() > config.cache.bytes
             && self.waiting.len() + self.asked.len() >= config.max_questions;
         if is_full {
@@ -127,31 +138,68 @@ impl Backlog {
         }
     }
 
-    /// Handles an answer. Returns the serial number of its message, if the question is open here.
+    /// Handles an answer. Returns the serial number of its message, if the question is known here.
     pub(super) fn on_answer(
         &mut self,
         cx: &Context<'_>,
         question: QuestionId,
         merged: Merged,
     ) -> Option<u64> {
-        let (_, pending) = self.asked.remove(&question)?;
-        let serial = pending.serial;
-        self.active_bytes -= pending.bytes();
+        let is_taken = merged != Merged::Failed;
+        let serial = if let Some((_, pending)) = self.asked.remove(&question) {
+            let serial = pending.serial;
+            self.active_bytes -= pending.bytes();
+            if !is_taken {
+                self.retry_later(cx, pending);
+            }
+            serial
+        } else {
+            // A failure has already been counted as a timeout.
+            let serial = self.overdue.remove(&question).filter(|_| is_taken)?;
+            self.cancel_retry(serial);
+            serial
+        };
         self.last_answered = self.last_answered.max(question);
         self.oldest_since = cx.now;
-        match merged {
-            Merged::Failed => self.retry_later(cx, pending),
-            Merged::New | Merged::Stale | Merged::Invalid => self.last_progress = cx.now,
+        if is_taken {
+            self.last_progress = cx.now;
         }
         Some(serial)
+    }
+
+    /// Forgets a message that the store has taken after all. A second question may already be open.
+    fn cancel_retry(&mut self, serial: u64) {
+        self.remove_queued(|pending| pending.serial == serial);
+        let open = self.asked.values_mut().filter(|(_, pending)| pending.serial == serial);
+        open.for_each(|(_, pending)| pending.is_settled = true);
+    }
+
+    /// Removes some of the messages that have no open question, and returns their origins.
+    fn remove_queued(&mut self, is_removed: impl Fn(&Pending) -> bool) -> Vec<Instance> {
+        let mut origins = Vec::new();
+        let mut stays = |pending: &Pending, bytes: &mut usize| {
+            let is_removed = is_removed(pending);
+            if is_removed {
+                *bytes -= pending.bytes();
+                origins.push(pending.message.id.origin);
+            }
+            !is_removed
+        };
+        self.waiting.retain(|pending| stays(pending, &mut self.active_bytes));
+        self.retries.retain(|_, pending| stays(pending, &mut self.retry_bytes));
+        origins
     }
 
     /// Treats the questions whose time has passed as failed. Returns their number.
     pub(super) fn time_out(&mut self, cx: &Context<'_>) -> u64 {
         let mut count = 0;
         while self.deadline(&cx.config.broadcast).is_some_and(|deadline| deadline <= cx.now)
-            && let Some((_, (_, pending))) = self.asked.pop_first()
+            && let Some((question, (_, pending))) = self.asked.pop_first()
         {
+            if self.overdue.len() >= MAX_OVERDUE {
+                self.overdue.pop_first();
+            }
+            self.overdue.insert(question, pending.serial);
             self.active_bytes -= pending.bytes();
             self.oldest_since = cx.now;
             self.retry_later(cx, pending);
@@ -169,6 +217,9 @@ impl Backlog {
     }
 
     fn retry_later(&mut self, cx: &Context<'_>, mut pending: Pending) {
+        if pending.is_settled {
+            return;
+        }
         pending.failures = pending.failures.saturating_add(1);
         if pending.failures >= MIN_ATTEMPTS && pending.is_expired(cx) {
             return self.note_missed(cx.now, pending.message.id.origin);
@@ -199,18 +250,13 @@ impl Backlog {
         if !self.is_failing(cx) {
             return;
         }
-        let mut expired = Vec::new();
-        let mut stays = |pending: &Pending, bytes: &mut usize| {
-            let is_expired = pending.is_expired(cx);
-            if is_expired {
-                *bytes -= pending.bytes();
+        let mut expired = self.remove_queued(|pending| pending.is_expired(cx));
+        // The store still has the open questions in its queue, so they keep their places in the window.
+        for (_, pending) in self.asked.values_mut() {
+            if pending.is_expired(cx) && !mem::replace(&mut pending.is_settled, true) {
                 expired.push(pending.message.id.origin);
             }
-            !is_expired
-        };
-        self.waiting.retain(|pending| stays(pending, &mut self.active_bytes));
-        self.asked.retain(|_, (_, pending)| stays(pending, &mut self.active_bytes));
-        self.retries.retain(|_, pending| stays(pending, &mut self.retry_bytes));
+        }
         expired.into_iter().for_each(|origin| self.note_missed(cx.now, origin));
     }
 

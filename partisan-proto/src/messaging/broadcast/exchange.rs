@@ -74,6 +74,7 @@ impl Engine {
         self.counters.given_up += 1;
         self.exchanges.given_up_until = Some(cx.now + cx.config.broadcast.cache.age);
         self.start_exchanges_later(cx);
+        self.tidy_later(cx);
     }
 
     /// Sets the exchange timer if there are neighbors and something to exchange.
@@ -190,6 +191,9 @@ impl Engine {
             return;
         }
         let Holdings { answer, ranges } = holdings;
+        for range in ranges.iter() {
+            self.expect(cx, MessageId { origin: range.origin, sequence: range.last }, false);
+        }
         for range in ranges {
             self.check_own_number(cx, range.origin, range.last);
             if !self.note_range(cx, from, range) {

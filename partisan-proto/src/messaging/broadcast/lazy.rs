@@ -119,12 +119,24 @@ impl Engine {
         }
     }
 
+    /// Returns whether this node lacks a message that a neighbor has. If so, its loss will be reported,
+    /// even if there is no room to note who has it.
+    pub(super) fn expect(&mut self, cx: &Context<'_>, id: MessageId, is_new: bool) -> bool {
+        let me = cx.me.instance;
+        let is_own = id.origin.node == me.node && id.origin.incarnation >= me.incarnation;
+        let is_missing = !self.seen.contains(id) && !is_own && id.sequence != 0;
+        if is_missing {
+            self.seen.expect(id, is_new, cx.now, cx.config.broadcast.max_origins);
+        }
+        is_missing
+    }
+
     /// Notes that a neighbor has a message that this node lacks. Returns `false` if there was no
     /// room.
     pub(super) fn note(&mut self, cx: &Context<'_>, from: NodeId, news: News) -> bool {
-        let (id, config, me) = (news.id, &cx.config.broadcast, cx.me.instance);
-        let own = id.origin.node == me.node && id.origin.incarnation >= me.incarnation;
-        if self.seen.contains(id) || own || id.sequence == 0 {
+        let id = news.id;
+        let config = &cx.config.broadcast;
+        if !self.expect(cx, id, news.promote) {
             return true;
         }
         let known = self.missing.get_mut(id).is_some();
@@ -276,7 +288,8 @@ impl Engine {
             return false;
         };
         let keeps = self.handlers.get(subject.handler).is_some_and(|handler| handler.keeps());
-        if !keeps || self.questions.is_full(cx) {
+        // The question would wait behind the merges, and the answer only saves a transfer.
+        if !keeps || self.questions.is_full(cx) || self.merges.is_busy(subject.handler) {
             return false;
         }
         let (handler, key) = (subject.handler, subject.key.to_vec().into());

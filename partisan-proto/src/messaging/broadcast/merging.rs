@@ -51,6 +51,11 @@ impl Merges {
         self.backlogs.iter().all(Backlog::is_empty)
     }
 
+    /// Whether a store has a merge to answer.
+    pub(super) fn is_busy(&self, handler: HandlerId) -> bool {
+        self.place(handler).is_some_and(|place| self.backlogs[place].is_busy())
+    }
+
     pub(super) fn next_due(&self, config: &BroadcastConfig) -> Option<Instant> {
         let forward = self.unforwarded.first_key_value().map(|(_, oldest)| oldest.deadline);
         self.backlogs.iter().filter_map(|backlog| backlog.next_due(config)).chain(forward).min()

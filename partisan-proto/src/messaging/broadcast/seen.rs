@@ -35,8 +35,17 @@ struct Losses {
     told: u64,
     /// The highest number at the last check.
     looked: u64,
+    /// The highest number that a neighbor has announced while it was missing.
+    announced: u64,
     /// Messages given up to make room and not reported yet.
     dropped: u64,
+}
+
+impl Origin {
+    /// The highest number that is known to exist.
+    fn newest(&self) -> u64 {
+        self.numbers.last().unwrap_or_default().max(self.losses.announced)
+    }
 }
 
 impl Losses {
@@ -71,7 +80,7 @@ impl Seen {
         }
         let origin = self.0.entry(id.origin).or_default();
         origin.used = now;
-        if origin.numbers.last().is_none() {
+        if origin.newest() == 0 {
             origin.losses.told = id.sequence;
         }
         if origin.numbers.last().is_none_or(|last| last < id.sequence) {
@@ -85,6 +94,21 @@ impl Seen {
             counters.forgotten_gaps += 1;
         }
         new
+    }
+
+    /// Notes that a neighbor has a message, so that it counts as lost unless it arrives. Nothing is
+    /// expected of an origin until one of its messages arrives, or is announced as new.
+    pub(super) fn expect(&mut self, id: MessageId, is_new: bool, now: Instant, max_origins: usize) {
+        if is_new && self.0.len() < max_origins {
+            self.0.entry(id.origin).or_insert_with(|| Origin { used: now, ..Origin::default() });
+        }
+        let Some(origin) = self.0.get_mut(&id.origin) else { return };
+        match origin.newest() {
+            0 if !is_new => return,
+            0 => origin.losses.told = id.sequence.saturating_sub(1),
+            _ => {}
+        }
+        origin.losses.announced = origin.losses.announced.max(id.sequence);
     }
 
     /// Adds the messages that follow `first` in a run, up to the number `last`. `first` is the highest
@@ -106,7 +130,8 @@ impl Seen {
     /// between checks for longer than messages are kept.
     pub(super) fn look_for_losses(&mut self) -> Vec<(Instance, u64)> {
         let lost = |(id, origin): (&Instance, &mut Origin)| {
-            let (losses, newest) = (&mut origin.losses, origin.numbers.last().unwrap_or_default());
+            let newest = origin.newest();
+            let losses = &mut origin.losses;
             let missing = origin.numbers.count_missing(losses.first(), losses.looked);
             let count = core::mem::take(&mut losses.dropped).saturating_add(missing);
             losses.told = losses.told.max(losses.looked);
@@ -119,9 +144,8 @@ impl Seen {
     /// Whether a later check may find losses.
     pub(super) fn may_have_losses(&self) -> bool {
         self.0.values().any(|origin| {
-            let newest = origin.numbers.last().unwrap_or_default();
             origin.losses.dropped > 0
-                || origin.numbers.count_missing(origin.losses.first(), newest) > 0
+                || origin.numbers.count_missing(origin.losses.first(), origin.newest()) > 0
         })
     }
 

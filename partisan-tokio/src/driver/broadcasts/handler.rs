@@ -20,6 +20,7 @@ use partisan_proto::{
 };
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::Instant;
 
 use crate::driver::event_loop::LoopEvent;
 use crate::types::sync::Mutex;
@@ -27,6 +28,9 @@ use crate::types::sync::Mutex;
 /// How many jobs may wait for one store or oracle, besides the open questions of broadcasts: exchanges,
 /// costs, and questions that have timed out. Further ones are not answered.
 const MAX_WAITING: usize = 1024;
+
+/// The least time between two log lines about the failed merges of a store.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An error of a store. It is logged and reported to the protocol.
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
@@ -40,7 +44,7 @@ pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// A slow store gets backpressure, and a late or failing one gets retries. Messages that it still does not
 /// get are reported as [`BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed). A store does not
-/// get the broadcasts of its own node.
+/// get the broadcasts of its own node, except cached ones from before a restart.
 ///
 /// [`BroadcastStore`](crate::messaging::BroadcastStore) is the typed form of this trait.
 pub trait BroadcastHandler: Send + 'static {
@@ -151,7 +155,8 @@ impl Answerers {
         }
         let (sender, jobs) = mpsc::channel(self.max_questions + MAX_WAITING);
         stores.insert(handler, sender);
-        let answering = Answering { name: name.into(), deadline: self.deadline, events };
+        let answering =
+            Answering { name: name.into(), deadline: self.deadline, events, logged_at: None };
         let task = tokio::spawn(serve_store(store, jobs, answering)).abort_handle();
         Some(Registration { answerers: Arc::clone(self), handler: Some(handler), task })
     }
@@ -169,7 +174,7 @@ impl Answerers {
         let (sender, jobs) = mpsc::channel(MAX_WAITING);
         *place = Some(sender);
         let name = "the cost oracle".into();
-        let answering = Answering { name, deadline: self.deadline, events };
+        let answering = Answering { name, deadline: self.deadline, events, logged_at: None };
         let task = tokio::spawn(serve_oracle(oracle, jobs, answering)).abort_handle();
         Some(Registration { answerers: Arc::clone(self), handler: None, task })
     }
@@ -235,6 +240,8 @@ struct Answering {
     name: Arc<str>,
     deadline: Duration,
     events: mpsc::Sender<LoopEvent>,
+    /// When a failed merge was last logged.
+    logged_at: Option<Instant>,
 }
 
 /// Why there is no answer.
@@ -254,6 +261,15 @@ impl fmt::Display for Unanswered {
 }
 
 impl Answering {
+    /// Whether to log a failed merge. Retries would otherwise log each message dozens of times.
+    fn is_log_due(&mut self) -> bool {
+        let is_due = self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if is_due {
+            self.logged_at = Some(Instant::now());
+        }
+        is_due
+    }
+
     async fn answer(&self, id: QuestionId, response: Response) {
         // This fails when the event loop has ended; then no task needs the result.
         let _ = self.events.send(LoopEvent::Answered { id, response }).await;
@@ -300,7 +316,7 @@ async fn serve_oracle(
 async fn serve_store(
     mut store: impl BroadcastHandler,
     mut jobs: mpsc::Receiver<Job>,
-    answering: Answering,
+    mut answering: Answering,
 ) {
     let mut exchanges = JoinSet::new();
     let mut under_way: OrderedMap<ExchangeId, AbortHandle> = OrderedMap::new();
@@ -340,7 +356,7 @@ async fn serve_store(
                 under_way.insert(exchange, task);
             }
             Some(Job::Ask(id, question)) => {
-                if let Some(response) = consult(&mut store, question, &answering).await {
+                if let Some(response) = consult(&mut store, question, &mut answering).await {
                     answering.answer(id, response).await;
                 }
             }
@@ -352,25 +368,25 @@ async fn serve_store(
 async fn consult(
     store: &mut impl BroadcastHandler,
     question: Question,
-    answering: &Answering,
+    answering: &mut Answering,
 ) -> Option<Response> {
     Some(match question {
         Question::Merge(message) => {
             let merge = async {
-                if !store.is_valid(&message) {
-                    return Merged::Invalid;
-                }
-                match store.merge(message).await {
-                    Ok(true) => Merged::New,
-                    Ok(false) => Merged::Stale,
-                    Err(error) => {
-                        tracing::error!(handler = %answering.name, %error, "merge failed");
-                        Merged::Failed
-                    }
-                }
+                if store.is_valid(&message) { Some(store.merge(message).await) } else { None }
             };
-            let merged = answering.guarded("merge", merge).await;
-            Response::Merge(merged.unwrap_or(Merged::Failed))
+            Response::Merge(match answering.guarded("merge", merge).await {
+                Some(Some(Ok(true))) => Merged::New,
+                Some(Some(Ok(false))) => Merged::Stale,
+                Some(Some(Err(error))) => {
+                    if answering.is_log_due() {
+                        tracing::error!(handler = %answering.name, %error, "merge failed");
+                    }
+                    Merged::Failed
+                }
+                Some(None) => Merged::Invalid,
+                None => Merged::Failed,
+            })
         }
         Question::IsStale { id, key, .. } => {
             let stale = async { store.is_stale(id, key).await };
