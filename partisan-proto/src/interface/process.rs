@@ -305,6 +305,8 @@ pub enum ReachNews {
     Lost(NodeId),
     /// That loss suggests that the node has crashed, and is not due to a limit on sessions.
     Unreachable(NodeId),
+    /// This node is a server under the client-server manager. Told with [`ReachNews::NoMesh`].
+    StarServer,
 }
 
 impl ProcessAct {

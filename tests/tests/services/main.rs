@@ -62,6 +62,7 @@ mod servers;
 mod service_faults;
 mod shutdown;
 mod slow_parties;
+mod star;
 mod steps;
 mod stores;
 mod support;

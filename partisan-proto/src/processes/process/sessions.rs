@@ -165,10 +165,12 @@ impl Processes {
         }
         let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
         let do_change = manager.has_partial_view() && *manager != ManagerConfig::Custom;
+        let is_star_server = matches!(manager, ManagerConfig::ClientServer(star) if cx.me.spec.tags().contains(&star.server_tag));
         for (holds, news) in [
             (do_change, ReachNews::NeighborsChange),
             (is_on_demand, ReachNews::OnDemand),
             (!manager.is_full_mesh(), ReachNews::NoMesh),
+            (is_star_server, ReachNews::StarServer),
         ] {
             if holds && self.is_of_library(serial) {
                 cx.act(Action::Signal { process: serial, signal: Signal::Reach(news) });

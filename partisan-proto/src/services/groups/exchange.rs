@@ -71,6 +71,10 @@ pub(super) enum Task {
     AcceptDeath(RecordState),
     /// Stop holding back senders for this node's answer to a probe.
     ProbeTimeout(NodeId),
+    /// Ask a hub again, because its digest has differed.
+    AskDigest(NodeId),
+    /// Believe the deferred death notices that are due.
+    AcceptNotices,
 }
 
 impl GroupServer {
@@ -110,6 +114,8 @@ impl GroupServer {
             Task::ForwardDeathNotice(state) => self.forward_death_notice(cx, state),
             Task::AcceptDeath(state) => self.mark_dead(cx, &state),
             Task::ProbeTimeout(node) => self.probes.on_timeout(node),
+            Task::AskDigest(hub) => self.ask_digest(cx, hub),
+            Task::AcceptNotices => self.accept_notices(cx),
         }
     }
 
@@ -267,7 +273,8 @@ impl GroupServer {
     }
 
     /// Runs one round of anti-entropy: raises the heartbeat, expires silent nodes, and compares
-    /// records with the next neighbor, or with any known server if there is no neighbor.
+    /// records with the next neighbor, or with any known server if there is no neighbor. A
+    /// [hub](super::digests) prefers other hubs.
     fn compare(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
         self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
@@ -275,9 +282,14 @@ impl GroupServer {
         let left = self.records.expire(cx.now(), me);
         self.propagate(cx, left);
         let others = self.records.states().map(|state| state.node).filter(|node| *node != me);
-        let next = next_in_turn(me, self.compared, self.neighbors(cx.now()));
+        let hubs = || self.neighbors(cx.now()).filter(|node| self.is_hub(*node));
+        let hub = self.is_hub(me).then(|| next_in_turn(me, self.compared, hubs())).flatten();
+        let next = hub.or_else(|| next_in_turn(me, self.compared, self.neighbors(cx.now())));
         let Some(next) = next.or_else(|| next_in_turn(me, self.compared, others)) else { return };
         self.compared = Some(next);
+        if self.has_only_hubs(cx) {
+            return self.ask_digest(cx, next);
+        }
         self.compare_with(cx, next);
         // Gossip between neighbors stops at nodes without a server, so live servers behind them would
         // expire.
@@ -312,7 +324,7 @@ impl GroupServer {
 
     /// Sends the compact form of a comparison: the heartbeat and the version of each live record.
     /// Unless `is_answer` is set, the receiver sends its own in return.
-    fn send_heartbeats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
+    pub(super) fn send_heartbeats(&self, cx: &mut ActorContext<'_>, to: NodeId, is_answer: bool) {
         let roster = self.records.roster();
         let numbers = self.records.states().map(|state| (state.beat, state.version)).collect();
         Self::send(cx, to, MemberMessage::Heartbeats { roster, numbers, is_answer }.write());

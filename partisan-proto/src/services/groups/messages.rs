@@ -25,6 +25,7 @@ const OFFERS_PREFIX: &str = "partisan.offers.";
 const VALUES_PREFIX: &str = "partisan.values.";
 const FORWARDER_PREFIX: &str = "partisan.courier.";
 const ROUTER_SUFFIX: &str = ".router";
+const HUB_SUFFIX: &str = ".hub";
 const GOSSIP_SUFFIX: &str = ".all";
 
 /// A message to a group server. Variants are appended, and never change.
@@ -58,6 +59,10 @@ pub(super) enum MemberMessage {
     Challenge(RecordState),
     /// A broadcast that asks the sender's first `responders` ring successors for an invitation.
     Search { state: RecordState, responders: u8 },
+    /// A client's own state. It only reaches servers that announce [`hub_name`].
+    AskDigest(RecordState),
+    /// The answer: the hub's own state, and a hash of all records unless a heartbeat is overdue.
+    Digest { state: RecordState, digest: Option<u64> },
 }
 
 /// The values of one node that were set after `asked.after`, up to the change `last`.
@@ -142,6 +147,11 @@ pub(super) fn gossip_name(node: NodeId) -> Place {
 pub(super) fn is_gossip_name(place: &Place) -> bool {
     let Place::Name(name) = place else { return false };
     name.as_str().starts_with(OFFERS_PREFIX) && name.as_str().ends_with(GOSSIP_SUFFIX)
+}
+
+/// Announces that the node is a server of a star, and answers [`MemberMessage::AskDigest`].
+pub(super) fn hub_name(node: NodeId) -> Place {
+    name(&format!("{OFFERS_PREFIX}{node}{HUB_SUFFIX}"))
 }
 
 /// Announces a router of keyed servers. It has a prefix that released servers already reserve.

@@ -40,7 +40,8 @@
 //! | [`GroupNews::Lost`] | by broadcast | Declares a node dead, up to a given heartbeat. |
 //!
 //! Every ten seconds a server compares its replicas with one neighbor. This anti-entropy repairs
-//! whatever a broadcast has missed. Broadcasts and relays reach nodes without a direct connection,
+//! whatever a broadcast has missed. The clients of a star compare only a hash, so their traffic at rest
+//! does not grow with the cluster. Broadcasts and relays reach nodes without a direct connection,
 //! so the protocol works with every membership manager. A start, a join or a crash costs a few
 //! broadcasts.
 //!
@@ -89,6 +90,7 @@
 
 mod catch_up;
 mod declaration;
+mod digests;
 pub(super) mod directory;
 mod discovery;
 mod exchange;

@@ -366,6 +366,20 @@ impl Records {
         hasher.finish()
     }
 
+    /// Like [`Records::roster`], but it also covers the versions.
+    pub(super) fn digest(&self) -> u64 {
+        let mut hasher = StableHasher::default();
+        hasher.write_u64(self.roster());
+        self.states().for_each(|state| hasher.write_u64(state.version));
+        hasher.finish()
+    }
+
+    /// Treats all live nodes as if their heartbeats had just grown, because another server has seen that.
+    pub(super) fn vouch_for_all(&mut self, now: Instant) {
+        let live = self.by_node.values_mut().filter(|record| !record.is_dead);
+        live.for_each(|record| record.heartbeat_at = now);
+    }
+
     /// The live successors of a node on the ring of node identifiers.
     pub(super) fn successors(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let ring =

@@ -11,13 +11,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::catch_up::CatchUp;
+use super::digests::Digests;
 use super::directory::{Enlisted, read_enlistment};
 use super::discovery::Discovery;
 use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
 use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
 use super::messages::{
-    GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, offers_name,
+    GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, hub_name, offers_name,
 };
 use super::probes::Probes;
 use super::reading::Sizes;
@@ -77,6 +78,7 @@ pub struct GroupServer {
     pub(super) catch_up: Option<CatchUp>,
     pub(super) probes: Probes,
     pub(super) discovery: Discovery,
+    pub(super) digests: Digests,
     pub(super) suspicions: Suspicions,
     /// Whether the membership manager routinely replaces healthy neighbors.
     pub(super) has_neighbor_churn: bool,
@@ -250,6 +252,8 @@ impl GroupServer {
             MemberMessage::Heartbeats { roster, numbers, is_answer } => {
                 self.on_heartbeats(cx, from, is_answer, roster, numbers);
             }
+            MemberMessage::AskDigest(client) => self.on_ask_digest(cx, client),
+            MemberMessage::Digest { state, digest } => self.on_digest(cx, state, digest),
             MemberMessage::Challenge(state) => self.on_challenge(cx, &state),
             MemberMessage::Search { state, responders } => self.on_search(cx, &state, responders),
             MemberMessage::Offer { group, reply_to, payload } => {
@@ -621,6 +625,10 @@ impl GenServer for GroupServer {
                 self.has_neighbor_churn = true
             }
             Info::Signal(Signal::Reach(ReachNews::NoMesh)) => self.is_partial = true,
+            Info::Signal(Signal::Reach(ReachNews::StarServer)) => {
+                let process = cx.me();
+                self.change(cx, Change { place: hub_name(process.node), process, joined: true });
+            }
             Info::Signal(Signal::Reach(ReachNews::Unreachable(node))) => {
                 self.on_unreachable(cx, node)
             }

@@ -109,6 +109,10 @@ impl Suspicion {
 }
 
 impl Suspicions {
+    pub(super) fn contains(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
+    }
+
     pub(super) fn on_heartbeat_sent(&mut self) {
         self.0.values_mut().for_each(|suspicion| suspicion.has_sent_heartbeat = true);
     }
@@ -317,6 +321,9 @@ impl GroupServer {
                 self.schedule(cx, BATCH_DELAY, Task::BroadcastHeartbeat);
             }
         } else if !self.connected.contains_key(&node) || !self.records.can_gossip(node) {
+            if self.defer_notice(cx, lost) {
+                return;
+            }
             self.mark_dead(cx, &lost);
             // This server has a higher heartbeat than the notice. A live node answers the notice with
             // a still higher one.
