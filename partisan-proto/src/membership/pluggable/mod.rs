@@ -246,7 +246,10 @@ impl Pluggable {
         if must_save {
             self.save(cx);
         }
-        cx.set_timer(Timer::News, self.config.news_interval);
+        // A write that has its own timer must not delay the next news.
+        if news || cx.timers.due(Timer::Store).is_none() {
+            cx.set_timer(Timer::News, self.config.news_interval);
+        }
     }
 
     /// Stores the state if it has changed.
