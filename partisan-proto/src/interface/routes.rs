@@ -20,18 +20,18 @@ use core::ops::Index;
 
 use self::gates::Gates;
 use super::held::HeldReceivers;
-use crate::types::compact::Sorted;
 use crate::types::planted::Bug;
+use crate::types::shared_map::SharedMap;
 use crate::types::{
     ChannelId, Channels, CommandError, Compression, ConnectionId, Epoch, HandlerId, Instance,
     NodeId,
 };
 use crate::wire::{Destination, FEATURE_FLOW, FEATURE_LEASES, FEATURE_ORDER, Frame, ReceiverId};
 
-/// The lanes to every peer. Cloning copies one pointer per peer.
+/// The lanes to every peer. Clones share their memory, so they are cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routes {
-    peers: Sorted<NodeId, Route>,
+    peers: SharedMap<NodeId, Route>,
     fallback: bool,
     version: u64,
     /// The nodes that an injected partition separates from this node, in ascending order.
@@ -202,7 +202,7 @@ impl Routes {
     #[must_use]
     pub const fn new(fallback: bool) -> Self {
         Self {
-            peers: Sorted::new(),
+            peers: SharedMap::new(),
             fallback,
             version: 0,
             partitioned: Vec::new(),
@@ -238,6 +238,21 @@ impl Routes {
             Route::Up { routes, is_overlay, .. } => is_overlay.then_some(routes),
             Route::Awaited | Route::Lost => None,
         })
+    }
+
+    /// The nodes whose routes or [waits](Routes::awaits_session) may differ from those in `before`,
+    /// sorted by identifier. For drivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn changed_since(&self, before: &Self) -> Vec<NodeId> {
+        let mut nodes: Vec<_> = self.peers.changed_keys(&before.peers).collect();
+        if let (Some(gates), Some(before)) = (&self.gates, &before.gates) {
+            nodes.extend(gates.nodes.changed_keys(&before.nodes));
+        }
+        nodes.extend(self.partitioned.iter().chain(&before.partitioned));
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
     }
 
     /// The membership connection to a peer, or `None` if the overlay has no session with it.

@@ -23,6 +23,8 @@ pub(crate) mod rtt;
 #[cfg(feature = "cbor")]
 mod self_describing;
 mod serialized;
+#[doc(hidden)]
+pub mod shared_map;
 mod spec;
 mod time;
 mod trace;

@@ -21,7 +21,7 @@ impl Node {
         mut request: Request<T>,
     ) -> Result<Result<T, ServiceError>, RequestError> {
         let is_down = |process| self.is_down(process);
-        let has_peer = || self.driver.published.load().view.routes().peers().next().is_some();
+        let has_peer = || self.driver.published.load().routes.peers().next().is_some();
         // A task that reads or fails in a loop lets the servers run.
         coop::consume_budget().await;
         if request.is_about_groups()

@@ -79,6 +79,6 @@ impl Node {
     /// sends no messages because of it.
     #[must_use]
     pub fn partitions(&self) -> Arc<[(PartitionId, NodeId)]> {
-        Arc::clone(&self.driver.published.load().view.partitions)
+        Arc::clone(&self.driver.published.load().partitions)
     }
 }

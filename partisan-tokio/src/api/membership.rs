@@ -20,13 +20,13 @@ impl Node {
     /// All members, this node included, sorted by name.
     #[must_use]
     pub fn members(&self) -> Arc<[Member]> {
-        Arc::clone(&self.driver.published.load().view.members)
+        Arc::clone(self.driver.published.load().members.by_name())
     }
 
     /// The whole published state: members, connections, routes.
     #[must_use]
     pub fn view(&self) -> View {
-        self.driver.published.load().view.clone()
+        self.driver.published.load().view()
     }
 
     /// The name of a node that this node has met: itself, a member, a former member or a peer.
@@ -52,15 +52,15 @@ impl Node {
     /// Whether there is a session with `node`. Always true for this node itself.
     #[must_use]
     pub fn is_connected(&self, node: impl Into<Recipient>) -> bool {
-        let published = self.driver.published.load();
-        published.view.is_connected(node.into().id())
+        let node = node.into().id();
+        node == self.id() || self.driver.published.load().routes.peer(node).is_some()
     }
 
     /// The nodes with which there is a session, sorted by identifier.
     #[must_use]
     pub fn peers(&self) -> Vec<NodeId> {
         let published = self.driver.published.load();
-        let peers = published.view.routes().peers();
+        let peers = published.routes.peers();
         peers.map(|peer| peer.instance.node).collect()
     }
 
@@ -76,14 +76,14 @@ impl Node {
     /// Every open connection, by peer, channel and lane.
     #[must_use]
     pub fn connections(&self) -> Arc<[ConnectionInfo]> {
-        Arc::clone(&self.driver.published.load().view.connections)
+        self.driver.published.load().connection_list()
     }
 
     /// This node's neighbors in the overlay, sorted by identifier. Broadcasts and relayed messages
     /// travel through them.
     #[must_use]
     pub fn neighbors(&self) -> Arc<[Instance]> {
-        Arc::clone(&self.driver.published.load().view.neighbors)
+        Arc::clone(&self.driver.published.load().neighbors)
     }
 
     /// The views of the membership manager, where it has them: HyParView's active and passive view,
@@ -120,7 +120,7 @@ impl Node {
         let until = async {
             let mut version = self.driver.version.subscribe();
             loop {
-                if condition(&self.driver.published.load().view) {
+                if condition(&self.view()) {
                     return Ok(());
                 }
                 if self.driver.has_stopped() || version.changed().await.is_err() {

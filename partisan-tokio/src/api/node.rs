@@ -101,14 +101,14 @@ impl Node {
     /// advertises.
     #[must_use]
     pub fn spec(&self) -> Arc<NodeSpec> {
-        Arc::clone(&self.driver.published.load().view.spec)
+        Arc::clone(&self.driver.published.load().spec)
     }
 
     /// The node and its current incarnation. A new incarnation begins when the node has left its
     /// cluster or was removed from it.
     #[must_use]
     pub fn instance(&self) -> Instance {
-        self.driver.published.load().view.instance
+        self.driver.published.load().instance
     }
 
     /// The configuration of the protocol.

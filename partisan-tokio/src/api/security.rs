@@ -44,12 +44,8 @@ impl Node {
     #[must_use]
     pub fn is_encrypted(&self, peer: NodeId) -> bool {
         let published = self.driver.published.load();
-        let is_encrypted = |id| published.connections.get(&id).is_none_or(|it| it.is_encrypted());
-        published
-            .view
-            .routes()
-            .session(peer)
-            .is_some_and(|peer| peer.connections().all(is_encrypted))
+        let is_encrypted = |id| published.connections.get(id).is_none_or(|it| it.is_encrypted());
+        published.routes.session(peer).is_some_and(|peer| peer.connections().all(is_encrypted))
     }
 
     /// The state of this node's certificate. `None` if it uses none.

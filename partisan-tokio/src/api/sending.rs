@@ -401,14 +401,14 @@ impl Node {
             Box::pin(self.driver.after_parked_calls(node)).await;
         }
         let published = self.driver.published.load_full();
-        let routes = published.view.routes();
+        let routes = &published.routes;
         if routes.orders_signals(node)
             && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, None, 0)
         {
             lane.queue.turn(Share::Signals, SIGNAL_BYTES).await;
         }
         let membership = routes.session(node).map(|peer| peer.anchor);
-        if let Some(connection) = membership.and_then(|id| published.connections.get(&id)) {
+        if let Some(connection) = membership.and_then(|id| published.connections.get(id)) {
             connection.queue.signal_room().await;
         }
     }

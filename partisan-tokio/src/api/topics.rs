@@ -274,7 +274,7 @@ impl Sending<'_> {
     /// Asks for the session with a node, and returns `true`, if a copy has to wait for it.
     fn request_session(&self, node: &Node, copy: &WaitingCopy<'_>, to: NodeId) -> bool {
         let published = node.driver.published.load();
-        let routes = published.view.routes();
+        let routes = &published.routes;
         if to == node.id() || !routes.awaits_session(to) {
             return false;
         }
@@ -297,7 +297,7 @@ impl Sending<'_> {
         let look = || {
             let idle_since = driver.idle_since(forwarder.node, lane.channel, lane.key);
             let published = driver.published.load();
-            self.server.write().way_of(driver.clock(), &copy, published.view.routes(), idle_since)
+            self.server.write().way_of(driver.clock(), &copy, &published.routes, idle_since)
         };
         let mut way = look();
         while way != CopyWay::PassedOver {

@@ -20,7 +20,7 @@ use super::{Discover, DiscoveryError, Found};
 use crate::driver::Driver;
 use crate::driver::event_loop::LoopRequest;
 use crate::driver::events::{EventStream, NodeEvent};
-use crate::driver::view::View;
+use crate::driver::view::Published;
 use crate::io::TaskKind;
 
 /// Keeps the discovery of nodes running until it is dropped.
@@ -65,7 +65,7 @@ impl Task {
         let driver = Arc::clone(driver);
         // The subscription comes first, so that the policy misses no change of the view.
         let events = driver.subscribe();
-        let policy = Policy::new(&driver.config.manager, &state_of(&driver.published.load().view));
+        let policy = Policy::new(&driver.config.manager, &state_of(&driver.published.load()));
         let id = driver.readiness.lock().begin_discovery();
         Self {
             policy,
@@ -122,7 +122,7 @@ impl Task {
 
     async fn poll(&mut self) {
         let published = self.driver.published.load_full();
-        for step in self.policy.poll(self.driver.clock(), &state_of(&published.view)) {
+        for step in self.policy.poll(self.driver.clock(), &state_of(&published)) {
             match step {
                 Step::LookUp { timeout } => {
                     if let Some(provider) = self.provider.take() {
@@ -168,12 +168,12 @@ impl Drop for Task {
     }
 }
 
-fn state_of(view: &View) -> NodeState<'_> {
+fn state_of(published: &Published) -> NodeState<'_> {
     NodeState {
-        spec: &view.spec,
-        incarnation: view.instance.incarnation,
-        members: &view.members,
-        is_connected: view.routes().peers().next().is_some(),
+        spec: &published.spec,
+        incarnation: published.instance.incarnation,
+        members: published.members.by_name(),
+        is_connected: published.routes.peers().next().is_some(),
     }
 }
 

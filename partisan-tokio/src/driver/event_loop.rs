@@ -166,7 +166,6 @@ pub(crate) struct EventLoop {
     pub(crate) routes_version: u64,
     /// The routes have changed, so connections may have become lanes.
     pub(crate) gates_moved: bool,
-    pub(crate) members_moved: bool,
     /// Senders of broadcasts were given a burst, or told to wait.
     pub(crate) is_paced: bool,
     /// The burst of this turn, until the core has it.
@@ -210,7 +209,6 @@ impl EventLoop {
             store,
             routes_version: 0,
             gates_moved: false,
-            members_moved: true,
             is_paced: false,
             burst: None,
             broadcasts: Vec::new(),
@@ -387,7 +385,6 @@ impl EventLoop {
     /// Performs all actions, and those that follow from performing them.
     pub(crate) fn perform_all(&mut self) {
         loop {
-            self.members_moved |= self.out.actions.iter().any(|action| self.moves_members(action));
             // Routes first: a receiver of an action must find the connections that it refers to.
             self.publish();
             self.perform();

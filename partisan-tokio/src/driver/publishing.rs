@@ -1,65 +1,81 @@
 //! What handles and senders see of the core: its view, and the connections to its peers.
 
-use std::collections::HashMap;
+use std::mem;
 use std::sync::Arc;
 
-use partisan_proto::{Action, ChannelId, ConnectionId, Notification, Routes};
+use partisan_proto::{Action, ChannelId, ConnectionId, NodeId, Notification, Routes};
 
 use super::event_loop::EventLoop;
-use super::view::{Published, View};
+use super::view::{Connections, Members, Published};
 use crate::driver::connections::{PeerLane, Terms};
 
 impl EventLoop {
-    /// Whether an action can mean that the members have changed.
-    pub(super) fn moves_members(&self, action: &Action) -> bool {
+    /// Whether an action can mean that any members have changed, without saying which.
+    fn moves_members(&self, action: &Action) -> bool {
         match action {
             Action::Reply { ticket, .. } => self.tickets.contains_key(ticket),
             Action::Persist(_) => true,
-            Action::Notify(notification) => matches!(
-                notification,
-                Notification::MemberJoined { .. }
-                    | Notification::MemberLeft { .. }
-                    | Notification::MemberForgotten { .. }
-                    | Notification::Removed { .. }
-                    | Notification::JoinEnded { .. }
-                    | Notification::NeighborUp { .. }
-                    | Notification::NeighborDown { .. }
-            ),
+            Action::Notify(notification) => {
+                matches!(
+                    notification,
+                    Notification::Removed { .. } | Notification::JoinEnded { .. }
+                )
+            }
             _ => false,
         }
     }
 
     /// Publishes the changes of the core to handles and senders.
     pub(super) fn publish(&mut self) {
-        let routes = self.core.routes();
-        let routes_moved = routes.version() != self.routes_version;
-        let stale = self.instance != self.core.instance();
-        if !routes_moved && !self.members_moved && !stale {
+        let actions = &self.out.actions;
+        let members_moved = self.instance != self.core.instance()
+            || actions.iter().any(|action| self.moves_members(action));
+        let moved: Vec<NodeId> = actions.iter().filter_map(moved_member).collect();
+        let routes_moved = self.core.routes().version() != self.routes_version;
+        if !routes_moved && !members_moved && moved.is_empty() {
             return;
         }
-        let before = self.driver.published.load();
+        let before = self.driver.published.load_full();
+        let changed = self.core.routes().changed_since(&before.routes);
         self.instance = self.core.instance();
-        self.routes_version = routes.version();
+        self.routes_version = self.core.routes().version();
         self.gates_moved |= routes_moved;
         if routes_moved {
-            if !before.view.partitions.is_empty() || !self.core.partitions().is_empty() {
+            if !before.partitions.is_empty() || !self.core.partitions().is_empty() {
                 self.cut();
             }
-            self.assign();
-            self.send_on_new_lanes(before.view.routes());
+            self.assign(&changed);
+            self.send_on_new_lanes(&before.routes, &changed);
         }
-        let kept = (!self.members_moved && !stale).then(|| Arc::clone(&before.view.members));
-        let view = View::new(&self.core, kept);
-        let lanes =
-            view.routes().sessions().flat_map(|peer| peer.connections().collect::<Vec<_>>());
-        let find = |id| Some((id, Arc::clone(self.connections.get(&id)?)));
-        let connections = lanes.filter_map(find).collect();
-        self.members_moved = false;
-        let published = Published::new(view, connections);
+        let neighbors = || self.core.neighbors().iter().collect();
+        let (members, neighbors) = match (members_moved, moved.is_empty()) {
+            (true, _) => (Members::of(&self.core), neighbors()),
+            (false, false) => (before.members.updated(&self.core, &moved), neighbors()),
+            (false, true) => (Arc::clone(&before.members), Arc::clone(&before.neighbors)),
+        };
+        let connections = self.lanes(&before, &changed);
+        let published = Published::new(&self.core, members, neighbors, connections);
         match routes_moved && self.driver.config.on_demand.enabled {
             true => self.driver.publish_behind_calls(published),
             false => self.driver.publish(published),
         }
+    }
+
+    /// The connections that are lanes now: those of `before`, with the changes of some peers.
+    fn lanes(&self, before: &Published, changed: &[NodeId]) -> Connections {
+        let mut lanes = before.connections.clone();
+        for node in changed {
+            let ids = |routes: &Routes| -> Vec<ConnectionId> {
+                routes.session(*node).iter().flat_map(|peer| peer.connections()).collect()
+            };
+            let open = ids(self.core.routes());
+            let closed = ids(&before.routes).into_iter().filter(|id| !open.contains(id));
+            closed.for_each(|id| lanes.remove(id));
+            for id in open.into_iter().filter(|id| !before.connections.contains(*id)) {
+                self.connections.get(&id).inspect(|it| lanes.insert(id, Arc::clone(it)));
+            }
+        }
+        lanes
     }
 
     /// Tells every connection whether an injected partition separates this node from the peer.
@@ -73,19 +89,18 @@ impl EventLoop {
 
     /// Publishes that no peer is connected, even if the core never reported it.
     pub(super) fn publish_disconnected(&self) {
-        let view = self.driver.published.load().view.alone();
-        self.driver.publish(Published::new(view, HashMap::default()));
+        self.driver.publish(self.driver.published.load().alone());
     }
 
     /// Tells every connection that has become a lane its peer and channel. From now on the core may
     /// send on it.
-    fn assign(&self) {
+    fn assign(&self, changed: &[NodeId]) {
         if self.handshaking.is_empty() {
             return;
         }
         let channels = &self.driver.config.channels;
         let routes = self.core.routes();
-        for peer in routes.sessions() {
+        for peer in changed.iter().filter_map(|node| routes.session(*node)) {
             let (node, max_frame) = (peer.instance.node, peer.max_frame);
             let session = routes.controls_flow(node).then_some(peer.epoch);
             if routes.peer(node).is_none() && self.handshaking.contains(&peer.anchor) {
@@ -105,11 +120,12 @@ impl EventLoop {
     /// Sends what the core has for connections that have just become lanes: signals that were lost with
     /// an earlier lane are repeated there. Processes use a lane as soon as it is published, and their next
     /// messages must not overtake these signals. The same holds for all that has waited for a session on demand.
-    fn send_on_new_lanes(&mut self, before: &Routes) {
+    fn send_on_new_lanes(&mut self, before: &Routes, changed: &[NodeId]) {
         let (routes, mut resumed) = (self.core.routes(), Vec::new());
         if self.driver.config.on_demand.enabled {
             let has_opened = |node| before.awaits_session(node) && !routes.awaits_session(node);
-            let peers = routes.sessions().filter(|peer| has_opened(peer.instance.node));
+            let opened = changed.iter().copied().filter(|node| has_opened(*node));
+            let peers = opened.filter_map(|node| routes.session(node));
             resumed.extend(peers.flat_map(|peer| peer.connections()));
         }
         for connection in resumed.iter().filter_map(|id| self.connections.get(id)) {
@@ -130,12 +146,25 @@ impl EventLoop {
     /// Opens the gate of every connection that has become a lane, so that its messages are
     /// delivered.
     pub(super) fn establish(&mut self) {
-        if !std::mem::take(&mut self.gates_moved) {
+        if !mem::take(&mut self.gates_moved) {
             return;
         }
         self.handshaking.retain(|id| {
             let lane = self.connections.get(id).filter(|connection| connection.lane().is_some());
             lane.inspect(|connection| connection.open()).is_none()
         });
+    }
+}
+
+/// The node that may have become or ceased to be a member or a neighbor, according to an action.
+fn moved_member(action: &Action) -> Option<NodeId> {
+    let Action::Notify(notification) = action else { return None };
+    match notification {
+        Notification::MemberJoined { spec, .. } => Some(spec.id()),
+        Notification::NeighborUp { instance } => Some(instance.node),
+        Notification::MemberLeft { node }
+        | Notification::MemberForgotten { node }
+        | Notification::NeighborDown { node } => Some(*node),
+        _ => None,
     }
 }

@@ -106,7 +106,7 @@ impl Driver {
         payload: Payload<'_>,
     ) -> Result<(), SendBlocked> {
         let Envelope { channel, key, header } = envelope;
-        if published.view.routes().awaits_session(to) {
+        if published.routes.awaits_session(to) {
             return Err(SendBlocked::NoSession);
         }
         let bytes = envelope.frame_bytes(payload.len());
@@ -116,8 +116,8 @@ impl Driver {
             self.enqueue_behind_calls(lane, Outgoing::App { header, payload }, Admit::IfRoom)
                 .map(drop)
         };
-        let mut lane = pick().map_err(|error| published.view.routes().explain(error))?;
-        if published.view.routes().is_held(to, &header.destination) {
+        let mut lane = pick().map_err(|error| published.routes.explain(error))?;
+        if published.routes.is_held(to, &header.destination) {
             return Err(SendBlocked::Held);
         }
         let mut result = enqueue(lane);
@@ -177,7 +177,7 @@ impl Driver {
         let resumed = {
             // The routes are read under this lock, so no resume falls between the two.
             let (mut held, published) = (self.held_senders.lock(), self.published.load());
-            let senders = held.entry(published.view.routes(), to, destination);
+            let senders = held.entry(&published.routes, to, destination);
             senders.map(|senders| Arc::clone(senders).notified_owned())
         };
         if let Some(resumed) = resumed {
@@ -189,7 +189,7 @@ impl Driver {
     pub(super) fn publish(&self, published: Published) {
         let (mut held, published) = (self.held_senders.lock(), Arc::new(published));
         self.published.store(Arc::clone(&published));
-        let resumed = held.take_resumed(published.view.routes());
+        let resumed = held.take_resumed(&published.routes);
         drop(held);
         resumed.into_iter().for_each(|senders| senders.notify_waiters());
         self.version.send_modify(|version| *version += 1);
@@ -229,12 +229,12 @@ impl Published {
     ) -> Result<&Arc<Connection>, CommandError> {
         let (routes, known) = PICKER.get();
         let mut picker = if routes == self.number { known } else { LanePicker::NEW };
-        let load = |lane| self.connections.get(&lane).map_or(usize::MAX, |lane| lane.queue.load());
-        let lane = picker.pick(self.view.routes(), to, channel, key, frame, load)?;
+        let load = |lane| self.connections.get(lane).map_or(usize::MAX, |lane| lane.queue.load());
+        let lane = picker.pick(&self.routes, to, channel, key, frame, load)?;
         if picker != LanePicker::NEW {
             PICKER.set((self.number, picker));
         }
-        self.connections.get(&lane).ok_or(CommandError::LaneDown(to))
+        self.connections.get(lane).ok_or(CommandError::LaneDown(to))
     }
 }
 
@@ -263,8 +263,11 @@ mod tests {
         let (payload, options) = (Bytes::from(vec![0; 100]), SendOptions::default().channel(wide));
         while from.try_send_bytes(to, &payload, &options).is_ok() {}
         let published = from.driver.published.load();
-        let lanes = &published.view.routes().peer(to).unwrap().channels[usize::from(wide.0)];
-        let loads = lanes.iter().flatten().map(|lane| published.connections[lane].queue.load());
+        let lanes = &published.routes.peer(to).unwrap().channels[usize::from(wide.0)];
+        let loads = lanes
+            .iter()
+            .flatten()
+            .map(|lane| published.connections.get(*lane).unwrap().queue.load());
         assert_eq!(loads.filter(|load| *load >= QUEUE - (4 << 10)).count(), 4);
     }
 }

@@ -1,6 +1,5 @@
 //! The state that the event loop, the tasks of connections and all handles of a node share.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::panic::RefUnwindSafe;
@@ -38,7 +37,7 @@ use crate::driver::rpc::Functions;
 use crate::driver::sending::Awaited;
 use crate::driver::services::Services;
 use crate::driver::traffic::Traffic;
-use crate::driver::view::{Published, View};
+use crate::driver::view::Published;
 use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
@@ -217,7 +216,7 @@ impl Driver {
         let (room, bytes) = (Arc::clone(&loop_room), limits.loop_bytes);
         let Instance { node, incarnation: birth } = core.instance();
         let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());
-        let published = Published::new(View::new(core, None), HashMap::default());
+        let published = Published::first(core);
         let driver = Self {
             published: ArcSwap::from_pointee(published),
             version: watch::Sender::new(0),
@@ -296,8 +295,7 @@ impl Driver {
     pub(crate) fn name_of(&self, node: NodeId) -> Option<NodeName> {
         self.names.find(node).or_else(|| {
             let published = self.published.load();
-            let found = published.view.members.iter().find(|member| member.spec.id() == node);
-            found.map(|member| member.spec.name().clone())
+            published.members.get(node).map(|member| member.spec.name().clone())
         })
     }
 

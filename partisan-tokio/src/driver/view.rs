@@ -1,14 +1,16 @@
 //! What the event loop publishes for the other tasks: the view of the node, and its connections.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use partisan_proto::interface::PeerRoutes;
+use partisan_proto::types::shared_map::SharedMap;
 use partisan_proto::wire::PartitionId;
-use partisan_proto::{ConnectionId, ConnectionInfo, Instance, Member, NodeId, NodeSpec, Routes};
+use partisan_proto::{
+    ChannelId, ConnectionId, ConnectionInfo, Instance, Member, NodeId, NodeSpec, Routes,
+};
 
 use super::connections::Connection;
-use crate::types::id_hasher::BuildIdHasher;
 
 /// The state of a node at one moment.
 #[derive(Clone, Debug)]
@@ -30,29 +32,6 @@ pub struct View {
 }
 
 impl View {
-    pub(crate) fn new(node: &partisan_proto::Node, members: Option<Arc<[Member]>>) -> Self {
-        Self {
-            instance: node.instance(),
-            spec: Arc::clone(node.spec()),
-            members: members.unwrap_or_else(|| node.members().into()),
-            connections: node.connections().into(),
-            neighbors: node.neighbors().iter().collect(),
-            partitions: node.partitions().into(),
-            routes: node.routes().clone(),
-        }
-    }
-
-    /// The same view for a node that has no connections.
-    pub(crate) fn alone(&self) -> Self {
-        Self {
-            connections: Arc::default(),
-            neighbors: Arc::default(),
-            partitions: Arc::default(),
-            routes: Routes::default(),
-            ..self.clone()
-        }
-    }
-
     /// The connected peers, and the connections to each.
     #[must_use]
     pub const fn routes(&self) -> &Routes {
@@ -78,21 +57,134 @@ impl View {
     }
 }
 
-/// A view, and the connections that its routes refer to.
+/// What the event loop publishes at each change. That costs little even with many peers: the maps share
+/// their memory with those published before, and the lists of a [`View`] are built on request.
 #[derive(Debug)]
 pub(crate) struct Published {
-    pub(crate) view: View,
+    pub(crate) instance: Instance,
+    pub(crate) spec: Arc<NodeSpec>,
+    pub(crate) members: Arc<Members>,
+    pub(crate) neighbors: Arc<[Instance]>,
+    pub(crate) partitions: Arc<[(PartitionId, NodeId)]>,
+    pub(crate) routes: Routes,
+    /// The connections that the routes refer to.
     pub(crate) connections: Connections,
-    /// No two views of this program have the same number.
+    connection_list: OnceLock<Arc<[ConnectionInfo]>>,
+    /// No two in this program have the same number.
     pub(super) number: u64,
 }
 
 /// The connections that are lanes, by their identifiers.
-pub(crate) type Connections = HashMap<ConnectionId, Arc<Connection>, BuildIdHasher>;
+pub(crate) type Connections = SharedMap<ConnectionId, Arc<Connection>>;
+
+/// The members at one moment.
+#[derive(Debug)]
+pub(crate) struct Members {
+    by_id: SharedMap<NodeId, Member>,
+    by_name: OnceLock<Arc<[Member]>>,
+}
 
 impl Published {
-    pub(super) fn new(view: View, connections: Connections) -> Self {
-        static PUBLISHED: AtomicU64 = AtomicU64::new(0);
-        Self { view, connections, number: PUBLISHED.fetch_add(1, Ordering::Relaxed) }
+    pub(super) fn new(
+        core: &partisan_proto::Node,
+        members: Arc<Members>,
+        neighbors: Arc<[Instance]>,
+        connections: Connections,
+    ) -> Self {
+        Self {
+            instance: core.instance(),
+            spec: Arc::clone(core.spec()),
+            members,
+            neighbors,
+            partitions: core.partitions().into(),
+            routes: core.routes().clone(),
+            connections,
+            connection_list: OnceLock::new(),
+            number: next_number(),
+        }
     }
+
+    /// The state of a node that has just started.
+    pub(super) fn first(core: &partisan_proto::Node) -> Self {
+        Self::new(core, Members::of(core), Arc::default(), Connections::new())
+    }
+
+    /// The same state for a node that has no connections.
+    pub(super) fn alone(&self) -> Self {
+        Self {
+            instance: self.instance,
+            spec: Arc::clone(&self.spec),
+            members: Arc::clone(&self.members),
+            neighbors: Arc::default(),
+            partitions: Arc::default(),
+            routes: Routes::default(),
+            connections: Connections::new(),
+            connection_list: OnceLock::new(),
+            number: next_number(),
+        }
+    }
+
+    pub(crate) fn view(&self) -> View {
+        View {
+            instance: self.instance,
+            spec: Arc::clone(&self.spec),
+            members: Arc::clone(self.members.by_name()),
+            connections: self.connection_list(),
+            neighbors: Arc::clone(&self.neighbors),
+            partitions: Arc::clone(&self.partitions),
+            routes: self.routes.clone(),
+        }
+    }
+
+    /// Every open connection, by peer, channel and lane.
+    pub(crate) fn connection_list(&self) -> Arc<[ConnectionInfo]> {
+        let list = || self.routes.sessions().flat_map(|peer| lanes_of(peer)).collect();
+        Arc::clone(self.connection_list.get_or_init(list))
+    }
+}
+
+impl Members {
+    pub(super) fn of(core: &partisan_proto::Node) -> Arc<Self> {
+        let members: Arc<[Member]> = core.members().into();
+        let by_id = members.iter().map(|member| (member.spec.id(), member.clone())).collect();
+        Arc::new(Self { by_id, by_name: members.into() })
+    }
+
+    /// These members, with what the core now says of some nodes.
+    pub(super) fn updated(&self, core: &partisan_proto::Node, nodes: &[NodeId]) -> Arc<Self> {
+        let mut by_id = self.by_id.clone();
+        for node in nodes {
+            match core.member(*node) {
+                Some(member) => by_id.insert(*node, member),
+                None => by_id.remove(*node),
+            }
+        }
+        Arc::new(Self { by_id, by_name: OnceLock::new() })
+    }
+
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Member> {
+        self.by_id.get(node)
+    }
+
+    pub(crate) fn by_name(&self) -> &Arc<[Member]> {
+        self.by_name.get_or_init(|| {
+            let mut members: Vec<_> = self.by_id.values().cloned().collect();
+            members.sort_unstable_by(|one, other| one.spec.name().cmp(other.spec.name()));
+            members.into()
+        })
+    }
+}
+
+fn lanes_of(routes: &PeerRoutes) -> impl Iterator<Item = ConnectionInfo> {
+    let peer = routes.instance.node;
+    routes.channels.iter().zip((0..).map(ChannelId)).flat_map(move |(lanes, channel)| {
+        lanes.iter().zip(0..=u8::MAX).filter_map(move |(connection, lane)| {
+            Some(ConnectionInfo { connection: (*connection)?, peer, channel, lane })
+        })
+    })
+}
+
+fn next_number() -> u64 {
+    static PUBLISHED: AtomicU64 = AtomicU64::new(0);
+    PUBLISHED.fetch_add(1, Ordering::Relaxed)
 }

@@ -211,6 +211,17 @@ fn a_star_recovers_from_each_operation_and_ends_balanced() {
     }
 }
 
+/// The nightly tier has the default limit of 10,000 members.
+#[test]
+#[ignore = "long tier"]
+fn a_large_star_is_back_a_minute_after_an_outage() {
+    let clients = tier::pick_with_nightly(60, 997, 9_997);
+    let mut star = Star::new(1, clients, OnDemandConfig::default());
+    star.perform(Operation::Outage).unwrap();
+    star.perform(Operation::MassDisconnection).unwrap();
+    assert_eq!(star.world.violations(), []);
+}
+
 #[test]
 fn clients_return_to_servers_after_a_rolling_restart() {
     let mut star = Star::new(1, 24, OnDemandConfig::enabled());

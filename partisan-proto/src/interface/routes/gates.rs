@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::{PeerRoutes, Route, Routes};
-use crate::types::compact::Sorted;
+use crate::types::shared_map::SharedMap;
 use crate::types::{CommandError, ConnectionId, NodeId, ReachError};
 use crate::wire::FEATURE_ON_DEMAND;
 
@@ -13,7 +13,7 @@ use crate::wire::FEATURE_ON_DEMAND;
 pub(super) struct Gates {
     /// In a full mesh, a member without a session is down.
     is_full_mesh: bool,
-    nodes: Sorted<NodeId, Gate>,
+    pub(super) nodes: SharedMap<NodeId, Gate>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Routes {
     }
 
     pub(crate) fn enable_on_demand(&mut self, is_full_mesh: bool) {
-        self.gates = Some(Box::new(Gates { is_full_mesh, nodes: Sorted::new() }));
+        self.gates = Some(Box::new(Gates { is_full_mesh, nodes: SharedMap::new() }));
     }
 
     /// As [`Routes::membership_connection`], for sessions of both kinds.
@@ -109,7 +109,7 @@ impl Routes {
         self.version += 1;
         match gate {
             Some(gate) => gates.nodes.insert(node, gate),
-            None => _ = gates.nodes.remove(node),
+            None => gates.nodes.remove(node),
         }
     }
 

@@ -219,7 +219,7 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
 
 /// Whether a message that found no room waits for its receiver.
 fn is_held(node: &Node, to: NodeId, destination: &Destination) -> bool {
-    to == node.id || node.driver.published.load().view.routes().is_held(to, destination)
+    to == node.id || node.driver.published.load().routes.is_held(to, destination)
 }
 
 #[inline]

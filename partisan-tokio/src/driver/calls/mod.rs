@@ -97,7 +97,7 @@ impl Driver {
 
     /// Sends or fails the calls that wait for a node, or asks for its session. The caller holds `resuming`.
     fn resume_calls(self: &Arc<Self>, published: &Published, node: NodeId) {
-        if published.view.routes().awaits_session(node) {
+        if published.routes.awaits_session(node) {
             return self.want_session(node);
         }
         let mut calls = Calls(Port::new(self).with(published));

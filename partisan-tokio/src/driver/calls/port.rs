@@ -161,14 +161,13 @@ impl CallDriver for Port<'_> {
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError> {
         self.published(|it| match it.lane(to, lane.channel, lane.key, bytes) {
             Ok(lane) => Ok(lane.id),
-            Err(error) => Err(it.view.routes().explain(error)),
+            Err(error) => Err(it.routes.explain(error)),
         })
     }
 
     #[inline]
     fn awaits_session(&self, peer: NodeId) -> bool {
-        self.driver.config.on_demand.enabled
-            && self.published(|it| it.view.routes().awaits_session(peer))
+        self.driver.config.on_demand.enabled && self.published(|it| it.routes.awaits_session(peer))
     }
 
     fn on_parked(&mut self, peer: NodeId) {
@@ -178,11 +177,11 @@ impl CallDriver for Port<'_> {
     }
 
     fn reads_timeouts(&self, peer: NodeId) -> bool {
-        self.published(|it| it.view.routes().reads_timeouts(peer))
+        self.published(|it| it.routes.reads_timeouts(peer))
     }
 
     fn reads_traces(&self, peer: NodeId) -> bool {
-        self.published(|it| it.view.routes().reads_traces(peer))
+        self.published(|it| it.routes.reads_traces(peer))
     }
 
     #[inline]
@@ -194,7 +193,7 @@ impl CallDriver for Port<'_> {
         let closed = || CommandError::NoSuchConnection(route.connection);
         let loaded = self.driver.published.load();
         let published = self.routes.unwrap_or(&loaded);
-        let connection = published.connections.get(&route.connection).ok_or_else(closed)?;
+        let connection = published.connections.get(route.connection).ok_or_else(closed)?;
         let (bytes, most) = (frame.payload_frame_len(), connection.max_frame());
         if connection.is_cut() {
             return Err(CommandError::Partitioned(route.peer));
@@ -222,7 +221,7 @@ impl CallDriver for Port<'_> {
         if !blocked.contains(&route) {
             blocked.push(route);
             self.published(|it| {
-                let connection = it.connections.get(&route.connection);
+                let connection = it.connections.get(route.connection);
                 connection.into_iter().for_each(|it| it.queue.set_calls_waiting(true));
             });
         }
