@@ -268,9 +268,9 @@ impl Account {
         }
         let host = cx.me().node;
         self.service.state().count_query(host, 1);
-        pools[store].query(shape.stores[store].latency(number).min(max)).await;
+        let has_run = pools[store].query(shape.stores[store].latency(number).min(max)).await;
         self.service.state().count_query(host, -1);
-        true
+        has_run
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::support::{ms, pass};
 
@@ -19,6 +20,8 @@ pub(super) struct Store {
     /// The median time for which a query holds its connection.
     pub(super) query: Duration,
     pub(super) spread: Spread,
+    /// How long a query waits for a connection before it fails.
+    pub(super) max_wait: Option<Duration>,
     /// Its share of the keys, relative to the weights of the other stores.
     pub(super) weight: u64,
 }
@@ -35,12 +38,19 @@ pub(super) enum Spread {
 /// The connections of a running store.
 pub(super) struct Pool {
     pub(super) connections: Semaphore,
+    max_wait: Option<Duration>,
     busy_millis: AtomicU64,
 }
 
 impl Store {
     pub(super) const fn pooled(connections: u64, query: Duration) -> Self {
-        Self { connections, query, spread: Spread::Uniform(Duration::ZERO), weight: 1 }
+        Self {
+            connections,
+            query,
+            spread: Spread::Uniform(Duration::ZERO),
+            max_wait: None,
+            weight: 1,
+        }
     }
 
     pub(super) const fn unlimited(query: Duration) -> Self {
@@ -76,14 +86,21 @@ impl Store {
 impl Pool {
     pub(super) fn new(store: &Store) -> Self {
         let connections = Semaphore::new(store.connections as usize);
-        Self { connections, busy_millis: AtomicU64::new(0) }
+        Self { connections, max_wait: store.max_wait, busy_millis: AtomicU64::new(0) }
     }
 
-    /// Waits for a connection, and holds it for `latency`.
-    pub(super) async fn query(&self, latency: Duration) {
-        let _connection = self.connections.acquire().await;
-        self.busy_millis.fetch_add(latency.as_millis() as u64, Relaxed);
-        pass(latency).await;
+    /// Waits for a connection, and holds it for `latency`. Returns whether it has got one.
+    pub(super) async fn query(&self, latency: Duration) -> bool {
+        let acquire = self.connections.acquire();
+        let connection = match self.max_wait {
+            Some(max_wait) => timeout(max_wait, acquire).await.ok(),
+            None => Some(acquire.await),
+        };
+        if connection.is_some() {
+            self.busy_millis.fetch_add(latency.as_millis() as u64, Relaxed);
+            pass(latency).await;
+        }
+        connection.is_some()
     }
 
     /// The time for which all connections together have been in use.

@@ -8,7 +8,8 @@
 //!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
 //!   count toward the limit.
 //! - **Queueing:** their latency drifts, as the length of a queue does. In an outage, jobs all hang
-//!   until some fixed timeout.
+//!   until some fixed timeout. A queue may end at such a timeout too, but it has grown up to there, so
+//!   the last successes took almost as long.
 //!
 //! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
 //! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
@@ -23,8 +24,8 @@ use crate::types::{Duration, Instant};
 const MIN_MISSES: u32 = 8;
 /// For the same reason, the misses must go on for this long.
 const MIN_OUTAGE: Duration = Duration::from_millis(250);
-/// After this long, even misses of equal latency count. A queue in which every start reaches its
-/// timeout has them too, and retries would keep it full for ever.
+/// After this long, all misses count. An outage may have left a queue behind, which retries would keep
+/// full for ever.
 const MAX_OUTAGE: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Default)]
@@ -32,6 +33,8 @@ pub(super) struct AutomaticLimit {
     /// The jobs in flight that have not been overtaken, oldest first.
     counted: OrderedSet<(Instant, u64)>,
     admitted_at: Instant,
+    /// The latencies of the last successes.
+    successes: [Duration; MIN_MISSES as usize],
     misses: Option<Misses>,
     limit: Option<Limit>,
 }
@@ -144,6 +147,8 @@ impl AutomaticLimit {
 
     fn on_success(&mut self, now: Instant, job: &Job) {
         self.misses = None;
+        self.successes.rotate_left(1);
+        self.successes[MIN_MISSES as usize - 1] = now.since(job.began);
         // The connections of one pool finish slightly out of order, so overtaking needs a margin.
         let margin = now.since(job.began) / 4;
         let before = self.counted.len();
@@ -175,7 +180,8 @@ impl AutomaticLimit {
         // A job that outlasts any caller may just be sick, and slow healthy jobs cannot overtake it.
         let may_be_sick = latency >= declared;
         let is_repeat = may_be_sick && latency.abs_diff(misses.latency) < latency / 256;
-        if is_repeat && outage < MAX_OUTAGE && self.limit.is_none() {
+        let has_grown = self.successes.iter().all(|it| *it >= latency - latency / 10);
+        if is_repeat && !has_grown && outage < MAX_OUTAGE && self.limit.is_none() {
             return;
         }
         misses.count = misses.count.saturating_add(1);

@@ -41,13 +41,28 @@ fn a_cold_start_begins_only_the_starts_that_a_caller_waits_for() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_queue_in_which_all_starts_are_killed_is_limited_after_two_minutes() {
+fn a_queue_in_which_all_starts_are_killed_is_no_outage() {
     run(&Shape::new(0, Store::pooled(1, ms(100))), async |service| {
         let new_key = |random| (random, Request::Read);
-        let calls = PATIENT.offer(service, 30, new_key, pass(5 * MINUTE)).await;
-        let goodput = calls.goodput(240..300);
+        let calls = PATIENT.offer(service, 30, new_key, pass(3 * MINUTE)).await;
+        let goodput = calls.goodput(120..180);
         demand(goodput >= 7.0, format!("{goodput} of 10 a second"))
     });
+}
+
+#[test]
+#[ignore = "long tier"]
+fn a_queue_that_ends_at_the_timeout_of_its_pool_is_no_outage() {
+    for max_wait in [5_000, 5_100] {
+        let store = Store { max_wait: Some(ms(max_wait)), ..Store::pooled(2, ms(20)) };
+        run(&Shape::new(6_000, store), async |service| {
+            deposit(service).await?;
+            let next = Cell::new(0);
+            let query = |random| (next.replace(next.get() + 1) % 6_000, Request::Query(random));
+            let goodput = CALLERS.offer(service, 300, query, pass(MINUTE)).await.goodput(30..60);
+            demand(goodput >= 70.0, format!("{goodput} of 100 a second"))
+        });
+    }
 }
 
 /// A query takes a tenth of the time that callers wait, and many finish out of order.
