@@ -305,8 +305,9 @@ pub enum ReachNews {
     Lost(NodeId),
     /// That loss suggests that the node has crashed, and is not due to a limit on sessions.
     Unreachable(NodeId),
-    /// This node is a server under the client-server manager. Told with [`ReachNews::NoMesh`].
-    StarServer,
+    /// That node is a server under the client-server manager. A server is told of itself with
+    /// [`ReachNews::NoMesh`], and of each other one that connects.
+    StarServer(NodeId),
 }
 
 impl ProcessAct {

@@ -56,6 +56,9 @@ impl Processes {
     }
 
     fn node_up(&mut self, cx: &mut Context<'_>, instance: Instance, spec: &Arc<NodeSpec>) {
+        if is_fellow_server(cx, spec) {
+            self.tell_services(cx, ReachNews::StarServer(instance.node));
+        }
         for process in self.subscriptions.up(instance, spec) {
             let signal = Signal::NodeUp { instance, spec: spec.clone() };
             cx.act(Action::Signal { process, signal });
@@ -165,12 +168,11 @@ impl Processes {
         }
         let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
         let do_change = manager.has_partial_view() && *manager != ManagerConfig::Custom;
-        let is_star_server = matches!(manager, ManagerConfig::ClientServer(star) if cx.me.spec.tags().contains(&star.server_tag));
         for (holds, news) in [
             (do_change, ReachNews::NeighborsChange),
             (is_on_demand, ReachNews::OnDemand),
             (!manager.is_full_mesh(), ReachNews::NoMesh),
-            (is_star_server, ReachNews::StarServer),
+            (is_star_server(cx, &cx.me.spec), ReachNews::StarServer(cx.me.instance.node)),
         ] {
             if holds && self.is_of_library(serial) {
                 cx.act(Action::Signal { process: serial, signal: Signal::Reach(news) });
@@ -179,6 +181,10 @@ impl Processes {
         let peers: Vec<Instance> = cx.routes.peers().map(|routes| routes.instance).collect();
         for instance in peers {
             let Some(spec) = transport.spec(instance.node) else { continue };
+            if is_fellow_server(cx, &spec) && self.is_of_library(serial) {
+                let signal = Signal::Reach(ReachNews::StarServer(instance.node));
+                cx.act(Action::Signal { process: serial, signal });
+            }
             let about = is_about(filter.tag.as_ref(), &spec);
             if about && self.subscriptions.know(serial, instance) && filter.present {
                 let signal = Signal::NodeUp { instance, spec };
@@ -186,4 +192,13 @@ impl Processes {
             }
         }
     }
+}
+
+fn is_star_server(cx: &Context<'_>, spec: &NodeSpec) -> bool {
+    let ManagerConfig::ClientServer(star) = &cx.config.manager else { return false };
+    spec.tags().contains(&star.server_tag)
+}
+
+fn is_fellow_server(cx: &Context<'_>, spec: &NodeSpec) -> bool {
+    is_star_server(cx, &cx.me.spec) && is_star_server(cx, spec)
 }

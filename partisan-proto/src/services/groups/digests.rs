@@ -5,7 +5,8 @@
 //! sends only its own, and gets a *digest*: a hash of the versions of all live records. If that equals its
 //! own, the hub has vouched for all of them. Otherwise the client compares in full with all its hubs.
 //!
-//! - Hubs compare in full with each other, since clients carry no heartbeats from one to the other.
+//! - A hub compares in full with the other servers of the star, whatever their release, because clients
+//!   carry no heartbeats from one to the other.
 //! - A hub gives no digest while any heartbeat is overdue. If the hubs cannot reach each other, their
 //!   common clients thus carry the heartbeats after all.
 //! - A client with any other neighbor, such as a server before 0.1.5, always compares in full.
@@ -17,9 +18,10 @@ use alloc::vec::Vec;
 
 use super::exchange::Task;
 use super::messages::{MemberMessage, hub_name};
+use super::records::Change;
 use super::{GroupServer, RecordPart, RecordState};
 use crate::processes::ActorContext;
-use crate::types::ordered::OrderedMap;
+use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, NodeId};
 
 /// How long a client waits before it asks again for a digest that differed, because a broadcast may have
@@ -28,9 +30,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a client waits for a heartbeat that refutes a death notice.
 const NOTICE_DELAY: Duration = Duration::from_millis(500);
 
-/// The state of a client.
+/// The state of a hub or a client.
 #[derive(Debug, Default)]
 pub(super) struct Digests {
+    /// On a hub: the other servers of the star that are connected.
+    pub(super) servers: OrderedSet<NodeId>,
     /// Whether a hub has ever vouched for the records, so that their heartbeats may be old.
     has_old_heartbeats: bool,
     is_retrying: bool,
@@ -39,7 +43,17 @@ pub(super) struct Digests {
 }
 
 impl GroupServer {
-    pub(super) fn is_hub(&self, node: NodeId) -> bool {
+    /// Learns that this node or a neighbor is a server of a star.
+    pub(super) fn on_star_server(&mut self, cx: &mut ActorContext<'_>, node: NodeId) {
+        let process = cx.me();
+        if node == process.node {
+            self.change(cx, Change { place: hub_name(node), process, joined: true });
+        } else {
+            self.digests.servers.insert(node);
+        }
+    }
+
+    fn is_hub(&self, node: NodeId) -> bool {
         self.is_partial && self.records.announced(node, &hub_name(node)).is_some()
     }
 

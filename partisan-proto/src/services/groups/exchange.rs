@@ -274,7 +274,7 @@ impl GroupServer {
 
     /// Runs one round of anti-entropy: raises the heartbeat, expires silent nodes, and compares
     /// records with the next neighbor, or with any known server if there is no neighbor. A
-    /// [hub](super::digests) prefers other hubs.
+    /// [hub](super::digests) prefers the other servers of its star.
     fn compare(&mut self, cx: &mut ActorContext<'_>) {
         let me = cx.me().node;
         self.schedule(cx, COMPARE_INTERVAL, Task::Compare);
@@ -282,9 +282,9 @@ impl GroupServer {
         let left = self.records.expire(cx.now(), me);
         self.propagate(cx, left);
         let others = self.records.states().map(|state| state.node).filter(|node| *node != me);
-        let hubs = || self.neighbors(cx.now()).filter(|node| self.is_hub(*node));
-        let hub = self.is_hub(me).then(|| next_in_turn(me, self.compared, hubs())).flatten();
-        let next = hub.or_else(|| next_in_turn(me, self.compared, self.neighbors(cx.now())));
+        let servers = self.neighbors(cx.now()).filter(|node| self.digests.servers.contains(node));
+        let next = next_in_turn(me, self.compared, servers)
+            .or_else(|| next_in_turn(me, self.compared, self.neighbors(cx.now())));
         let Some(next) = next.or_else(|| next_in_turn(me, self.compared, others)) else { return };
         self.compared = Some(next);
         if self.has_only_hubs(cx) {

@@ -18,7 +18,7 @@ use super::exchange::{BATCH_DELAY, COMPARE_INTERVAL, Task};
 use super::first_reads::{FirstReads, Read};
 use super::followers::Followers;
 use super::messages::{
-    GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, hub_name, offers_name,
+    GroupDigest, MemberMessage, NodeValues, forwarder_name, gossip_name, offers_name,
 };
 use super::probes::Probes;
 use super::reading::Sizes;
@@ -386,7 +386,7 @@ impl GroupServer {
     }
 
     /// Records a local join or leave, and schedules its broadcast.
-    fn change(&mut self, cx: &mut ActorContext<'_>, change: Change) {
+    pub(super) fn change(&mut self, cx: &mut ActorContext<'_>, change: Change) {
         if self.records.change(cx.now(), &change) {
             self.propagate(cx, vec![change]);
             self.schedule(cx, BATCH_DELAY, Task::BroadcastChanges);
@@ -625,9 +625,8 @@ impl GenServer for GroupServer {
                 self.has_neighbor_churn = true
             }
             Info::Signal(Signal::Reach(ReachNews::NoMesh)) => self.is_partial = true,
-            Info::Signal(Signal::Reach(ReachNews::StarServer)) => {
-                let process = cx.me();
-                self.change(cx, Change { place: hub_name(process.node), process, joined: true });
+            Info::Signal(Signal::Reach(ReachNews::StarServer(node))) => {
+                self.on_star_server(cx, node)
             }
             Info::Signal(Signal::Reach(ReachNews::Unreachable(node))) => {
                 self.on_unreachable(cx, node)

@@ -128,6 +128,7 @@ impl GroupServer {
         reason: CloseReason,
     ) {
         let settles_at = self.connected.remove(&node);
+        self.digests.servers.remove(&node);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.forget(cx, node);
         }

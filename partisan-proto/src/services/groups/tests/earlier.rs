@@ -114,3 +114,21 @@ fn a_former_peer_gets_a_sign_of_life_also_after_an_orderly_end() {
     assert_eq!(sent(&mut server, SECOND / 10).1, [life]);
     assert_eq!(sent(&mut server, 4 * SECOND).1, Vec::<Bytes>::new(), "it is not given up");
 }
+
+/// The clients of the old server may be connected to no hub, so its heartbeats must come from itself.
+#[test]
+fn a_hub_compares_with_an_old_server_in_every_round() {
+    let (mut server, _) = greeted(5, false);
+    for node in [server.me().node, OLD] {
+        server.signal(Signal::Reach(crate::interface::ReachNews::StarServer(node)));
+    }
+    for client in 10..30 {
+        connect(&mut server, client);
+        let record = records(client).since(NodeId::from_u64(client), 0).unwrap();
+        server.message(GroupNews::Record(record).write());
+    }
+    sent(&mut server, 10 * SECOND);
+    for _ in 0..3 {
+        assert_eq!(sent(&mut server, 10 * SECOND).0.len(), 1);
+    }
+}
