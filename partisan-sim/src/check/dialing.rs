@@ -26,12 +26,12 @@ pub struct Dialing {
 impl Checker for Dialing {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         let hosts = world.hosts();
+        if hosts.len() > LARGE {
+            return;
+        }
         // A dial that opens a session on demand has not been in vain.
         let sessions = hosts[step.node].node().into_iter().flat_map(|it| it.routes().on_demand());
-        for peer in sessions
-            .filter(|_| hosts.len() <= LARGE)
-            .filter_map(|it| world.number(it.instance.node))
-        {
+        for peer in sessions.filter_map(|it| world.number(it.instance.node)) {
             self.dials.remove(&(step.node, peer));
         }
         for action in step.actions {
@@ -39,7 +39,7 @@ impl Checker for Dialing {
                 continue;
             };
             let is_at = |peer: &usize| addresses.contains(&world.network().address(*peer));
-            let Some(peer) = (0..hosts.len()).filter(|_| hosts.len() <= LARGE).find(is_at) else {
+            let Some(peer) = (0..hosts.len()).find(is_at) else {
                 continue;
             };
             // Within a session, a node dials each missing lane.

@@ -11,13 +11,17 @@ use partisan_proto::wire::BroadcastMessage;
 use partisan_proto::{
     Broadcast, Fetched, HandlerId, Merged, MessageId, Question, QuestionId, Response,
 };
+use partisan_sim::draw::{Label, Stream};
 use partisan_sim::services::{Simulation, Sweep};
 use partisan_sim::tier;
 use partisan_tokio::messaging::{BroadcastHandler, HandlerError};
 use partisan_tokio::{Config, Contact, LocalCluster, Node};
 use tokio::time::Instant;
 
-use crate::support::{MILLISECOND, MINUTE, Outcome, SECOND, cluster_with, pass, start_unjoined};
+use crate::support::{
+    MILLISECOND, MINUTE, Outcome, SECOND, cluster_with, join_as_tree, partial_view, pass, range,
+    start_unjoined,
+};
 
 const HANDLER: &str = "store";
 
@@ -108,6 +112,61 @@ fn missed(node: &Node) -> usize {
 
 fn sweep() -> Sweep {
     Sweep::new(0..tier::pick(1, 3)).once()
+}
+
+/// The seed draws the overlay, the burst, and for each node a store that is fast, slow, late or failing.
+#[test]
+#[ignore = "long tier"]
+fn uneven_stores_get_each_broadcast_or_are_told() {
+    let seeds = range("PARTISAN_SIM_SEEDS", tier::pick(0..2, 0..10));
+    Sweep::new(seeds).once().deadline(120 * MINUTE).run(
+        async |simulation: Simulation| -> Outcome {
+            let mut stream = Stream::new(simulation.seed(), Label::Faults, 0);
+            let mut pick = |choices: &[u32]| choices[stream.below(choices.len())];
+            let mut config = config(pick(&[16, 256, 1_024]) as usize);
+            config.broadcast.cache.age = pick(&[10, 120]) * SECOND;
+            let is_mesh = pick(&[0, 1]) == 0;
+            if !is_mesh {
+                config.manager = partial_view(MINUTE).manager;
+            }
+            let cluster = start_unjoined(&simulation, pick(&[3, 5, 12]) as usize, config).await?;
+            join_as_tree(&cluster, cluster.nodes().len(), SECOND).await?;
+            pass(10 * SECOND).await;
+            let (writer, readers) = cluster.nodes().split_first().unwrap();
+            let mut stores = Vec::new();
+            for node in readers {
+                let store = Store {
+                    hangs_until: Some(Instant::now() + pick(&[0, 0, 0, 3, 100]) * SECOND),
+                    failures: pick(&[0, 0, 0, 2]) as usize,
+                    ..Store::slow(pick(&[0, 1, 20, 100]) * MILLISECOND)
+                };
+                let (node, kept) = (node.clone(), store.clone());
+                let delay = pick(&[0, 0, 0, 2, 200]) * SECOND;
+                tokio::spawn(async move {
+                    pass(delay).await;
+                    let _kept = node.keep_broadcasts(HANDLER, kept);
+                    node.stopped().await;
+                });
+                stores.push(store);
+            }
+            let count = pick(&[100, tier::pick(200, 1_000), tier::pick(300, 4_000)]) as usize;
+            write(writer, count, pick(&[0, 1, 20]) * MILLISECOND).await?;
+            pass(30 * MINUTE).await;
+            if !is_mesh {
+                // A node hears nothing of what all its neighbors have missed, until a later broadcast.
+                write(writer, 1, 7 * MINUTE).await?;
+            }
+            for (node, store) in readers.iter().zip(&stores) {
+                let (merged, missed) = (store.len(), missed(node));
+                assert!(
+                    merged + missed >= count,
+                    "{}: {merged} + {missed} of {count}",
+                    node.name()
+                );
+            }
+            Ok(())
+        },
+    );
 }
 
 /// With the longer latency, the queue of the store is much longer than `question_timeout`.
