@@ -166,7 +166,8 @@ impl AutomaticLimit {
             && !limit.is_confirmed
             && 2 * self.counted.len() < before
         {
-            limit.hanging = limit.hanging.or(old_job.map(|id| (id, now + limit.timeout / 4)));
+            let hanging = old_job.map(|id| (id, now + limit.timeout / 4));
+            limit.hanging = limit.hanging.or(hanging);
         }
     }
 

@@ -145,9 +145,8 @@ impl Admission {
         priority: Priority,
         since: Instant,
     ) -> Ticket {
-        let now = cx.now();
         let waiter = Waiter { process: cx.me().serial, reservation: None };
-        self.issue(cx, stage, (priority, since), |stops, pool, place| match stage {
+        self.issue(cx, stage, (priority, since), |now, stops, pool, place| match stage {
             Stage::Stop => stops.request(now, place, waiter),
             _ => pool.request(now, self.method(stage), place, waiter),
         })
@@ -161,10 +160,9 @@ impl Admission {
         servers: usize,
         since: Instant,
     ) -> Ticket {
-        let now = cx.now();
         let waiter = Waiter { process: cx.me().serial, reservation: Some(servers) };
         let order = (Priority::Normal, since);
-        self.issue(cx, Stage::Stop, order, |stops, _, place| stops.request(now, place, waiter))
+        self.issue(cx, Stage::Stop, order, |now, stops, _, place| stops.request(now, place, waiter))
     }
 
     /// Registers a handler that has begun without asking, and now awaits something.
@@ -174,9 +172,8 @@ impl Admission {
         stage: Stage,
         since: Instant,
     ) -> Ticket {
-        let now = cx.now();
         let method = self.method(stage);
-        self.issue(cx, stage, (Priority::Normal, since), |_, pool, place| {
+        self.issue(cx, stage, (Priority::Normal, since), |now, _, pool, place| {
             pool.on_first_step(method, true);
             pool.begin(now, method, place, false);
         })
@@ -237,7 +234,7 @@ impl Admission {
     /// Charges the time slice for a step that has held its thread between two readings of the steady clock.
     pub(super) fn charge(&self, cx: &mut ActorContext<'_>, step: Range<Duration>) {
         if self.has_automatic_limits {
-            self.update(cx, |state, _| state.slice.charge(step));
+            self.update(cx, |_, state, _| state.slice.charge(step));
         }
     }
 
@@ -251,7 +248,7 @@ impl Admission {
     ) -> bool {
         let server = cx.me().serial;
         let fresh = Place { priority, since: cx.now(), id: server.0 };
-        self.update(cx, |state, _| state.slice.can_run(server, fresh, place))
+        self.update(cx, |_, state, _| state.slice.can_run(server, fresh, place))
     }
 
     /// Gives up a place that [`Admission::can_run`] has assigned.
@@ -261,7 +258,7 @@ impl Admission {
 
     /// Admits the jobs for which dropped tickets have made room.
     pub(super) fn dispatch(&self, cx: &mut ActorContext<'_>) {
-        self.update(cx, |_, _| {});
+        self.update(cx, |_, _, _| {});
     }
 
     /// Renews the time slice and adjusts the limits, if a poll is due. Returns when the router must
@@ -270,8 +267,7 @@ impl Admission {
         if !self.is_polled.load(Relaxed) {
             return None;
         }
-        let now = cx.now();
-        self.update(cx, |state, pool| {
+        self.update(cx, |now, state, pool| {
             if let Some(due) = state.poll_at.filter(|at| *at <= now) {
                 state.slice.poll(now, due, &mut state.admitted);
                 state.stops.poll(now);
@@ -312,12 +308,12 @@ impl Admission {
         cx: &mut ActorContext<'_>,
         stage: Stage,
         (priority, since): (Priority, Instant),
-        enter: impl FnOnce(&mut Stops, &mut Pool, Place),
+        enter: impl FnOnce(Instant, &mut Stops, &mut Pool, Place),
     ) -> Ticket {
-        let place = self.update(cx, |state, pool| {
+        let place = self.update(cx, |now, state, pool| {
             state.last_ticket += 1;
             let place = Place { priority, since, id: state.last_ticket };
-            enter(&mut state.stops, pool, place);
+            enter(now, &mut state.stops, pool, place);
             place
         });
         Ticket { admission: Some(Arc::clone(self)), stage, place }
@@ -327,12 +323,12 @@ impl Admission {
     fn update<R>(
         &self,
         cx: &mut ActorContext<'_>,
-        change: impl FnOnce(&mut State, &mut Pool) -> R,
+        change: impl FnOnce(Instant, &mut State, &mut Pool) -> R,
     ) -> R {
         let now = cx.now();
         let mut state = self.state.lock();
         let mut pool = self.pool.lock();
-        let result = change(&mut state, &mut pool);
+        let result = change(now, &mut state, &mut pool);
         let mut admitted = mem::take(&mut state.admitted);
         pool.admit(now, &mut admitted);
         state.stops.stated = pool.share_with_stops(self.kind, state.stops.in_flight());
@@ -419,10 +415,9 @@ impl Ticket {
     /// Ends the job, whose latency and outcome adjust the limits.
     pub(super) fn finish(mut self, cx: &mut ActorContext<'_>, outcome: Outcome) {
         let Some(admission) = self.admission.take() else { return };
-        let end = Some((cx.now(), outcome));
-        admission.update(cx, |state, pool| match self.stage {
-            Stage::Stop => state.stops.end(self.place, end),
-            stage => pool.end(admission.method(stage), self.place, end),
+        admission.update(cx, |now, state, pool| match self.stage {
+            Stage::Stop => state.stops.end(self.place, Some((now, outcome))),
+            stage => pool.end(admission.method(stage), self.place, Some((now, outcome))),
         });
     }
 }
