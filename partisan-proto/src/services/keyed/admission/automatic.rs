@@ -7,9 +7,9 @@
 //! - **Sharing:** no job that began later has *overtaken* them, as it could not in a shared queue. A
 //!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
 //!   count toward the limit.
-//! - **Queueing:** their latency drifts, as the length of a queue does. In an outage, jobs all hang
-//!   until some fixed timeout. A queue may end at such a timeout too, but it has grown up to there, so
-//!   the last successes took almost as long.
+//! - **Queueing:** the last successes were almost late, because a queue grows gradually. Or, as after a
+//!   stall, late jobs end in the order in which they began, and their latency drifts. In an outage they
+//!   all hang equally long, and behind a service that is just slow they end in any order.
 //!
 //! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
 //! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
@@ -21,7 +21,7 @@ use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant};
 
 /// So many jobs in a row must miss their deadlines, because callers also cancel for their own reasons.
-const MIN_MISSES: u32 = 8;
+const MIN_MISSES: usize = 8;
 /// For the same reason, the misses must go on for this long.
 const MIN_OUTAGE: Duration = Duration::from_millis(250);
 /// After this long, all misses count. An outage may have left a queue behind, which retries would keep
@@ -34,7 +34,7 @@ pub(super) struct AutomaticLimit {
     counted: OrderedSet<(Instant, u64)>,
     admitted_at: Instant,
     /// The latencies of the last successes.
-    successes: [Duration; MIN_MISSES as usize],
+    successes: [Duration; MIN_MISSES],
     misses: Option<Misses>,
     limit: Option<Limit>,
 }
@@ -43,9 +43,13 @@ pub(super) struct AutomaticLimit {
 #[derive(Clone, Copy, Debug)]
 struct Misses {
     since: Instant,
-    count: u32,
+    /// How many of them are evidence of a queue, and when the first of those ended.
+    count: usize,
+    counted_since: Instant,
     /// The latency of the last one in `count`.
     latency: Duration,
+    /// When the youngest of them began.
+    began: Instant,
     /// The least time within which the caller of one of them had gone.
     timeout: Duration,
 }
@@ -148,7 +152,7 @@ impl AutomaticLimit {
     fn on_success(&mut self, now: Instant, job: &Job) {
         self.misses = None;
         self.successes.rotate_left(1);
-        self.successes[MIN_MISSES as usize - 1] = now.since(job.began);
+        self.successes[MIN_MISSES - 1] = now.since(job.began);
         // The connections of one pool finish slightly out of order, so overtaking needs a margin.
         let margin = now.since(job.began) / 4;
         let before = self.counted.len();
@@ -173,22 +177,35 @@ impl AutomaticLimit {
 
     fn on_miss(&mut self, now: Instant, job: &Job, declared: Duration) {
         let latency = now.since(job.began);
-        let first = Misses { since: now, count: 0, latency: Duration::ZERO, timeout: declared };
-        let misses = self.misses.get_or_insert(first);
+        let misses = self.misses.get_or_insert(Misses {
+            since: now,
+            count: 0,
+            counted_since: now,
+            latency: Duration::ZERO,
+            began: job.began,
+            timeout: declared,
+        });
         misses.timeout = misses.timeout.min(declared).min(job.waited + latency);
+        misses.began = misses.began.max(job.began);
         let timeout = misses.timeout;
-        let outage = now.since(misses.since);
         // A job that outlasts any caller may just be sick, and slow healthy jobs cannot overtake it.
         let may_be_sick = latency >= declared;
-        let is_repeat = may_be_sick && latency.abs_diff(misses.latency) < latency / 256;
-        let has_grown = self.successes.iter().all(|it| *it >= latency - latency / 10);
-        if is_repeat && !has_grown && outage < MAX_OUTAGE && self.limit.is_none() {
-            return;
+        let has_grown = self.successes.iter().all(|it| *it >= timeout - timeout / 10);
+        if may_be_sick && !has_grown && self.limit.is_none() && now.since(misses.since) < MAX_OUTAGE
+        {
+            if misses.began.since(job.began) > latency / 16 {
+                misses.count = 0;
+                misses.counted_since = now;
+                return;
+            }
+            if latency.abs_diff(misses.latency) < latency / 256 {
+                return;
+            }
         }
-        misses.count = misses.count.saturating_add(1);
+        misses.count += 1;
         misses.latency = latency;
         let min_outage = if may_be_sick { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };
-        if misses.count >= MIN_MISSES && outage >= min_outage {
+        if misses.count >= MIN_MISSES && now.since(misses.counted_since) >= min_outage {
             let jobs = self.limit.map_or(job.concurrency, |limit| limit.jobs);
             let timeout = self.limit.map_or(timeout, |limit| limit.timeout.min(timeout));
             self.limit = Some(Limit {

@@ -323,8 +323,10 @@ fn the_automatic_limit_follows_a_database_that_gets_slower() {
 
 #[test]
 fn jobs_that_are_slow_or_sick_are_not_limited_while_any_succeed() {
-    let workloads: [fn(u64, u64) -> u64; 6] = [
+    let workloads: [fn(u64, u64) -> u64; 8] = [
         |_, _| 4_900,
+        |id, _| if id.is_multiple_of(6_000) { 2_000 } else { 6_000 + mix(id) % 3_000 },
+        |id, _| 4_500 + (mix(id) % 25_000_u64.pow(2)).isqrt(),
         |id, _| 1_000 + mix(id) % 3_900,
         |id, _| (20 + id).min(4_900),
         |id, _| if mix(id) % 100 < 97 { 10_000 } else { 20 },

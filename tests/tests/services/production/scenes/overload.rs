@@ -53,7 +53,7 @@ fn a_queue_in_which_all_starts_are_killed_is_no_outage() {
 #[test]
 #[ignore = "long tier"]
 fn a_queue_that_ends_at_the_timeout_of_its_pool_is_no_outage() {
-    for max_wait in [5_000, 5_100] {
+    for max_wait in [5_000, 5_600] {
         let store = Store { max_wait: Some(ms(max_wait)), ..Store::pooled(2, ms(20)) };
         run(&Shape::new(6_000, store), async |service| {
             deposit(service).await?;
