@@ -32,6 +32,9 @@
 //! `production` runs thousands of keys on one slow database, and `wide` runs up to 60 nodes on links with
 //! high latency. Both describe themselves. All three workloads record their promises with `ledger`.
 //!
+//! `stores` draws application stores that are slow, late or failing, and demands that each gets every broadcast
+//! or is told.
+//!
 //! `whole_api` calls every method of `Node` from several tasks at once, and demands that two runs of each
 //! seed send the same bytes at the same times.
 
