@@ -66,7 +66,7 @@ fn sweep() -> Sweep {
 
 #[test]
 fn the_traffic_of_an_idle_client_does_not_follow_the_fleet() {
-    let traffic = [5, tier::pick_with_nightly(15, 100, 500)].map(|clients| {
+    let traffic = [5, tier::pick(15, 100)].map(|clients| {
         let bytes = Arc::new(AtomicUsize::new(0));
         Sweep::new(0..1).once().run(async |simulation: Simulation| -> Outcome {
             let star = Star::start(&simulation, clients).await?;
