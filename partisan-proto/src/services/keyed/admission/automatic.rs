@@ -43,7 +43,7 @@ pub(super) struct AutomaticLimit {
 #[derive(Clone, Copy, Debug)]
 struct Misses {
     since: Instant,
-    /// How many of them are evidence of a queue, and when the first of those ended.
+    /// How many of them are evidence of a queue, and when that count began.
     count: usize,
     counted_since: Instant,
     /// The latency of the last one in `count`.
