@@ -192,7 +192,7 @@ impl Engine {
         }
         let Holdings { answer, ranges } = holdings;
         for range in ranges.iter() {
-            self.expect(cx, MessageId { origin: range.origin, sequence: range.last }, false);
+            self.await_arrival(cx, MessageId { origin: range.origin, sequence: range.last }, false);
         }
         for range in ranges {
             self.check_own_number(cx, range.origin, range.last);

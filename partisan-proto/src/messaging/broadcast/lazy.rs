@@ -121,12 +121,12 @@ impl Engine {
 
     /// Returns whether this node lacks a message that a neighbor has. If so, its loss will be reported,
     /// even if there is no room to note who has it.
-    pub(super) fn expect(&mut self, cx: &Context<'_>, id: MessageId, is_new: bool) -> bool {
+    pub(super) fn await_arrival(&mut self, cx: &Context<'_>, id: MessageId, is_new: bool) -> bool {
         let me = cx.me.instance;
         let is_own = id.origin.node == me.node && id.origin.incarnation >= me.incarnation;
         let is_missing = !self.seen.contains(id) && !is_own && id.sequence != 0;
         if is_missing {
-            self.seen.expect(id, is_new, cx.now, cx.config.broadcast.max_origins);
+            self.seen.await_arrival(id, is_new, cx.now, cx.config.broadcast.max_origins);
         }
         is_missing
     }
@@ -136,7 +136,7 @@ impl Engine {
     pub(super) fn note(&mut self, cx: &Context<'_>, from: NodeId, news: News) -> bool {
         let id = news.id;
         let config = &cx.config.broadcast;
-        if !self.expect(cx, id, news.promote) {
+        if !self.await_arrival(cx, id, news.promote) {
             return true;
         }
         let known = self.missing.get_mut(id).is_some();

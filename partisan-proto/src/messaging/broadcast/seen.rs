@@ -98,7 +98,13 @@ impl Seen {
 
     /// Notes that a neighbor has a message, so that it counts as lost unless it arrives. Nothing is
     /// expected of an origin until one of its messages arrives, or is announced as new.
-    pub(super) fn expect(&mut self, id: MessageId, is_new: bool, now: Instant, max_origins: usize) {
+    pub(super) fn await_arrival(
+        &mut self,
+        id: MessageId,
+        is_new: bool,
+        now: Instant,
+        max_origins: usize,
+    ) {
         if is_new && self.0.len() < max_origins {
             self.0.entry(id.origin).or_insert_with(|| Origin { used: now, ..Origin::default() });
         }
