@@ -7,9 +7,9 @@
 //! - **Sharing:** no job that began later has *overtaken* them, as it could not in a shared queue. A
 //!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
 //!   count toward the limit.
-//! - **Queueing:** the last successes were almost late, because a queue grows gradually. Or, as after a
-//!   stall, late jobs end in the order in which they began, and their latency drifts. In an outage they
-//!   all hang equally long, and behind a service that is just slow they end in any order.
+//! - **Queueing:** late jobs end in the order in which they began, while behind a service that is just
+//!   slow they end in any order. Also, successes have risen from quick to almost late, or the latency of
+//!   the late jobs drifts, as after a stall. In an outage they all hang equally long.
 //!
 //! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
 //! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
@@ -33,8 +33,13 @@ pub(super) struct AutomaticLimit {
     /// The jobs in flight that have not been overtaken, oldest first.
     counted: OrderedSet<(Instant, u64)>,
     admitted_at: Instant,
-    /// The latencies of the last successes.
+    /// The latencies of the last successes that ended in order. The others would feign a queue, because
+    /// the slowest jobs of any service are the last to succeed when an outage begins.
     successes: [Duration; MIN_MISSES],
+    /// When the last of them began.
+    success_began: Instant,
+    /// The least latency of any success.
+    min_latency: Option<Duration>,
     misses: Option<Misses>,
     limit: Option<Limit>,
 }
@@ -52,6 +57,8 @@ struct Misses {
     began: Instant,
     /// The least time within which the caller of one of them had gone.
     timeout: Duration,
+    /// The longest timeout that one of those callers has declared.
+    max_declared: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -150,11 +157,16 @@ impl AutomaticLimit {
     }
 
     fn on_success(&mut self, now: Instant, job: &Job) {
+        let latency = now.since(job.began);
         self.misses = None;
-        self.successes.rotate_left(1);
-        self.successes[MIN_MISSES - 1] = now.since(job.began);
+        if job.began >= self.success_began {
+            self.success_began = job.began;
+            self.successes.rotate_left(1);
+            self.successes[MIN_MISSES - 1] = latency;
+        }
+        self.min_latency = Some(self.min_latency.map_or(latency, |min| min.min(latency)));
         // The connections of one pool finish slightly out of order, so overtaking needs a margin.
-        let margin = now.since(job.began) / 4;
+        let margin = latency / 4;
         let before = self.counted.len();
         let min_age = self.limit.map_or(Duration::MAX, |limit| limit.timeout / 2);
         let mut old_job = None;
@@ -184,21 +196,24 @@ impl AutomaticLimit {
             latency: Duration::ZERO,
             began: job.began,
             timeout: declared,
+            max_declared: declared,
         });
         misses.timeout = misses.timeout.min(declared).min(job.waited + latency);
+        misses.max_declared = misses.max_declared.max(declared);
         misses.began = misses.began.max(job.began);
-        let timeout = misses.timeout;
+        let Misses { timeout, max_declared, .. } = *misses;
         // A job that outlasts any caller may just be sick, and slow healthy jobs cannot overtake it.
         let may_be_sick = latency >= declared;
-        let has_grown = self.successes.iter().all(|it| *it >= timeout - timeout / 10);
-        if may_be_sick && !has_grown && self.limit.is_none() && now.since(misses.since) < MAX_OUTAGE
-        {
+        if may_be_sick && self.limit.is_none() && now.since(misses.since) < MAX_OUTAGE {
             if misses.began.since(job.began) > latency / 16 {
                 misses.count = 0;
                 misses.counted_since = now;
                 return;
             }
-            if latency.abs_diff(misses.latency) < latency / 256 {
+            // A pool with a timeout of its own fails all jobs after the same time, also in an overload.
+            let has_risen = self.min_latency.is_some_and(|min| min < max_declared / 2)
+                && self.successes.iter().all(|it| *it >= max_declared - max_declared / 10);
+            if !has_risen && latency.abs_diff(misses.latency) < latency / 256 {
                 return;
             }
         }

@@ -347,6 +347,62 @@ fn jobs_that_all_hang_until_a_fixed_timeout_are_not_limited() {
     }
 }
 
+/// Begins a job every `interval` milliseconds for 100 s. `job` gets its number and its second, and returns
+/// its latency and its timeout in milliseconds. Returns whether that ever sets the automatic limit.
+fn sets_limit(interval: u64, job: impl Fn(u64, u64) -> (u64, u64)) -> bool {
+    let mut pool = pool(None, true);
+    let mut events = BTreeSet::new();
+    for id in 0..100_000 / interval {
+        let (latency, timeout) = job(id, id * interval / 1_000);
+        events.insert((id * interval, id, None));
+        events.insert((id * interval + latency, id, Some((latency, timeout))));
+    }
+    events.into_iter().take_while(|(millis, ..)| *millis < 100_000).any(|(millis, id, ended)| {
+        let now = Instant::ZERO + ms(millis);
+        let since = Instant::ZERO + ms(id * interval);
+        let place = Place { priority: Priority::Normal, since, id };
+        match ended {
+            None => pool.request(now, STARTS, place, WAITER),
+            Some((latency, timeout)) => {
+                let late = Outcome::Late { timeout: ms(timeout) };
+                let outcome = if latency < timeout { Outcome::InTime } else { late };
+                pool.end(STARTS, place, Some((now, outcome)));
+            }
+        }
+        pool.is_confirmed(STARTS).is_some()
+    })
+}
+
+#[test]
+fn a_queue_that_rises_to_the_timeout_of_its_pool_sets_the_limit() {
+    for interval in [1, 5, 20] {
+        assert!(sets_limit(interval, |id, _| ((20 + 2 * id * interval).min(5_100), 5_000)));
+    }
+}
+
+#[test]
+fn successes_that_are_almost_late_set_no_limit_without_a_queue() {
+    let workloads: [fn(u64, u64) -> (u64, u64); 5] = [
+        // An outage, and one caller in ten is so impatient that every success is almost late for it.
+        |id, second| {
+            let latency = if id == 0 { 20 } else { 950 };
+            (if second < 20 { latency } else { 6_000 }, if id % 10 == 3 { 1_000 } else { 5_000 })
+        },
+        // An outage of a service that has always been almost late.
+        |_, second| (if second < 20 { 4_600 } else { 6_000 }, 5_000),
+        // An outage of a service whose slowest calls are almost late.
+        |id, second| (if second < 20 { 1_000 + mix(id) % 3_990 } else { 6_000 }, 5_000),
+        // Few successes, all almost late: from the start, or after a time of quick ones.
+        |id, _| (4_500 + mix(id) % 25_500, 5_000),
+        |id, second| (if second < 5 { 20 } else { 4_500 + mix(id) % 25_500 }, 5_000),
+    ];
+    for (index, workload) in workloads.into_iter().enumerate() {
+        for interval in [5, 20, 100] {
+            assert!(!sets_limit(interval, workload), "workload {index}, every {interval} ms");
+        }
+    }
+}
+
 #[test]
 fn the_automatic_limit_lifts_when_an_outage_ends() {
     for (stall, usual, recovered_at) in [
