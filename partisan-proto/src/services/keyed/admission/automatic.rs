@@ -8,8 +8,8 @@
 //!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
 //!   count toward the limit.
 //! - **Queueing:** late jobs end in the order in which they began, while behind a service that is just
-//!   slow they end in any order. Also, successes have risen from quick to almost late, or the latency of
-//!   the late jobs drifts, as after a stall. In an outage they all hang equally long.
+//!   slow they end in any order. Also, successes have risen gradually from quick to almost late, or the
+//!   latency of the late jobs drifts, as after a stall. In an outage they all hang equally long.
 //!
 //! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
 //! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
@@ -38,7 +38,7 @@ pub(super) struct AutomaticLimit {
     successes: [Duration; MIN_MISSES],
     /// When the last of them began.
     success_began: Instant,
-    /// The least latency of any success.
+    /// The least latency of such a success since the last one that took twice as long as the one before it.
     min_latency: Option<Duration>,
     misses: Option<Misses>,
     limit: Option<Limit>,
@@ -160,11 +160,14 @@ impl AutomaticLimit {
         let latency = now.since(job.began);
         self.misses = None;
         if job.began >= self.success_began {
+            // A queue grows gradually, so a jump shows another cause.
+            let is_gradual = latency <= 2 * self.successes[MIN_MISSES - 1];
+            let min = self.min_latency.filter(|_| is_gradual);
+            self.min_latency = Some(min.map_or(latency, |min| min.min(latency)));
             self.success_began = job.began;
             self.successes.rotate_left(1);
             self.successes[MIN_MISSES - 1] = latency;
         }
-        self.min_latency = Some(self.min_latency.map_or(latency, |min| min.min(latency)));
         // The connections of one pool finish slightly out of order, so overtaking needs a margin.
         let margin = latency / 4;
         let before = self.counted.len();

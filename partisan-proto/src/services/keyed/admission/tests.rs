@@ -382,7 +382,7 @@ fn a_queue_that_rises_to_the_timeout_of_its_pool_sets_the_limit() {
 
 #[test]
 fn successes_that_are_almost_late_set_no_limit_without_a_queue() {
-    let workloads: [fn(u64, u64) -> (u64, u64); 5] = [
+    let workloads: [fn(u64, u64) -> (u64, u64); 6] = [
         // An outage, and one caller in ten is so impatient that every success is almost late for it.
         |id, second| {
             let latency = if id == 0 { 20 } else { 950 };
@@ -390,6 +390,10 @@ fn successes_that_are_almost_late_set_no_limit_without_a_queue() {
         },
         // An outage of a service that has always been almost late.
         |_, second| (if second < 20 { 4_600 } else { 6_000 }, 5_000),
+        // The same, although its first calls were quick.
+        |_, second| {
+            ([20, 4_600, 6_000][usize::from(second > 0) + usize::from(second >= 20)], 5_000)
+        },
         // An outage of a service whose slowest calls are almost late.
         |id, second| (if second < 20 { 1_000 + mix(id) % 3_990 } else { 6_000 }, 5_000),
         // Few successes, all almost late: from the start, or after a time of quick ones.
