@@ -162,6 +162,8 @@ impl Peer {
             self.on_outdated(now);
             return outcome;
         }
+        // If the new epoch is corrupt, the peer does not know that its interests are void. An answer shows it.
+        let is_relinked = self.is_linked() && link.epoch > self.peer_epoch;
         if link.epoch > self.peer_epoch {
             self.on_peer_epoch(link.epoch);
             outcome.is_reset = true;
@@ -169,7 +171,7 @@ impl Peer {
         self.is_silent = false;
         self.round_state.held_until = None;
         self.round_state.on_heard();
-        outcome.needs_answer = batch.is_some() || link.peer_epoch != self.epoch;
+        outcome.needs_answer = is_relinked || batch.is_some() || link.peer_epoch != self.epoch;
         // The peer has not seen this server's epoch yet, so its versions refer to an earlier link.
         if link.peer_epoch != self.epoch {
             self.round_state.end_wait();

@@ -414,7 +414,8 @@ fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
         !peer.on_sync(Instant::ZERO, &link(6, 4, None), batch(5, 6), 9).needs_answer,
         "an older link"
     );
-    assert!(peer.on_sync(Instant::ZERO, &link(8, 4, None), None, 9).is_reset);
+    let heard = peer.on_sync(Instant::ZERO, &link(8, 4, None), None, 9);
+    assert!(heard.is_reset && heard.needs_answer, "the answer exposes a corrupt epoch");
     assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
 }
 
