@@ -102,6 +102,8 @@ pub struct Connections {
     peers: Sorted<NodeId, Box<Peer>>,
     /// The accepted connections that are in their handshake.
     pending: Pending<ConnectionId>,
+    /// The dials with [`Origin::Identify`], and some that have ended.
+    identifying: Vec<ConnectionId>,
     random: Random,
     /// How many connections this node has dialed. The next one gets this number.
     dialled: u64,
@@ -278,6 +280,7 @@ impl Connections {
             dialled: 0,
             table: Table::default(),
             pending: Pending::default(),
+            identifying: Vec::new(),
             peers: Sorted::new(),
             contacts: OrderedMap::new(),
             counters: Counts::default(),

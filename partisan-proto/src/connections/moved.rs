@@ -24,7 +24,18 @@ impl Connections {
     ) {
         if !cx.me.stopping {
             // A failure needs no report: the manager asks again as long as it has a reason.
-            let _ = self.open_to(cx, Origin::Identify(former), addresses.clone());
+            let dial = self.open_to(cx, Origin::Identify(former), addresses.clone());
+            self.identifying.retain(|id| self.table.contains_key(id));
+            self.identifying.extend(dial);
+        }
+    }
+
+    /// Cancels such dials. No peer or contact owns them, so nothing else does.
+    pub(super) fn stop_identifying(&mut self, cx: &mut Context<'_>, reason: CloseReason) {
+        for connection in core::mem::take(&mut self.identifying) {
+            if self.remove(cx, connection).is_some() {
+                cx.act(Action::Close { connection, reason, flush: false });
+            }
         }
     }
 

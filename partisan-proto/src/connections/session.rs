@@ -499,6 +499,7 @@ impl Connections {
             self.end_peer(cx, node, reason);
         }
         self.end_demands(cx);
+        self.stop_identifying(cx, reason);
         // Only timers of claims are left. The handshakes of their claimants have just ended.
         let timers = cx.timers.iter().map(|(_, timer)| timer);
         let claims: Vec<_> = timers.filter(|timer| matches!(timer, Timer::Dial(..))).collect();
