@@ -20,6 +20,7 @@ mod keyed;
 mod membership;
 mod old_children;
 mod on_demand;
+mod on_demand_stray;
 mod planted;
 mod planted_processes;
 mod planted_protocol;

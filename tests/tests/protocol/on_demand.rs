@@ -27,7 +27,7 @@ const IDLE: Duration = Duration::from_millis(200);
 const SOON: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-fn config() -> Config {
+pub(crate) fn config() -> Config {
     let channels = Channels::new([("bulk".parse().unwrap(), ChannelOptions::lanes(2))]).unwrap();
     let on_demand = OnDemandConfig { idle: IDLE, ..OnDemandConfig::enabled() };
     let manager = ManagerConfig::Static(StaticConfig::default());
@@ -35,7 +35,7 @@ fn config() -> Config {
 }
 
 /// Nodes in a row, each a neighbor of the next.
-fn row(seed: u64, configs: impl IntoIterator<Item = Config>) -> World {
+pub(crate) fn row(seed: u64, configs: impl IntoIterator<Item = Config>) -> World {
     let mut world = watched(seed, Config::default());
     for config in configs {
         let node = world.add_node_with(Arc::new(config), None);
@@ -48,7 +48,7 @@ fn row(seed: u64, configs: impl IntoIterator<Item = Config>) -> World {
     world
 }
 
-fn id(world: &World, node: usize) -> NodeId {
+pub(crate) fn id(world: &World, node: usize) -> NodeId {
     world.hosts()[node].name().id()
 }
 

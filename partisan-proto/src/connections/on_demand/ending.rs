@@ -317,6 +317,11 @@ impl Connections {
         entry.and_then(|entry| entry.ending.as_ref()).is_some_and(|ending| ending.is_drained)
     }
 
+    /// The present round of proposals to end the session with a node.
+    pub(super) fn round(&mut self, node: NodeId) -> u64 {
+        self.use_of(node).map_or(0, |entry| entry.round)
+    }
+
     fn use_of(&mut self, node: NodeId) -> Option<&mut Use> {
         self.on_demand.as_mut()?.uses.get_mut(&node)
     }

@@ -30,7 +30,7 @@ use super::Connections;
 use super::session::Session;
 use crate::interface::{Change, Context, Step, Timer};
 use crate::types::ordered::OrderedMap;
-use crate::types::{Instance, Instant, NodeId, ReachError, Refusal};
+use crate::types::{Instance, Instant, Misbehaviour, NodeId, ReachError, Refusal};
 use crate::wire::{ControlMessage, OnDemandMessage};
 
 /// What has happened to sessions on demand since the start.
@@ -121,10 +121,19 @@ impl Connections {
         node: NodeId,
         message: OnDemandMessage,
     ) {
-        if self.on_demand.is_none() || self.live_session(node).is_none() {
+        let connection = self.live_session(node).and_then(Session::membership_connection);
+        let Some(connection) = connection.filter(|_| self.shares_sessions(cx, node)) else {
             return;
-        }
+        };
         match message {
+            // Rounds advance only by `Busy`, which both sides see. They would never agree on an end again.
+            OnDemandMessage::Ending { round, .. }
+            | OnDemandMessage::Drained { round }
+            | OnDemandMessage::Busy { round }
+                if round > self.round(node) =>
+            {
+                return self.misbehaved(cx, connection, Misbehaviour::OutOfTurn);
+            }
             OnDemandMessage::Knock { known } => self.on_knock(cx, node, known),
             OnDemandMessage::Admitted => self.on_admitted(cx, node),
             OnDemandMessage::Refused(refusal) => self.on_knock_refused(cx, node, refusal),

@@ -3,6 +3,10 @@
 //! A manager sees what it would see without sessions on demand. When it wants a peer that has such a
 //! session, the two managers get the changes of a handshake. When it drops a peer, both get the changes of a
 //! goodbye. The connections stay, and with them all monitors, calls and messages.
+//!
+//! The two nodes must not disagree for long on whether their session is in the overlay. Crossing knocks
+//! and a faulty peer can cause any message in any state, so the rule is that doubt leads outside: a node
+//! that leaves the overlay always says so, and it leaves on each sign that its peer is outside.
 
 use alloc::vec::Vec;
 
@@ -72,6 +76,7 @@ impl Connections {
         node: NodeId,
         known: Option<Incarnation>,
     ) {
+        self.leave_overlay(cx, node);
         self.cancel_end(cx, node);
         match self.standing(node) {
             Some(Standing::Asking) if cx.me.instance.node < node => {
@@ -120,7 +125,8 @@ impl Connections {
             return;
         }
         let is_wanted = self.peers.get(node).is_some_and(|peer| peer.kept || peer.probed);
-        if (is_wanted || !self.contacts_at(node).is_empty()) && !self.is_ending(node) {
+        let has_asked = self.standing(node) == Some(Standing::Asking);
+        if has_asked && (is_wanted || !self.contacts_at(node).is_empty()) && !self.is_ending(node) {
             return self.enter_overlay(cx, node, true);
         }
         self.set_standing(node, Standing::Outside);
@@ -136,7 +142,10 @@ impl Connections {
         match self.standing(node) {
             Some(Standing::Asking) => self.set_standing(node, Standing::Outside),
             Some(Standing::Outside | Standing::Asked) => {}
-            Some(Standing::Inside) | None => return,
+            // The peer's own knock has crossed this node's, and was admitted.
+            Some(Standing::Inside) if refusal == Refusal::SimultaneousDial => return,
+            Some(Standing::Inside) => return self.leave_overlay(cx, node),
+            None => return,
         }
         self.counters.refused_by_peer += 1;
         let theirs = self.live_session(node).map(|session| session.instance.incarnation);
@@ -209,10 +218,7 @@ impl Connections {
         let Some(peer) = peer else { return false };
         (peer.kept, peer.probed) = (false, false);
         cx.timers.cancel(Slot::membership(node).timer());
-        if self.standing(node) == Some(Standing::Inside) {
-            send(cx, node, OnDemandMessage::Released);
-            self.leave_overlay(cx, node);
-        }
+        self.leave_overlay(cx, node);
         true
     }
 
@@ -229,10 +235,12 @@ impl Connections {
         }
     }
 
-    /// Tells the manager that a session has ended, while it goes on for all other parts.
+    /// Tells the manager and the peer that a session has ended, while it goes on for all other parts. Does
+    /// nothing if the session is outside the overlay.
     pub(super) fn leave_overlay(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let session = self.live_session(node).filter(|it| it.standing == Standing::Inside);
         let (Some(session), Some(peer)) = (session, self.session_peer(node)) else { return };
+        send(cx, node, OnDemandMessage::Released);
         open_channels(session)
             .for_each(|channel| cx.notify(Notification::ChannelDown { node, channel }));
         let has_lasted = cx.now.since(session.began) >= cx.config.connections.retry_most;
