@@ -104,7 +104,7 @@
 //! | **Cluster** | | |
 //! | answer the questions of broadcast stores and cost oracles, if it has any | each waits for its deadline | [`Action::Ask`](crate::Action::Ask) |
 //! | follow the policy of discovery, if it looks for nodes | nodes that start together form several clusters | [`discovery`] |
-//! | pass notifications and findings to the rule of readiness, if it answers probes | a node that is alone gets traffic | [`readiness`](crate::readiness) |
+//! | pass notifications and findings to the rule of readiness, if it answers probes | a node that is alone gets traffic | [`readiness`] |
 
 #[cfg(feature = "tls")]
 #[doc(inline)]
@@ -132,6 +132,9 @@ pub mod queues {
     };
 }
 
+#[doc(inline)]
+pub use crate::node::readiness;
+
 pub mod services {
     //! A driver's side of groups, topics, leases and keyed servers.
 
@@ -142,7 +145,7 @@ pub mod services {
         behaviour::TimeOfDay,
         client::Downs,
         groups::{Fanout, OFFER_PATIENCE, RECHECK, Recipient},
-        keyed::{Locations, SharedLocations, nested_request},
+        keyed::{DirectCall, Locations, SharedLocations, nested_request},
         leases::Clocks,
         offer::RunMailboxes,
         topics::{CopyWay, Draft, WaitingCopy, record::EventRun},

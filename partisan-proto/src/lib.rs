@@ -33,6 +33,7 @@
 //! | configure a node | [`Config`], [`config`] |
 //! | read what is promised | [`processes`], [`messaging`], [`membership`], [`connections`] |
 //! | write a membership manager, or a strategy for the built-in one | [`membership`] |
+//! | run only a membership manager and Plumtree, on your own transport | [`overlay`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //! | write a driver around the bare state machine, [`Node`] | [`driver`] |
 //!
@@ -54,6 +55,7 @@ pub mod erlang;
 pub mod interface;
 pub mod membership;
 pub mod messaging;
+pub mod overlay;
 pub mod processes;
 pub mod types;
 pub mod wire;
@@ -75,7 +77,9 @@ pub use interface::{
     Action, Answer, Broadcast, Command, Contact, Event, Notification, Outbox, Send, SendReliable,
     Signal,
 };
-pub use node::{Node, NodeOptions, readiness};
+#[doc(hidden)]
+pub use node::readiness;
+pub use node::{Node, NodeOptions};
 #[cfg(feature = "cbor")]
 #[doc(inline)]
 pub use types::SelfDescribing;

@@ -15,6 +15,8 @@ use crate::HOOKS;
 pub(crate) struct Interface {
     /// The trait without its items.
     pub(crate) item: ItemTrait,
+    /// The `#[derive]` attributes of the trait, which are meant for the enum of its calls.
+    pub(crate) derives: Vec<Attribute>,
     pub(crate) wire_name: String,
     pub(crate) methods: Vec<Method>,
 }
@@ -53,7 +55,8 @@ impl Interface {
         let wire_name = wire_name(options, &item.ident)?;
         let methods = item.items.drain(..).map(Method::parse).collect::<Result<Vec<_>>>()?;
         check_unique(methods.iter().map(|method| (&method.item.sig.ident, &method.wire_name)))?;
-        Ok(Self { item, wire_name, methods })
+        let derives = item.attrs.extract_if(.., |it| it.path().is_ident("derive")).collect();
+        Ok(Self { item, derives, wire_name, methods })
     }
 }
 

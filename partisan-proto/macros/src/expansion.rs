@@ -79,6 +79,7 @@ impl Interface {
             #[serde(crate = #serde, remote = "Self", rename = #wire_name)]
             #[allow(missing_docs, clippy::enum_variant_names, clippy::large_enum_variant)]
         };
+        let call_derives = &self.derives;
         let calls = self.methods.iter().map(Method::call_variant);
         let replies = self.methods.iter().map(Method::reply_variant);
         let call_doc = format!("A call of a method of [`{ident}`].");
@@ -87,6 +88,7 @@ impl Interface {
         quote! {
             #[doc = #call_doc]
             #derives
+            #(#call_derives)*
             #vis enum #call { #(#calls)* }
 
             #[doc = #reply_doc]

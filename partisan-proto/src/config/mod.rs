@@ -314,6 +314,13 @@ impl ManagerConfig {
         matches!(self, Self::Pluggable(pluggable) if pluggable.strategy == StrategyConfig::Full)
     }
 
+    /// Whether the overlay leaves some nodes of the cluster without a session, so that calls between
+    /// them need [sessions on demand](OnDemandConfig). Static lists are left to the application.
+    #[must_use]
+    pub fn needs_sessions_on_demand(&self) -> bool {
+        matches!(self, Self::ClientServer(_)) || self.has_partial_view()
+    }
+
     /// Whether the members of a node are a changing sample of the cluster, as under HyParView and
     /// SCAMP. A node that stops being a member may then be running and still be in the cluster.
     #[must_use]

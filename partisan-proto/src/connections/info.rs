@@ -5,11 +5,11 @@ use alloc::sync::Arc;
 use super::OnDemandCounters;
 use super::round_trips::RoundTrips;
 use crate::interface::DialError;
+use crate::interface::call_counters::CallCounters;
 use crate::membership::MembershipCounters;
 use crate::messaging::broadcast::BroadcastCounters;
 use crate::messaging::delivery::DeliveryCounters;
 use crate::messaging::relay::RelayCounters;
-use crate::processes::call::CallCounters;
 use crate::types::{ChannelId, ConnectionId, Duration, Epoch, Incarnation, NodeId, NodeSpec};
 
 /// An open connection.

@@ -394,7 +394,10 @@ impl Connections {
                 self.misbehaved(cx, id, Misbehaviour::HandshakeTwice);
             }
             // Control messages have the membership channel, and everything else has the others.
-            frame if matches!(frame, Frame::Control(_)) != slot.is_membership() => {
+            frame
+                if matches!(frame, Frame::Control(_)) != slot.is_membership()
+                    && !(matches!(frame, Frame::Broadcast(_)) && cx.routes.has_one_lane()) =>
+            {
                 self.misbehaved(cx, id, Misbehaviour::WrongChannel);
             }
             Frame::Control(ControlMessage::Goodbye(reason)) => {

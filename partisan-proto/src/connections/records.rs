@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::services::topics::record::is_publication;
+use crate::interface::declaration::is_publication;
 use crate::types::Serial;
 use crate::wire::{self, AppHeader, Destination, MIN_FRAME_LIMIT};
 

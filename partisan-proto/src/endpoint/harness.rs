@@ -159,6 +159,8 @@ impl Harness {
 
     /// As [`Harness::actor`], for a server of the protocol `P`, or for a supervisor that has one with
     /// this name. Most of its calls and casts are values of their types.
+    ///
+    /// For a server with an `#[interface]`, write `#[derive(Arbitrary)]` below that attribute on the trait.
     #[must_use]
     pub fn server<P: Protocol, A: Actor + 'static>(
         self,

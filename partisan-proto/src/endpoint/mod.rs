@@ -106,6 +106,7 @@ use crate::node::{Node, NodeOptions};
 use crate::processes::host::{Catch, NameRefused};
 use crate::processes::mailbox::Subscription;
 use crate::services::client::Downs;
+use crate::services::keyed::SharedLimits;
 use crate::services::leases::{Clocks, LeaseOptions};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
@@ -157,6 +158,8 @@ pub struct Endpoint {
     host: ProcessHost,
     /// The process of the lease server, and its options.
     lease_server: Option<(Serial, LeaseOptions)>,
+    /// The pools that kinds of keyed servers share.
+    keyed_limits: SharedLimits,
     requests: Requests,
     group_sends: GroupSends,
     /// Why the node refused the process that the application is spawning.
@@ -244,6 +247,7 @@ impl Endpoint {
             requires_encryption: encryption == EncryptionMode::Required,
             interposition: Interposition::default(),
             lease_server: None,
+            keyed_limits: SharedLimits::default(),
             requests: Requests::default(),
             group_sends: GroupSends::default(),
             not_spawned: None,
@@ -267,7 +271,8 @@ impl Endpoint {
         &self.node
     }
 
-    /// The next event for the application. Call it until it returns `None`, in each turn of the loop.
+    /// The next event for the application. Call it until it returns `None`, in each turn of the loop. While
+    /// an event waits, [`Endpoint::wake_at`] is the present time, so a loop that leaves events never sleeps.
     pub fn poll_event(&mut self) -> Option<EndpointEvent> {
         self.events.pop()
     }

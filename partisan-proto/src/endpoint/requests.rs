@@ -3,6 +3,7 @@
 //! One attached process makes all calls, so they reach each server in their order.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use core::{fmt, mem};
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use crate::interface::{Server, Signal, SpawnOptions};
 use crate::node::built_in;
 use crate::processes::{ActorContext, Input};
 use crate::services::client::{Downs, Request, ServiceError, Source, check_fan_out};
+use crate::services::keyed::{Attempt, DirectCalls, Verdict};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, Instant, NodeId, ProcessId, Target,
@@ -27,15 +29,25 @@ pub(super) struct Requests {
     /// Whether that process has inputs, or has ended.
     pub(super) has_news: bool,
     /// The requests that wait for an answer, by the number of their call.
-    open: OrderedMap<u64, (Ticket, Box<dyn AnyRequest>)>,
+    open: OrderedMap<u64, OpenRequest>,
+    /// The calls to keyed servers, by the router of their kind.
+    pub(super) keyed: OrderedMap<ProcessId, DirectCalls>,
     pub(super) handles: Handles,
     pub(super) downs: Downs,
+}
+
+#[derive(Debug)]
+struct OpenRequest {
+    ticket: Ticket,
+    request: Box<dyn AnyRequest>,
+    /// For a call to a key: its router, and the path that it has taken.
+    keyed: Option<(ProcessId, Attempt)>,
 }
 
 impl Requests {
     /// Ignores the answer to a request.
     pub(super) fn forget(&mut self, ticket: Ticket) {
-        self.open.retain(|_, (of, _)| *of != ticket);
+        self.open.retain(|_, open| open.ticket != ticket);
     }
 }
 
@@ -66,7 +78,8 @@ impl<T: Send + 'static> AnyRequest for Request<T> {
 /// Typed requests and events.
 impl Endpoint {
     /// Makes a request about a group, a topic, a lease or a key. It has exactly one outcome, of which
-    /// [`EndpointEvent::Outcome`] tells. Each server gets the requests in their order.
+    /// [`EndpointEvent::Outcome`] tells. Each server gets the requests in their order. Only
+    /// the calls to a key whose server stops or moves meanwhile may overtake each other.
     ///
     /// ```
     /// use partisan_proto::endpoint::Network;
@@ -172,6 +185,18 @@ impl Endpoint {
         RequestHandle::new(self.requests.handles.add(ticket, cleanup))
     }
 
+    /// Adds the calls of a kind of keyed servers, and forgets those of routers that have ended.
+    pub(super) fn add_router(&mut self, router: ProcessId, calls: DirectCalls) {
+        let is_used = |router| {
+            let mut open = self.requests.open.values();
+            open.any(|open| open.keyed.as_ref().is_some_and(|(of, _)| *of == router))
+        };
+        let routers = self.requests.keyed.keys().copied();
+        let ended: Vec<_> = routers.filter(|it| self.is_down(*it) && !is_used(*it)).collect();
+        ended.iter().for_each(|router| _ = self.requests.keyed.remove(router));
+        self.requests.keyed.insert(router, calls);
+    }
+
     /// Starts the servers that a request needs, and makes its first call.
     pub(super) fn begin<T: Send + 'static>(&mut self, ticket: Ticket, request: Request<T>) {
         let channels = &self.node.config().channels;
@@ -223,20 +248,69 @@ impl Endpoint {
     }
 
     fn call(&mut self, ticket: Ticket, request: Box<dyn AnyRequest>) {
-        let number = request.write(self.id()).and_then(|(server, payload, timeout)| {
-            self.as_caller(|cx| {
-                cx.set_trace(request.trace());
-                cx.call(Server::Process(server), payload, Some(timeout))
-            })
-        });
-        match number {
-            Ok(number) => _ = self.requests.open.insert(number, (ticket, request)),
-            Err(error) => self.on_outcome(ticket, Err(error)),
+        let (server, payload, timeout) = match request.write(self.id()) {
+            Ok(call) => call,
+            Err(error) => return self.on_outcome(ticket, Err(error)),
+        };
+        // The cache of a router that has ended is not kept current.
+        let keyed = match server {
+            Target::Process(router) if !self.is_down(router) => {
+                let calls = self.requests.keyed.get_mut(&router);
+                calls.and_then(|calls| Some((router, calls.begin(self.now, &payload)?)))
+            }
+            _ => None,
+        };
+        match keyed {
+            Some((router, attempt)) => self.call_key(ticket, request, router, attempt),
+            None => {
+                self.send_call(OpenRequest { ticket, request, keyed }, server, payload, timeout)
+            }
         }
     }
 
-    fn on_answer(&mut self, number: u64, answer: Result<Bytes, CallError>) {
-        let Some((ticket, mut request)) = self.requests.open.remove(&number) else { return };
+    fn call_key(
+        &mut self,
+        ticket: Ticket,
+        request: Box<dyn AnyRequest>,
+        router: ProcessId,
+        attempt: Attempt,
+    ) {
+        let (server, payload, timeout) = attempt.write(router);
+        let open = OpenRequest { ticket, request, keyed: Some((router, attempt)) };
+        self.send_call(open, server.into(), payload, timeout);
+    }
+
+    fn send_call(&mut self, open: OpenRequest, server: Target, payload: Bytes, timeout: Duration) {
+        let number = self.as_caller(|cx| {
+            cx.set_trace(open.request.trace());
+            cx.call(Server::Process(server), payload, Some(timeout))
+        });
+        match number {
+            Ok(number) => _ = self.requests.open.insert(number, open),
+            Err(error) => {
+                if let Some((router, attempt)) = open.keyed
+                    && let Some(calls) = self.requests.keyed.get_mut(&router)
+                {
+                    calls.end(&attempt);
+                }
+                self.on_outcome(open.ticket, Err(error));
+            }
+        }
+    }
+
+    fn on_answer(&mut self, number: u64, mut answer: Result<Bytes, CallError>) {
+        let Some(OpenRequest { ticket, mut request, keyed }) = self.requests.open.remove(&number)
+        else {
+            return;
+        };
+        if let Some((router, attempt)) = keyed
+            && let Some(calls) = self.requests.keyed.get_mut(&router)
+        {
+            answer = match calls.on_answer(self.now, attempt, answer) {
+                Verdict::Answer(answer) => answer,
+                Verdict::Retry(attempt) => return self.call_key(ticket, request, router, attempt),
+            };
+        }
         match request.on_answer(answer, self) {
             Some(outcome) => self.on_outcome(ticket, outcome),
             None => self.call(ticket, request),

@@ -124,12 +124,15 @@ impl Endpoint {
         &mut self,
         now: Instant,
         name: ProcessName,
-        router: KeyRouter,
+        mut router: KeyRouter,
     ) -> Result<Keyed<P>, CommandError> {
         if KeyRouter::needs_groups(self.node.config()) {
             self.start_service(now, Service::Groups)?;
         }
         let options = SpawnOptions { name: Some(name), trap_exit: true, ..SpawnOptions::default() };
-        self.spawn(now, router, options).map(Keyed::new)
+        let calls = router.direct_calls();
+        let router = self.spawn(now, router.sharing_limits(&self.keyed_limits), options)?;
+        self.add_router(router, calls);
+        Ok(Keyed::new(router))
     }
 }

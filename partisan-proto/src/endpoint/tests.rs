@@ -1,5 +1,6 @@
 //! Endpoints that are wired in memory.
 
+mod keyed;
 mod leases;
 mod requests;
 mod traces;

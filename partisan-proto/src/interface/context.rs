@@ -115,6 +115,14 @@ impl Context<'_> {
         self.actions.push(Action::Reply { ticket, result });
     }
 
+    /// Carries out [`Command::Stop`](crate::Command::Stop).
+    pub(crate) fn stop(&mut self, ticket: Ticket) {
+        self.me.stopping = true;
+        self.change(Change::Stopping);
+        self.notify(Notification::Stopped);
+        self.reply(ticket, Ok(Answer::Done));
+    }
+
     /// Sends a change to all parts of the node.
     pub fn change(&mut self, change: Change) {
         self.changes.push_back(change);

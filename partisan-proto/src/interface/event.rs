@@ -145,7 +145,6 @@ pub enum Event {
     /// Some shares of the send queue are full, and the others have room: see
     /// [`LaneShares`](crate::connections::LaneShares). A driver that reports this in place of
     /// [`Event::Congested`] and [`Event::Drained`] shares its lanes fairly.
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     Room {
         /// The connection.
         connection: ConnectionId,
@@ -154,14 +153,12 @@ pub enum Event {
     },
     /// A sender of the driver waits for a session on demand: see
     /// [`Routes::awaits_session`](crate::Routes::awaits_session).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     SessionWanted {
         /// The node that it sends to.
         node: NodeId,
     },
     /// As `SessionWanted`, for a publication that is relayed if there is no room for the session: see
     /// [`TopicServer::prefers_session`](crate::processes::topics::TopicServer::prefers_session).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     SessionPreferred {
         /// The node of the subscriber.
         node: NodeId,

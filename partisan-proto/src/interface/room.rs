@@ -33,6 +33,7 @@ impl Share {
 
 /// Which shares of a lane are full: the content of [`Event::Room`](crate::Event::Room).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Room {
     /// One [`Share::bit`] for each full share.
     pub(crate) full: u8,

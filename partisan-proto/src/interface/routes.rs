@@ -32,7 +32,8 @@ use crate::wire::{Destination, FEATURE_FLOW, FEATURE_LEASES, FEATURE_ORDER, Fram
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routes {
     peers: SharedMap<NodeId, Route>,
-    fallback: bool,
+    /// The channel that stands in for one that a peer lacks.
+    fallback: Option<ChannelId>,
     version: u64,
     /// The nodes that an injected partition separates from this node, in ascending order.
     partitioned: Vec<NodeId>,
@@ -203,12 +204,21 @@ impl Routes {
     pub const fn new(fallback: bool) -> Self {
         Self {
             peers: SharedMap::new(),
-            fallback,
+            fallback: if fallback { Some(ChannelId::DEFAULT) } else { None },
             version: 0,
             partitioned: Vec::new(),
             held: HeldReceivers::new(),
             gates: None,
         }
+    }
+
+    /// Creates an empty table for sessions whose membership connection carries broadcasts too.
+    pub(crate) fn with_one_lane() -> Self {
+        Self { fallback: Some(ChannelId::MEMBERSHIP), ..Self::new(false) }
+    }
+
+    pub(crate) fn has_one_lane(&self) -> bool {
+        self.fallback == Some(ChannelId::MEMBERSHIP)
     }
 
     /// A number that increases at every change. A driver compares it to find out when it must give
@@ -344,10 +354,10 @@ impl Routes {
         match wanted.ok_or(CommandError::UnknownChannel(channel.0))? {
             lanes if !lanes.is_empty() => Ok(lanes),
             // A peer may lack even the default channel.
-            _ => routes
-                .channels
-                .get(usize::from(ChannelId::DEFAULT.0))
-                .filter(|lanes| self.fallback && !lanes.is_empty())
+            _ => self
+                .fallback
+                .and_then(|fallback| routes.channels.get(usize::from(fallback.0)))
+                .filter(|lanes| !lanes.is_empty())
                 .ok_or(CommandError::NoSuchChannel(routes.instance.node)),
         }
     }
@@ -637,7 +647,7 @@ mod tests {
         let mut routes = routes(vec![None]);
         let send = |routes: &Routes| routes.lane(node(1), ChannelId(3), None, 64, |_| 0);
         assert_eq!(send(&routes), Ok(connection(1)));
-        routes.fallback = false;
+        routes.fallback = None;
         assert_eq!(send(&routes), Err(CommandError::NoSuchChannel(node(1))));
         let unknown = routes.lane(node(1), ChannelId(4), None, 64, |_| 0);
         assert_eq!(unknown, Err(CommandError::UnknownChannel(4)));

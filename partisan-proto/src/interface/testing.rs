@@ -8,7 +8,7 @@
 //! 3. [`Network::next_frame`] or [`Network::next_due`] says what to give to a part next.
 //!
 //! Two other networks exist. `connections::tests::net` runs whole nodes, which open their own
-//! connections. `membership::testing` runs managers, which decide when sessions begin and end.
+//! connections. `membership::testing` runs overlays, which decide when sessions begin and end.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -18,9 +18,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::config::Config;
-use crate::interface::{
-    Action, Change, Context, Me, Neighbors, PeerRoutes, QuestionId, Routes, Timer, Timers,
-};
+use crate::interface::{Action, Context, Environment, Me, PeerRoutes, Routes, Timer};
 use crate::types::{
     Channels, ConnectionId, Duration, Epoch, Incarnation, Instance, Instant, NodeId, NodeName,
     NodeSpec,
@@ -30,54 +28,11 @@ use crate::wire::{FEATURE_FLOW, Frame};
 /// The time at which a test begins.
 const START: Instant = Instant::from_secs(1);
 
-/// Everything that the context of one node needs. Nodes are identified by numbers.
-#[derive(Debug)]
-pub(crate) struct TestNode {
-    pub(crate) now: Instant,
-    pub(crate) config: Config,
-    pub(crate) me: Me,
-    pub(crate) timers: Timers,
-    pub(crate) routes: Routes,
-    pub(crate) neighbors: Neighbors,
-    questions: QuestionId,
-    pub(crate) actions: Vec<Action>,
-    pub(crate) changes: VecDeque<Change>,
-}
-
-impl TestNode {
-    pub(crate) fn new(number: usize, config: &Config) -> Self {
+impl Environment {
+    /// The environment of the node with this number.
+    pub(crate) fn numbered(number: usize, config: &Config) -> Self {
         let me = Me { instance: instance(number), spec: spec(number), stopping: false };
-        Self::of(me, config, START)
-    }
-
-    pub(crate) fn of(me: Me, config: &Config, now: Instant) -> Self {
-        Self {
-            now,
-            config: config.clone(),
-            me,
-            timers: Timers::default(),
-            routes: Routes::new(true),
-            neighbors: Neighbors::default(),
-            questions: QuestionId::default(),
-            actions: Vec::new(),
-            changes: VecDeque::new(),
-        }
-    }
-
-    pub(crate) fn context(&mut self) -> Context<'_> {
-        let Self { now, config, me, timers, routes, neighbors, questions, actions, changes } = self;
-        Context {
-            now: *now,
-            config,
-            me,
-            timers,
-            routes,
-            neighbors,
-            questions,
-            actions,
-            changes,
-            receivers: None,
-        }
+        Self::new(START, me, config.clone(), Routes::new(true))
     }
 
     /// Starts a session with a node, with one lane for each channel.
@@ -102,7 +57,7 @@ impl TestNode {
 /// Nodes, their clock, and the frames between them. Frames from one node to another keep their order.
 pub(crate) struct Network {
     pub(crate) now: Instant,
-    pub(crate) nodes: Vec<TestNode>,
+    pub(crate) nodes: Vec<Environment>,
     /// Sorted by time of arrival, then by order of sending.
     pub(crate) in_flight: VecDeque<InFlight>,
     /// The delay from one node to another, unless `delays` has one for them.
@@ -119,7 +74,7 @@ impl Network {
     pub(crate) fn new(count: usize, config: &Config) -> Self {
         Self {
             now: START,
-            nodes: (0..count).map(|number| TestNode::new(number, config)).collect(),
+            nodes: (0..count).map(|number| Environment::numbered(number, config)).collect(),
             in_flight: VecDeque::new(),
             delay: Duration::ZERO,
             delays: BTreeMap::new(),

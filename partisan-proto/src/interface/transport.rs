@@ -24,11 +24,6 @@ pub(crate) trait Transport {
     /// The neighbor through which the membership manager reaches a node, if it knows one.
     fn next_hop(&self, to: NodeId) -> Option<NodeId>;
 
-    /// Whether a payload is a publication to a topic.
-    fn is_publication(&self, _payload: &[u8]) -> bool {
-        false
-    }
-
     /// The node's estimate of the round trip.
     fn rtt(&self) -> Rtt {
         Rtt::default()

@@ -2,7 +2,8 @@
 //!
 //! A manager implements the [`Manager`] trait. It decides which nodes are members and which of them
 //! to stay connected to. `connections` opens the connections and reports which peers are up and
-//! down. A manager can be tested alone, with nothing but a [`Context`].
+//! down. To run a manager without a node, on a transport of your own, use an
+//! [`Overlay`](crate::overlay::Overlay).
 //!
 //! An application may bring its own manager, with its own messages and stored state ([`custom`]).
 //! The example `ring` of `partisan-sim` is a complete one. To change only how news of members
@@ -20,6 +21,7 @@ pub mod hyparview;
 pub mod joining;
 mod outdated;
 pub mod pluggable;
+pub(crate) mod start;
 #[cfg(test)]
 pub(crate) mod testing;
 

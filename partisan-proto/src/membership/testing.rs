@@ -1,5 +1,6 @@
-//! Runs a manager alone, or several managers against each other without connections between them.
+//! Runs the manager of an [`Overlay`] step by step, or several overlays on a network.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec;
@@ -8,21 +9,23 @@ use core::ops::{Deref, DerefMut};
 
 use super::Manager;
 use crate::config::Config;
-use crate::interface::testing::TestNode;
 use crate::interface::{
-    Action, Answer, Change, Command, Contact, ContactId, Context, DialError, Me, Notification,
-    Timer,
+    Action, Answer, Change, Command, Contact, ContactId, Context, Environment, Me, Notification,
+    Routes, Timer,
 };
+use crate::overlay::address::address_of;
+use crate::overlay::links::Message;
+use crate::overlay::{self, Overlay};
 use crate::types::{
-    Address, Channels, CloseReason, CommandError, ConnectionId, Duration, Epoch, Host, Incarnation,
-    Instance, Instant, NodeId, NodeName, NodeSpec, OpenError, Refusal, Ticket,
+    Address, Channels, CloseReason, CommandError, ConnectionId, Duration, Epoch, Incarnation,
+    Instance, Instant, NodeName, NodeSpec, Ticket,
 };
 use crate::wire::{ControlMessage, Frame, encode};
 
 /// The spec of the node called `name`, listening on `port`.
 pub(crate) fn spec_at(name: &str, port: u16) -> Arc<NodeSpec> {
-    let address = Address { host: Host::Ip([127, 0, 0, 1].into()), port };
     let name = NodeName::new(name).unwrap();
+    let address = Address { port, ..address_of(&name).unwrap() };
     let spec = NodeSpec::new(name, vec![address], &Channels::default(), vec![]);
     Arc::new(spec.unwrap())
 }
@@ -35,24 +38,35 @@ pub(crate) fn instance(spec: &NodeSpec, incarnation: u64) -> Instance {
     Instance { node: spec.id(), incarnation: Incarnation(incarnation) }
 }
 
-/// A manager and everything its context needs.
+/// An overlay whose manager a test calls directly. The other parts learn nothing of such a step.
 #[derive(Debug)]
-pub(crate) struct Machine<M> {
-    node: TestNode,
-    pub(crate) manager: M,
-}
+pub(crate) struct Machine<M>(Overlay<M>);
 
 impl<M> Deref for Machine<M> {
-    type Target = TestNode;
+    type Target = Overlay<M>;
 
-    fn deref(&self) -> &TestNode {
-        &self.node
+    fn deref(&self) -> &Overlay<M> {
+        &self.0
     }
 }
 
 impl<M> DerefMut for Machine<M> {
-    fn deref_mut(&mut self) -> &mut TestNode {
-        &mut self.node
+    fn deref_mut(&mut self) -> &mut Overlay<M> {
+        &mut self.0
+    }
+}
+
+impl<M> Deref for Overlay<M> {
+    type Target = Environment;
+
+    fn deref(&self) -> &Environment {
+        &self.environment
+    }
+}
+
+impl<M> DerefMut for Overlay<M> {
+    fn deref_mut(&mut self) -> &mut Environment {
+        &mut self.environment
     }
 }
 
@@ -106,12 +120,18 @@ impl Output {
 
 impl<M: Manager> Machine<M> {
     pub(crate) fn new(me: Me, manager: M) -> Self {
-        Self { node: TestNode::of(me, &Config::default(), Instant::ZERO), manager }
+        let mut config = Config::default();
+        config.connections.keep_alive.enabled = false;
+        let mut seed = [0; 32];
+        seed[..8].copy_from_slice(&me.instance.node.as_u64().to_le_bytes());
+        seed[8..16].copy_from_slice(&me.instance.incarnation.0.to_le_bytes());
+        let environment = Environment::new(Instant::ZERO, me, config, Routes::new(true));
+        Self(Overlay::new(environment, &seed, Box::new(manager)))
     }
 
     /// Runs one step of the manager. Its changes are returned, not applied.
     pub(crate) fn run(&mut self, step: impl FnOnce(&mut M, &mut Context<'_>)) -> Output {
-        step(&mut self.manager, &mut self.node.context());
+        step(&mut self.0.manager, &mut self.0.environment.context());
         let of_overlay = |change: &Change| {
             use Change::{NeighborDown, NeighborSwapped, NeighborUp};
             matches!(change, NeighborUp { .. } | NeighborDown { .. } | NeighborSwapped { .. })
@@ -143,7 +163,8 @@ impl<M: Manager> Machine<M> {
         let mut output = Output::default();
         while let Some((at, _)) = self.timers.next().filter(|(at, _)| *at <= end) {
             self.now = self.now.max(at);
-            let timer = self.node.timers.pop_due(self.node.now).unwrap();
+            let now = self.now;
+            let timer = self.timers.pop_due(now).unwrap();
             let fired = self.run(|manager, cx| manager.fire(cx, timer));
             output.actions.extend(fired.actions);
             output.changes.extend(fired.changes);
@@ -161,7 +182,7 @@ impl<M: Manager> Machine<M> {
     /// Marks a peer as connected, with every lane open or one missing.
     pub(crate) fn route(&mut self, peer: Instance, membership: ConnectionId, full: bool) {
         let other = full.then(|| ConnectionId::accepted(membership.as_u64() + 1_000));
-        self.node.route(peer, membership, other);
+        self.environment.route(peer, membership, other);
     }
 
     /// A session begins.
@@ -195,26 +216,37 @@ impl<M: Manager> Machine<M> {
     }
 }
 
-/// Several managers. Sessions between them begin and end at once, as the managers ask. Node `i`
-/// listens on port `i + 1`.
+/// Overlays on a network without delay. The messages of managers wait until the test lets them arrive.
+/// All others arrive at once, unless they are behind such a message.
 #[derive(Debug)]
 pub(crate) struct Mesh<M> {
     pub(crate) machines: Vec<Machine<M>>,
-    /// Messages in flight: from, to, message.
-    in_flight: VecDeque<(usize, usize, ControlMessage)>,
-    sessions: Vec<(usize, usize)>,
-    /// Dials of contacts that failed: from, contact, to. They are repeated.
-    failed_dials: Vec<(usize, ContactId, usize)>,
+    in_flight: VecDeque<InFlight>,
     /// Nodes that are cut off: they reach no other node, and no other node reaches them.
     pub(crate) cut: Vec<usize>,
     /// The round-trip time of a ping between two nodes.
     pub(crate) round_trip: fn(usize, usize) -> Duration,
-    /// The number of messages that arrived, and the bytes of their frames.
+    /// The number of the managers' messages that arrived, and the bytes of their frames.
     pub(crate) messages: usize,
     pub(crate) bytes: usize,
     pub(crate) notifications: Vec<(usize, Notification)>,
-    pub(crate) replies: Vec<(usize, Ticket, Result<Answer, CommandError>)>,
     pub(crate) persisted: Vec<usize>,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    from: usize,
+    to: usize,
+    bytes: Vec<u8>,
+    frame: Option<Frame>,
+}
+
+impl InFlight {
+    fn is_of_manager(&self) -> bool {
+        use ControlMessage::{Goodbye, Ping, Pong};
+        matches!(&self.frame, Some(Frame::Control(message))
+            if !message.is_handshake() && !matches!(message, Ping { .. } | Pong { .. } | Goodbye(_)))
+    }
 }
 
 impl<M: Manager> Mesh<M> {
@@ -223,26 +255,19 @@ impl<M: Manager> Mesh<M> {
         let mut mesh = Self {
             machines,
             in_flight: VecDeque::new(),
-            sessions: Vec::new(),
-            failed_dials: Vec::new(),
             cut: Vec::new(),
             round_trip: |_, _| Duration::from_millis(1),
             messages: 0,
             bytes: 0,
             notifications: Vec::new(),
-            replies: Vec::new(),
             persisted: vec![0; count],
         };
-        for i in 0..count {
-            let output = mesh.machines[i].start();
-            mesh.take(i, output);
-        }
+        (0..count).for_each(|node| mesh.run(node, |manager, cx| manager.start(cx)));
         mesh
     }
 
     pub(crate) fn command(&mut self, node: usize, command: Command) {
-        let output = self.machines[node].command(0, command);
-        self.take(node, output);
+        self.drive(node, |overlay, now| _ = overlay.command(now, command));
     }
 
     pub(crate) fn join(&mut self, node: usize, other: usize) {
@@ -250,223 +275,103 @@ impl<M: Manager> Mesh<M> {
         self.command(node, Command::Join(Contact::at(address)));
     }
 
-    fn connected(&self, a: usize, b: usize) -> bool {
-        let has = |pair| self.sessions.contains(&pair);
-        has((a, b)) || has((b, a))
-    }
-
-    /// Begins a session, as a dial does.
-    pub(crate) fn connect(&mut self, from: usize, to: usize, contact: Option<ContactId>) {
-        if self.cut.contains(&from) || self.cut.contains(&to) {
-            self.failed_dials.extend(contact.map(|contact| (from, contact, to)));
-            return;
-        }
-        if self.connected(from, to) {
-            if let Some(contact) = contact {
-                let node = self.machines[to].me.instance.node;
-                let reached = Change::ContactReached { contact, node };
-                let output = self.machines[from].change(reached);
-                self.take(from, output);
-            }
-            return;
-        }
-        self.sessions.push((from, to));
-        let (dialer, acceptor) = (self.machines[from].me.clone(), self.machines[to].me.clone());
-        let memberships = [ConnectionId::dialled(to as u64), ConnectionId::accepted(from as u64)];
-        let incarnation = dialer.instance.incarnation.0;
-        let accepted = self.machines[to].up(&dialer.spec, incarnation, memberships[1], None);
-        let incarnation = acceptor.instance.incarnation.0;
-        let reached = self.machines[from].up(&acceptor.spec, incarnation, memberships[0], contact);
-        self.take(to, accepted);
-        self.take(from, reached);
-        for (one, other) in [(from, acceptor), (to, dialer)] {
-            let node = other.instance.node;
-            let output = self.machines[one].change(Change::FullyConnected { node });
-            self.take(one, output);
-        }
-    }
-
-    /// Asks whether `to` admits `from`. `known` is the incarnation of `to` that `from` counts as a
-    /// member; it may be an earlier one.
-    fn knock(&mut self, from: usize, to: usize, known: Incarnation) -> Result<(), Refusal> {
-        let connection = ConnectionId::accepted(u64::MAX >> 2);
-        let Me { instance, spec, .. } = self.machines[from].me.clone();
-        let knock = Change::Knock { connection, instance, spec, known: Some(known) };
-        let output = self.machines[to].change(knock);
-        let refusal = output.changes.iter().find_map(|change| match change {
-            Change::TurnAway { refusal, .. } => Some(*refusal),
-            _ => None,
-        });
-        // The question may end the incarnation of the node that is asked, and with it its sessions.
-        self.take(to, output);
-        refusal.map_or(Ok(()), Err)
-    }
-
-    /// Dials a node once, without repeating a failed dial.
-    fn probe(&mut self, from: usize, instance: Instance) {
-        let to = self.index(instance.node).filter(|to| !self.cut.contains(to));
-        let to = to.filter(|_| !self.cut.contains(&from));
-        let answer = match to {
-            Some(to) if self.connected(from, to) => Ok(to),
-            Some(to) => self
-                .knock(from, to, instance.incarnation)
-                .map_err(|refusal| DialError::Closed(CloseReason::Refused(refusal)))
-                .map(|()| to),
-            None => Err(DialError::Open(OpenError::Unreachable)),
-        };
-        let error = match answer {
-            Ok(to) => return self.connect(from, to, None),
-            Err(error) => error,
-        };
-        let node = instance.node;
-        if let DialError::Closed(CloseReason::Refused(Refusal::NotMember(upto))) = error {
-            self.run(from, |manager, cx| manager.change(cx, &Change::NotMember { node, upto }));
-        }
-        self.run(from, |manager, cx| manager.change(cx, &Change::ProbeFailed { node, error }));
-    }
-
-    pub(crate) fn disconnect(&mut self, a: usize, b: usize) {
-        let pairs = [(a, b), (b, a)];
-        if !self.connected(a, b) {
-            return;
-        }
-        self.sessions.retain(|pair| !pairs.contains(pair));
-        let ended = pairs.map(|(one, other)| {
-            // The session may be with an earlier incarnation of that node.
-            let node = self.machines[other].me.instance.node;
-            let session = self.machines[one].routes.peer(node).unwrap().instance;
-            self.machines[one].down(session)
-        });
-        for ((one, _), output) in pairs.into_iter().zip(ended) {
-            self.take(one, output);
-        }
-    }
-
-    fn index(&self, node: NodeId) -> Option<usize> {
-        let is = |machine: &Machine<M>| machine.me.instance.node == node;
-        self.machines.iter().position(is)
-    }
-
-    fn take(&mut self, node: usize, output: Output) {
-        for action in output.actions {
-            match action {
-                Action::Send { connection, frame } => {
-                    let Frame::Control(message) = frame else {
-                        continue;
-                    };
-                    let to = (connection.as_u64() >> 1) as usize;
-                    self.in_flight.push_back((node, to, message));
-                }
-                Action::Notify(notification) => self.notifications.push((node, notification)),
-                Action::Reply { ticket, result } => self.replies.push((node, ticket, result)),
-                Action::Persist(_) => self.persisted[node] += 1,
-                _ => {}
-            }
-        }
-        for change in output.changes {
-            self.apply(node, change);
-        }
-    }
-
-    /// Applies a change as `connections` does, in the simplest way.
-    fn apply(&mut self, node: usize, change: Change) {
-        match change {
-            Change::DialContact { contact, target, .. } => {
-                let to = usize::from(target.addresses[0].port) - 1;
-                self.connect(node, to, Some(contact));
-            }
-            Change::DropContact { contact } => {
-                self.failed_dials.retain(|(from, other, _)| (*from, *other) != (node, contact));
-            }
-            Change::Keep { instance, patient, .. } => {
-                if let Some(to) = self.index(instance.node).filter(|_| !patient) {
-                    self.connect(node, to, None);
-                }
-            }
-            Change::Probe { instance, .. } => self.probe(node, instance),
-            Change::Measure { node: other } => {
-                if let Some(peer) = self.index(other).filter(|peer| self.connected(node, *peer)) {
-                    let span = (self.round_trip)(node, peer);
-                    let output =
-                        self.machines[node].change(Change::RoundTrip { node: other, span });
-                    self.take(node, output);
-                }
-            }
-            Change::Release { node: other, .. } => {
-                if let Some(other) = self.index(other) {
-                    self.flush(node, other);
-                    self.disconnect(node, other);
-                }
-            }
-            Change::Reborn { .. } => {
-                for other in 0..self.machines.len() {
-                    self.flush(node, other);
-                    self.disconnect(node, other);
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Delivers the messages that were sent before a connection is closed.
-    fn flush(&mut self, from: usize, to: usize) {
-        let mine = |(f, t, _): &(usize, usize, ControlMessage)| (*f, *t) == (from, to);
-        let (now, later) = self.in_flight.drain(..).partition(mine);
-        self.in_flight = later;
-        let now: VecDeque<_> = now;
-        for (from, to, message) in now {
-            self.arrive(from, to, message);
-        }
-    }
-
-    fn arrive(&mut self, from: usize, to: usize, message: ControlMessage) {
-        let node = self.machines[from].me.instance.node;
-        if !self.connected(from, to) {
-            return;
-        }
-        let Some(routes) = self.machines[to].routes.peer(node) else {
-            return;
-        };
-        let instance = routes.instance;
-        let mut frame = Vec::new();
-        encode(&Frame::Control(message.clone()), &mut frame);
-        assert!(frame.len() <= 4 + crate::wire::MAX_CONTROL_FRAME as usize);
-        self.bytes += frame.len();
-        self.messages += 1;
-        assert!(self.in_flight.len() < 10_000, "a storm of messages");
-        let output = self.machines[to].receive(instance, message);
-        self.take(to, output);
-    }
-
-    /// Delivers only the oldest message. Returns whether there was one.
-    pub(crate) fn step(&mut self) -> bool {
-        let next = self.in_flight.pop_front();
-        let any = next.is_some();
-        if let Some((from, to, message)) = next {
-            self.arrive(from, to, message);
-        }
-        any
-    }
-
     /// Runs one step of one manager, and applies its results.
     pub(crate) fn run(&mut self, node: usize, step: impl FnOnce(&mut M, &mut Context<'_>)) {
-        let output = self.machines[node].run(step);
-        self.take(node, output);
+        self.drive(node, |overlay, _| overlay.step(|parts, cx| step(parts.manager, cx)));
+    }
+
+    /// Breaks the link between two nodes.
+    pub(crate) fn disconnect(&mut self, a: usize, b: usize) {
+        self.in_flight.retain(|it| ![(a, b), (b, a)].contains(&(it.from, it.to)));
+        for (one, other) in [(a, b), (b, a)] {
+            let (now, peer) = (self.machines[one].now, self.name(other));
+            self.machines[one].on_link_down(now, &peer);
+        }
+        [a, b].into_iter().for_each(|node| self.drive(node, |_, _| {}));
     }
 
     /// Cuts a node off, which ends all its sessions.
     pub(crate) fn lose(&mut self, node: usize) {
         self.cut.push(node);
-        for other in 0..self.machines.len() {
-            self.disconnect(node, other);
-        }
+        (0..self.machines.len()).for_each(|other| self.disconnect(node, other));
+    }
+
+    /// Delivers only the oldest message. Returns whether there was one.
+    pub(crate) fn step(&mut self) -> bool {
+        let Some(message) = self.in_flight.pop_front() else { return false };
+        assert!(self.in_flight.len() < 10_000, "a storm of messages");
+        let mut frame = Vec::new();
+        message.frame.iter().for_each(|it| encode(it, &mut frame));
+        assert!(frame.len() <= 4 + crate::wire::MAX_CONTROL_FRAME as usize);
+        self.bytes += frame.len();
+        self.messages += 1;
+        self.arrive(&message);
+        self.drive(message.to, |_, _| {});
+        true
     }
 
     /// Delivers the messages that are in flight now, but not their answers: half a round trip.
     pub(crate) fn hop(&mut self) {
-        for _ in 0..self.in_flight.len() {
-            if let Some((from, to, message)) = self.in_flight.pop_front() {
-                self.arrive(from, to, message);
+        for _ in 0..self.in_flight.iter().filter(|it| it.is_of_manager()).count() {
+            self.step();
+        }
+    }
+
+    fn name(&self, node: usize) -> NodeName {
+        self.machines[node].me.spec.name().clone()
+    }
+
+    /// Calls an overlay, and then delivers all that does not wait.
+    fn drive(&mut self, node: usize, call: impl FnOnce(&mut Overlay<M>, Instant)) {
+        let now = self.machines[node].now;
+        call(&mut self.machines[node], now);
+        self.take_outputs(node);
+        while let Some(message) = self.next_immediate().and_then(|at| self.in_flight.remove(at)) {
+            self.arrive(&message);
+            self.take_outputs(message.to);
+        }
+    }
+
+    fn next_immediate(&self) -> Option<usize> {
+        let is_first = |at: usize, it: &InFlight| {
+            self.in_flight.iter().take(at).all(|ahead| (ahead.from, ahead.to) != (it.from, it.to))
+        };
+        self.in_flight
+            .iter()
+            .enumerate()
+            .position(|(at, it)| !it.is_of_manager() && is_first(at, it))
+    }
+
+    fn arrive(&mut self, InFlight { from, to, bytes, frame }: &InFlight) {
+        let (now, peer) = (self.machines[*to].now, self.name(*from));
+        let is_pong = matches!(frame, Some(Frame::Control(ControlMessage::Pong { .. })));
+        let delay = if is_pong { (self.round_trip)(*to, *from) } else { Duration::ZERO };
+        self.machines[*to].on_message(now + delay, &peer, bytes).unwrap();
+        self.machines[*to].now = now;
+    }
+
+    fn take_outputs(&mut self, node: usize) {
+        let now = self.machines[node].now;
+        loop {
+            self.machines[node].on_wake(now);
+            let Some(output) = self.machines[node].poll_output() else { return };
+            let reach = |peer: &NodeName| {
+                let to = self.machines.iter().position(|it| it.me.spec.name() == peer);
+                to.filter(|to| !self.cut.contains(to) && !self.cut.contains(&node))
+            };
+            match output {
+                overlay::Output::Connect(peer) if reach(&peer).is_some() => {
+                    self.machines[node].on_link_up(now, &peer);
+                }
+                overlay::Output::Connect(peer) => self.machines[node].on_link_down(now, &peer),
+                overlay::Output::Send(peer, bytes) => {
+                    let frame = Message::decode(&bytes, u32::MAX).unwrap().frame;
+                    let message = reach(&peer).map(|to| InFlight { from: node, to, bytes, frame });
+                    self.in_flight.extend(message);
+                }
+                overlay::Output::Notify(it) => self.notifications.push((node, it)),
+                overlay::Output::Store(_) => self.persisted[node] += 1,
+                _ => {}
             }
         }
     }
@@ -487,16 +392,11 @@ impl<M: Manager> Mesh<M> {
         let step = Duration::from_millis(50);
         let mut left = span;
         while !left.is_zero() {
-            let now = left.min(step);
-            for (from, contact, to) in core::mem::take(&mut self.failed_dials) {
-                self.connect(from, to, Some(contact));
-            }
-            for i in 0..self.machines.len() {
-                let output = self.machines[i].pass(now);
-                self.take(i, output);
-            }
+            let span = left.min(step);
+            self.machines.iter_mut().for_each(|machine| machine.now = machine.now + span);
+            (0..self.machines.len()).for_each(|node| self.drive(node, |_, _| {}));
             self.settle();
-            left -= now;
+            left -= span;
         }
     }
 }

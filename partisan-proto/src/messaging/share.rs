@@ -3,7 +3,7 @@
 //! The frame alone decides, so the node and its driver always agree.
 
 use crate::interface::Share;
-use crate::processes::declaration::{is_between_servers, is_control_handler};
+use crate::interface::declaration::{is_between_servers, is_control_handler};
 use crate::types::HandlerId;
 use crate::wire::{Destination, Frame, ProcessMessage};
 

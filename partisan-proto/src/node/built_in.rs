@@ -28,12 +28,14 @@ use super::Node;
 use crate::interface::{Event, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions};
 use crate::messaging::broadcast::BroadcastTree;
 use crate::processes::mailbox::Load;
-use crate::services::topics::PREVIOUS_RUN;
 use crate::types::{
     Bounded, ExitReason, Failure, MAX_TAGS, NodeId, ProcessId, ProcessName, Reference, ReplyTo,
     Serial, SpecError, Tag, read_whole, write_whole,
 };
 
+/// The built-in function that returns the incarnation in the state with which a node has started,
+/// or [`Incarnation::NONE`]. Its argument is `()`.
+pub(crate) const PREVIOUS_RUN: &str = "partisan.previous_run";
 /// Finds the process that has a name (`whereis/1`).
 pub const WHEREIS: &str = "partisan.whereis";
 /// Says whether a process runs (`is_process_alive/1`).

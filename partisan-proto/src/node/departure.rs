@@ -18,10 +18,9 @@ use bytes::Bytes;
 
 use super::Node;
 use super::parts::Parts;
+use crate::interface::declaration::Declaration;
 use crate::interface::{Action, Answer, Command, Context, ReachNews, Signal, Timer};
 use crate::processes::host::{Notice, UNSENT_TIME};
-use crate::services::keyed::KEYED_PREFIX;
-use crate::services::leases::LEASE_SERVER;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Ticket, TimerId};
 use crate::wire::StableHasher;
@@ -203,11 +202,13 @@ impl Parts<'_> {
         }
     }
 
-    /// Returns the routers of keyed servers, and on request the lease server.
+    /// Returns the servers that hand over, and on request the lease server.
     fn servers(&self, with_leases: bool) -> Vec<Serial> {
         let names = self.services.get().into_iter().flat_map(|parts| parts.processes.names());
-        let is_meant =
-            |name: &str| name.starts_with(KEYED_PREFIX) || with_leases && name == LEASE_SERVER;
+        let is_meant = |name: &str| {
+            Declaration::of_server(name)
+                .is_some_and(|service| service.hands_over || with_leases && service.receives_votes)
+        };
         names.filter(|(name, _)| is_meant(name.as_str())).map(|(_, process)| process).collect()
     }
 

@@ -20,52 +20,22 @@ use core::panic::AssertUnwindSafe;
 use self::parts::Parts;
 use self::services::{OptionalParts, Services};
 use self::transport::NodeTransport;
-use crate::config::{Config, Encryption, ManagerConfig, Secret};
+use crate::config::{Config, Encryption, Secret};
 use crate::connections::{ConnectionInfo, Connections, Counters, PeerInfo};
 use crate::interface::{
     Context, Delivery, Event, ExchangeInfo, Me, Neighbors, Outbox, ProcessInfo, QuestionId,
-    Receivers, Routes, Signal, Snapshot, Timer, Timers,
+    Receivers, Routes, Signal, Timer, Timers,
 };
-use crate::membership::client_server::ClientServer;
-use crate::membership::fixed::Static;
-use crate::membership::hyparview::HyParView;
-use crate::membership::pluggable::Pluggable;
+pub use crate::membership::start::NodeOptions;
 use crate::membership::{JoinInfo, Manager, Views};
 use crate::messaging::broadcast::{BroadcastTree, Broadcasts};
 use crate::processes::ProcessCounts;
 use crate::types::rtt::RttEstimator;
 use crate::types::{
     ConfigError, Duration, ExitReason, Incarnation, Instance, Instant, Member, NodeId, NodeSpec,
-    ProcessId, ProcessName, Seed, Serial,
+    ProcessId, ProcessName, Serial,
 };
 use crate::wire::{BroadcastMessage, Destination, PartitionId, StableHasher};
-
-/// The options with which a node starts.
-#[derive(Debug)]
-pub struct NodeOptions {
-    /// The spec that the node tells its peers. Its channels must be those of the configuration.
-    pub spec: NodeSpec,
-    /// Must be greater than every earlier incarnation of the node. Use the stored incarnation plus
-    /// one, or the time in milliseconds since 1970 if none is stored. Values above
-    /// [`Incarnation::MAX`] count as that.
-    pub incarnation: Incarnation,
-    /// The seed of all random numbers of the node.
-    pub seed: Seed,
-    /// The snapshot that the node stored in its last incarnation, if any.
-    pub snapshot: Option<Snapshot>,
-    /// A manager of the application's own. It replaces the configured one.
-    pub manager: Option<Box<dyn Manager>>,
-}
-
-impl NodeOptions {
-    /// The node's identity at the start, as its manager gets it.
-    #[must_use]
-    pub fn me(&self) -> Me {
-        let incarnation = self.incarnation.min(Incarnation::MAX);
-        let instance = Instance { node: self.spec.id(), incarnation };
-        Me { instance, spec: Arc::new(self.spec.clone()), stopping: false }
-    }
-}
 
 /// A node of a cluster. All events go through one method, [`Node::handle`].
 ///
@@ -99,38 +69,19 @@ impl Node {
     /// zero, a snapshot of another node, or a custom manager that is not given.
     pub fn start(
         now: Instant,
-        options: NodeOptions,
+        mut options: NodeOptions,
         config: Arc<Config>,
         out: &mut Outbox,
     ) -> Result<Self, ConfigError> {
-        config.validate()?;
-        let NodeOptions { spec, incarnation, seed, snapshot, manager } = options;
-        if *spec.channels() != *sorted(config.channels.specs()) {
+        options.validate(&config)?;
+        if *options.spec.channels() != *sorted(config.channels.specs()) {
             return Err(ConfigError::ForeignChannels);
         }
-        if incarnation == Incarnation::NONE {
-            return Err(ConfigError::NoIncarnation);
-        }
-        let incarnation = incarnation.min(Incarnation::MAX);
-        let instance = Instance { node: spec.id(), incarnation };
-        let me = Me { instance, spec: Arc::new(spec), stopping: false };
-        let previous_run = snapshot.as_ref().map_or(Incarnation::NONE, |it| it.incarnation);
-        let manager = match (manager, &config.manager) {
-            (Some(own), _) => own,
-            (None, ManagerConfig::Pluggable(pluggable)) => {
-                Box::new(Pluggable::new(&me, pluggable.clone(), &seed, snapshot)?)
-            }
-            (None, ManagerConfig::Static(fixed)) => {
-                Box::new(Static::manager(&me, fixed, &seed, snapshot)?)
-            }
-            (None, ManagerConfig::ClientServer(star)) => {
-                Box::new(ClientServer::manager(&me, star, &seed, snapshot)?)
-            }
-            (None, ManagerConfig::HyParView(hyparview)) => {
-                Box::new(HyParView::new(&me, hyparview.clone(), &seed, snapshot)?)
-            }
-            (None, ManagerConfig::Custom) => return Err(ConfigError::NoManager),
-        };
+        let me = options.me();
+        let incarnation = me.instance.incarnation;
+        let previous_run = options.snapshot.as_ref().map_or(Incarnation::NONE, |it| it.incarnation);
+        let manager = options.take_manager(&me, &config.manager)?;
+        let seed = options.seed;
         let mut node = Self {
             now,
             connections: Connections::new(&seed),

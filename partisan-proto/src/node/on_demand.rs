@@ -12,11 +12,11 @@ use bytes::Bytes;
 use super::parts::Parts;
 use super::services::{OptionalParts, Services};
 use crate::connections::{Need, Users};
+use crate::interface::declaration::is_publication;
 use crate::interface::{
     Action, Answer, Broadcast, Change, Context, Lane, Notification, ReachNews, Send, SendReliable,
     Signal, Step, Timer,
 };
-use crate::services::topics::record::is_publication;
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     CloseReason, CommandError, Duration, HandlerId, Instance, Instant, NodeId, ReachError, Ticket,

@@ -6,8 +6,8 @@ use super::services::Services;
 use super::transport::NodeTransport;
 use crate::connections::{Need, Source};
 use crate::interface::{
-    Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Notification, Parcel,
-    ProcessAct, QuestionId, Response, Room, Send, Timer, Transport,
+    Action, Answer, Call, Change, Command, Context, Delivery, Event, Lane, Parcel, ProcessAct,
+    QuestionId, Response, Room, Send, Timer, Transport,
 };
 use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::fast_path::SendPath;
@@ -326,12 +326,7 @@ impl Parts<'_> {
             }
         }
         match command {
-            Command::Stop => {
-                cx.me.stopping = true;
-                cx.change(Change::Stopping);
-                cx.notify(Notification::Stopped);
-                cx.reply(ticket, Ok(Answer::Done));
-            }
+            Command::Stop => cx.stop(ticket),
             of_members => self.transport.manager.command(cx, ticket, of_members),
         }
     }

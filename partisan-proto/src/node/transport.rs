@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use crate::connections::Connections;
 use crate::interface::{Context, Lane, Share, Transport};
 use crate::membership::Manager;
-use crate::services::topics::record::is_publication;
 use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
@@ -32,10 +31,6 @@ impl Transport for NodeTransport<'_> {
         }
         cx.send_on(connection, frame);
         Ok(connection)
-    }
-
-    fn is_publication(&self, payload: &[u8]) -> bool {
-        is_publication(payload)
     }
 
     fn rtt(&self) -> Rtt {

@@ -15,7 +15,6 @@ use core::fmt;
 use serde::de::DeserializeOwned;
 
 use super::behaviour::{Protocol, SystemRequest};
-use super::declaration;
 use super::envelope::{self, RequestKind};
 use super::marked::Mark;
 use super::report::shown;
@@ -194,7 +193,7 @@ impl<'a> Meaning<'a> {
     /// library, or a plain one.
     #[must_use]
     pub fn of_message(message: &'a [u8]) -> Self {
-        if let Some(meaning) = declaration::describe(message) {
+        if let Some(meaning) = crate::services::describe(message) {
             return meaning;
         }
         match envelope::as_cast(message) {

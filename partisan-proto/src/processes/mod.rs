@@ -62,7 +62,6 @@
 //! leave keeps them and a restart does not.
 
 pub mod behaviour;
-pub(crate) mod declaration;
 pub mod description;
 mod envelope;
 pub(crate) mod marked;

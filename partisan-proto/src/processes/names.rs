@@ -4,7 +4,7 @@
 //! on their names. So the server of each escapes an application's name that looks like one of them,
 //! and removes the escape in what it tells the application. All other names travel unchanged.
 
-use super::declaration::is_reserved_lease;
+use crate::interface::declaration::is_reserved_lease;
 use crate::types::ProcessName;
 use crate::types::escape::{PREFIX, decode, encode};
 

@@ -7,7 +7,7 @@
 //! topics  -> groups     and which topic servers are
 //! ```
 //!
-//! The runtime knows a service only through its entry in [`DECLARATIONS`]. The public paths of the
+//! The layers below know a service only through its entry in [`DECLARATIONS`]. The public paths of the
 //! services are in [`processes`](crate::processes), which re-exports them.
 
 pub mod client;
@@ -19,8 +19,14 @@ mod receiver_poll;
 pub(crate) mod startup;
 pub mod topics;
 
-use crate::processes::declaration::Declaration;
+use crate::interface::declaration::Declaration;
+use crate::processes::description::Meaning;
 
-/// What each service asks of the process runtime.
+/// What each service asks of the layers below.
 pub(crate) const DECLARATIONS: &[Declaration] =
     &[topics::DECLARATION, groups::DECLARATION, leases::DECLARATION, keyed::DECLARATION];
+
+/// Extracts the application's value from a message of a service, for simulator reports.
+pub(crate) fn describe(message: &[u8]) -> Option<Meaning<'_>> {
+    topics::meaning(message).or_else(|| groups::meaning(message))
+}

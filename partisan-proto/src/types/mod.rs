@@ -9,7 +9,6 @@ pub(crate) mod escape;
 mod exit_reason;
 mod id;
 pub(crate) mod limited;
-pub(crate) mod mutex;
 #[doc(hidden)]
 pub mod ordered;
 #[doc(hidden)]
@@ -26,6 +25,7 @@ mod serialized;
 #[doc(hidden)]
 pub mod shared_map;
 mod spec;
+pub(crate) mod sync;
 mod time;
 mod trace;
 mod whole;

@@ -214,6 +214,17 @@ impl NodeSpec {
         Self::checked(name, addresses, channels.specs(), tags)
     }
 
+    /// The spec of a node that has the membership channel alone.
+    pub(crate) fn with_one_lane(
+        name: NodeName,
+        address: Address,
+        tags: Vec<Tag>,
+    ) -> Result<Self, SpecError> {
+        let mut channels = Channels::default().specs();
+        channels.retain(|channel| channel.name.as_str() == Channels::MEMBERSHIP);
+        Self::checked(name, alloc::vec![address], channels, tags)
+    }
+
     fn checked(
         name: NodeName,
         mut addresses: Vec<Address>,

@@ -91,7 +91,6 @@ pub enum ControlMessage {
     Custom(Box<CustomMessage>),
     /// A message about a session on demand. Sent only to peers with
     /// [`FEATURE_ON_DEMAND`](super::FEATURE_ON_DEMAND).
-    #[cfg_attr(feature = "arbitrary", arbitrary(skip))]
     OnDemand(Box<OnDemandMessage>),
 }
 

@@ -6,6 +6,7 @@
 //! | Knock ------------------> |   the manager wants the peer; the peer's manager decides
 //! | <----- Admitted, Refused  |
 //! | Released ---------------> |   the manager has dropped the peer
+//! | <--------------- Released |   the peer's answer, since 0.1.5
 //! ```
 //!
 //! Outside the overlay it ends by agreement. Both sides do the same:
@@ -44,6 +45,7 @@ pub(crate) const MAX_SOUGHT: usize = 256;
 
 /// A message about a session on demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum OnDemandMessage {
     /// The sender's manager asks for this session.

@@ -199,25 +199,21 @@ impl<P: Protocol> Keyed<P> {
         }
         let report = |error: &KeyedError| report_if_nested(node, &self.kind, key, error);
         let locations = &locations.0[Locations::part_of(key)];
-        let (found, is_nested) = {
-            let mut locations = locations.lock();
-            let is_nested = is_in_keyed_server() && locations.takes_nested(key);
-            (locations.handle(key, |server| node.server::<P>(server)), is_nested)
-        };
-        if let Some((server, handle)) = found {
-            let began = node.driver.clock();
-            let outcome = match is_nested {
+        let now = node.driver.clock();
+        let create = |server| node.server::<P>(server);
+        let found = locations.lock().begin_call(now, key, timeout, is_in_keyed_server(), create);
+        if let Some((direct, handle)) = found {
+            let outcome = match direct.is_nested {
                 true => Box::pin(handle.call_nested(call, timeout.into())).await,
                 false => handle.call_with(call, timeout).await,
             };
-            match outcome {
+            let error = match outcome {
                 Ok(reply) => return Ok(reply),
-                Err(error) => {
-                    let retry = locations.lock().on_failure(key, server, of_call(error)?);
-                    retry.inspect_err(report)?;
-                }
-            }
-            timeout = timeout.saturating_sub(node.driver.clock().since(began));
+                Err(error) => of_call(error)?,
+            };
+            let now = node.driver.clock();
+            let retry = locations.lock().on_call_failed(now, key, direct, error);
+            timeout = retry.inspect_err(report)?;
         }
         // On the heap, so that direct calls do not copy it with their futures.
         Box::pin(Self::call_router(node, router, key, call, timeout)).await.inspect_err(report)

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
+use partisan_proto::driver::readiness::{DiscoveryId, Finding};
 use partisan_proto::membership::discovery::{Discovery as Policy, JoinId, NodeState, Step};
-use partisan_proto::readiness::{DiscoveryId, Finding};
 use partisan_proto::{Answer, Command, CommandError};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;

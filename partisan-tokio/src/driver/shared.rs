@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use partisan_proto::built_in::Tags;
+use partisan_proto::driver::readiness::Readiness;
 use partisan_proto::driver::services::RttEstimator;
 use partisan_proto::interface::HeldSenders;
 use partisan_proto::processes::host::ReportLimit;
 use partisan_proto::processes::keyed::SharedLimits;
-use partisan_proto::readiness::Readiness;
 use partisan_proto::{
     CloseReason, Config, Counters, Instance, Instant, NodeId, NodeName, Notification, ProcessId,
     Serial,

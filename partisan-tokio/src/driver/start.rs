@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use partisan_proto::config::{ManagerConfig, StrategyConfig};
-use partisan_proto::readiness::Readiness;
+use partisan_proto::driver::readiness::Readiness;
 use partisan_proto::{
     Address, Config, ConfigError, Instant, Manager, NodeOptions, NodeSpec, Notification, Outbox,
 };

@@ -1,7 +1,7 @@
 //! What the event loop reports for metrics and health checks.
 
+use partisan_proto::driver::readiness::{NotReady, Readiness};
 use partisan_proto::interface::LeaseStatus;
-use partisan_proto::readiness::{NotReady, Readiness};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Instant, NodeId, PeerInfo};
 

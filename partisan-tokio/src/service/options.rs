@@ -4,7 +4,6 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use partisan_proto::config::ManagerConfig;
 use toml::Table;
 
 use super::ServiceError;
@@ -105,8 +104,7 @@ impl ServiceOptions {
         let choice = || written.get("config")?.get("on_demand")?.get("enabled");
         let is_wanted = file.leases.is_some() || !matches!(self.origin, Origin::Program(..));
         let config = &mut file.settings.config;
-        let is_star = matches!(config.manager, ManagerConfig::ClientServer(_));
-        if is_wanted && choice().is_none() && (is_star || config.manager.has_partial_view()) {
+        if is_wanted && choice().is_none() && config.manager.needs_sessions_on_demand() {
             config.on_demand.enabled = true;
         }
     }

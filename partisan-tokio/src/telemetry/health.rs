@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use partisan_proto::driver::readiness::NotReady;
 use partisan_proto::interface::LeaseStatus;
-use partisan_proto::readiness::NotReady;
 use thiserror::Error;
 
 use super::sample::Sample;

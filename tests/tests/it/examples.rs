@@ -1,4 +1,4 @@
-//! Runs the applications among the examples of `partisan-sim` as tests.
+//! Runs the applications among the examples of `partisan-sim` as tests, and the example `gossip`.
 #![expect(
     clippy::duplicate_mod,
     reason = "each example is a program of its own, with its own copy of `common`"
@@ -13,6 +13,8 @@ mod cache;
 #[path = "../../../partisan-sim/examples/chat.rs"]
 #[expect(dead_code, reason = "the example is a program with a `main`")]
 mod chat;
+#[path = "../../../partisan-proto/examples/gossip.rs"]
+mod gossip;
 #[path = "../../../partisan-sim/examples/kv.rs"]
 #[expect(dead_code, reason = "the example is a program with a `main`")]
 mod kv;
@@ -43,4 +45,9 @@ async fn caches_return_new_values_and_get_a_new_limiter_when_its_node_is_killed(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_chat_room_keeps_its_lines_in_order_when_a_node_is_killed() {
     chat::run(&|text| println!("{text}")).await.expect("every promise is kept");
+}
+
+#[test]
+fn a_broadcast_reaches_all_overlays_that_survive() {
+    gossip::main().expect("no call fails");
 }

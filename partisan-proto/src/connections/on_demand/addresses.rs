@@ -219,13 +219,14 @@ impl Connections {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::interface::Environment;
     use crate::interface::Neighbors;
-    use crate::interface::testing::{TestNode, id};
+    use crate::interface::testing::id;
 
     #[test]
     fn the_questions_for_one_node_become_rarer() {
         let (mut node, mut addresses) =
-            (TestNode::new(0, &Config::default()), Addresses::default());
+            (Environment::numbered(0, &Config::default()), Addresses::default());
         node.neighbors = Neighbors::of([id(1)]);
         let mut pauses = Vec::new();
         for _ in 0..6 {

@@ -84,7 +84,7 @@ pub enum Step {
         /// The command.
         command: Command,
     },
-    /// Pass a new finding to [`Readiness::on_finding`](crate::readiness::Readiness::on_finding).
+    /// Pass a new finding to [`Readiness::on_finding`](crate::driver::readiness::Readiness::on_finding).
     /// A failure is reported once, until another failure or an answer follows.
     Report(Finding),
     /// The node has left its cluster or was removed. This is the last step.

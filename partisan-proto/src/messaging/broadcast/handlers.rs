@@ -3,8 +3,7 @@
 use alloc::vec::Vec;
 
 use crate::config::{BroadcastConfig, Config, HandlerOptions, StoreConfig};
-use crate::services::groups::{GROUP_HANDLER, NEWS_HANDLER};
-use crate::services::keyed::HOST_HANDLER;
+use crate::interface::declaration;
 use crate::types::{ChannelId, HandlerId, HandlerName};
 use crate::wire::ADDRESS_HANDLER;
 
@@ -32,15 +31,11 @@ pub(super) struct Handlers(Vec<Handler>);
 
 impl Handlers {
     pub(super) fn new(config: &Config) -> Self {
-        let always = [BroadcastConfig::DEFAULT_HANDLER, GROUP_HANDLER, NEWS_HANDLER];
-        let always = always.map(|name| HandlerName::new(name).expect("the constant name is valid"));
+        let always = declaration::handlers().chain([BroadcastConfig::DEFAULT_HANDLER]);
+        let rare = || declaration::on_demand_handlers().chain([ADDRESS_HANDLER]);
         let mut all = config.broadcast.handlers.clone();
-        let rare = [ADDRESS_HANDLER, HOST_HANDLER];
-        let on_demand = rare.into_iter().filter(|_| config.on_demand.enabled);
-        for name in
-            always.into_iter().chain(on_demand.filter_map(|name| HandlerName::new(name).ok()))
-        {
-            all.entry(name).or_default();
+        for name in always.chain(rare().filter(|_| config.on_demand.enabled)) {
+            all.entry(HandlerName::new(name).expect("the constant name is valid")).or_default();
         }
         let mut handlers: Vec<_> = all
             .iter()
@@ -48,7 +43,7 @@ impl Handlers {
                 // Validation makes sure that the channel exists. The default is a safe fallback.
                 let channel = config.channels.id(options.channel.as_str());
                 let channel = channel.unwrap_or(ChannelId::DEFAULT);
-                let is_rare = rare.contains(&name.as_str());
+                let is_rare = rare().any(|rare| rare == name.as_str());
                 Handler { id: HandlerId::of(name), channel, options: options.clone(), is_rare }
             })
             .collect();

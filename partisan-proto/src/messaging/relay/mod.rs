@@ -70,6 +70,7 @@ use core::mem;
 
 use bytes::Bytes;
 
+use crate::interface::declaration::is_publication;
 use crate::interface::{Action, Change, Context, Delivery, Lane, Notification, Parcel, Transport};
 use crate::types::{ChannelId, CommandError, Duration, Instance, Instant, NodeId};
 use crate::wire::{
@@ -289,7 +290,7 @@ impl Relay {
         if let Some(hop) = self.hop(cx, transport, passing) {
             match self.transmit(cx, transport, passing, hop, flooded) {
                 Ok(()) => {
-                    if transport.is_publication(&passing.payload) {
+                    if is_publication(&passing.payload) {
                         self.in_flight.keep(cx.now, transport.rtt(), hop, passing);
                     }
                     if !flooded && passing.from.is_some() {

@@ -9,7 +9,8 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::config::Config;
-use crate::interface::testing::{InFlight, Network, TestNode, clique, id, line, ring};
+use crate::interface::Environment;
+use crate::interface::testing::{InFlight, Network, clique, id, line, ring};
 use crate::types::{CloseReason, ConnectionId, Incarnation, Member, NodeSpec};
 use crate::wire::Destination;
 
@@ -563,7 +564,7 @@ fn a_restarted_target_can_be_reached_and_can_send() {
     world.net.cut(1, 2);
     let mut config = Config::default();
     config.relay.ttl = 5;
-    world.net.nodes[2] = TestNode::new(2, &config);
+    world.net.nodes[2] = Environment::numbered(2, &config);
     world.relays[2] = Relay::default();
     world.net.nodes[2].me.instance.incarnation = Incarnation(2);
     world.net.link(1, 2);

@@ -5,14 +5,13 @@ use alloc::boxed::Box;
 use super::life::Spawner;
 use super::mailboxes::Key;
 use super::{HOST_TICKET, ProcessHost};
+use crate::interface::declaration::publisher_of;
 use crate::interface::{Broadcast, Command, Event, ProcessAct, Send, Signal, SpawnOptions};
 use crate::node::Node;
 use crate::node::built_in::act;
 use crate::processes::behaviour::Report;
 use crate::processes::host::{Asked, Attempt, Dispatcher, EffectDriver, Obstacle, Output, Place};
 use crate::processes::{Actor, Effect};
-use crate::services::topics::TOPIC_SERVER;
-use crate::services::topics::record::is_record;
 use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
 use crate::wire::Frame;
 
@@ -58,7 +57,7 @@ impl ProcessHost {
         else {
             return false;
         };
-        (*node, forwarder) == (peer, destination) && is_record(payload)
+        (*node, forwarder) == (peer, destination) && publisher_of(payload).is_some()
     }
 
     /// Says whether the queue to a peer has room for monitors, links and exit signals. While it has
@@ -162,9 +161,9 @@ impl EffectDriver for Port<'_> {
     }
 
     fn send(&mut self, send: &Send) -> Attempt {
-        if is_record(&send.payload)
+        if let Some(publisher) = publisher_of(&send.payload)
             && send.to != self.host.me.node
-            && self.whereis(TOPIC_SERVER) == Some(self.process)
+            && self.whereis(publisher) == Some(self.process)
         {
             self.host.forwarder = Some((send.to, send.destination.clone()));
         }

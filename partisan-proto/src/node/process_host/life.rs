@@ -7,6 +7,7 @@ use core::task::{Context, Waker};
 use super::effects::Awaited;
 use super::mailboxes::{Entry, Key};
 use super::{HostEvent, Process, ProcessHost, State, next_serial};
+use crate::interface::declaration::Declaration;
 use crate::interface::{Command, ProcessAct, Signal, SpawnOptions};
 use crate::node::Node;
 use crate::node::built_in::{Release, RemoteSpawn, act};
@@ -14,7 +15,6 @@ use crate::processes::behaviour::{Report, Severity};
 use crate::processes::host::{Runner, Stop, StopStep, caught};
 use crate::processes::mailbox::Load;
 use crate::processes::{Actor, ActorContext, Input};
-use crate::services::keyed::KEYED_PREFIX;
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId, Serial};
 
 /// The party that has asked for a process, and learns the result.
@@ -67,7 +67,8 @@ impl ProcessHost {
         if self.is_stopping || self.handing_over.is_some() {
             return;
         }
-        if self.mailboxes.directory.registered().any(|(name, _)| name.starts_with(KEYED_PREFIX)) {
+        let hands_over = |name| Declaration::of_server(name).is_some_and(|it| it.hands_over);
+        if self.mailboxes.directory.registered().any(|(name, _)| hands_over(name)) {
             self.handing_over = Some(grace);
             self.command(Command::HandOver, Awaited::Nothing);
         } else {

@@ -9,6 +9,8 @@
 //! | `DeviceProtocol` | the [`Messages`](super::Messages) of those enums, for handles that do not know the server's type |
 //! | `DeviceClient<T>` | the methods, for a caller that reaches its server through the [`Transport`] `T` |
 //!
+//! A `#[derive]` below the attribute applies to `DeviceCall`, for example that of `Arbitrary` for a fuzzer.
+//!
 //! On an `impl Device`, it makes the type an [`AsyncServer`](super::AsyncServer). `docs/interfaces.md` has
 //! examples and the rules for upgrades. Applications seldom name the traits of this module.
 

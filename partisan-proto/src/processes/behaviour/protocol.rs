@@ -49,6 +49,14 @@ impl<Call: Term, Reply: Term, Cast: Term> Protocol for Messages<Call, Reply, Cas
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Never {}
 
+/// There is no value to draw, so a fuzzer skips such a message.
+#[cfg(feature = "arbitrary")]
+impl<'a> arbitrary::Arbitrary<'a> for Never {
+    fn arbitrary(_: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
+        Err(arbitrary::Error::EmptyChoose)
+    }
+}
+
 /// Names a server with the protocol `P` anywhere in the cluster, and the lane for everything that
 /// is sent to it (`ServerRef`). It is a plain value: you can store it, compare it and send it to
 /// other processes.

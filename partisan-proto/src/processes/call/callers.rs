@@ -8,11 +8,12 @@ use alloc::sync::Arc;
 use core::fmt;
 use core::panic::RefUnwindSafe;
 
-use super::counters::{ServerKind, Tally};
+use super::ServerKind;
+use super::counters::Tally;
 use super::queue::{ServerQueue, Serving, Take, Turn};
 use super::trace::Handlers;
 use super::wait::Wait;
-use crate::processes::declaration::is_service;
+use crate::interface::declaration::is_service;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent};
 

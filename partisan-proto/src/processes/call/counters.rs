@@ -1,114 +1,16 @@
-//! What has happened to the calls of a node.
+//! The counters of calls that servers change on their own threads.
 
-use core::ops::AddAssign;
 use core::sync::atomic::AtomicUsize;
 use core::sync::atomic::Ordering::Relaxed;
 
-const KINDS: usize = ServerKind::ALL.len();
-
-/// Counts the events of calls on a node since its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub struct CallCounters {
-    /// Calls that processes of this node made.
-    pub asked: u64,
-    /// Requests that this node received and passed to a process or a function.
-    pub served: u64,
-    /// Requests that this node answered with [`Failure::Overloaded`](crate::types::Failure::Overloaded).
-    pub overloaded: u64,
-    /// Calls that timed out.
-    pub timeouts: u64,
-    /// Answers that arrived after the call had ended.
-    pub late: u64,
-    /// Answers not sent, because their caller had gone or there was no room in time.
-    pub unsent: u64,
-    expired: [u64; KINDS],
-    refused: [u64; KINDS],
-}
-
-/// A kind of server, for [`CallCounters`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum ServerKind {
-    /// A process that is none of the others.
-    #[default]
-    Process,
-    /// A `GenServer` or an `AsyncServer`.
-    GenServer,
-    /// A state machine.
-    GenStatem,
-    /// An event manager.
-    GenEvent,
-    /// The server of a key, or the router before it.
-    Keyed,
-    /// A function.
-    Function,
-}
+use super::{CallCounters, ServerKind};
+use crate::interface::call_counters::KINDS;
 
 /// The counters that servers change in their steps. Some targets have no atomic `u64`.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     expired: [AtomicUsize; KINDS],
     refused: [AtomicUsize; KINDS],
-}
-
-impl CallCounters {
-    /// Requests that servers of this kind did not begin, because their callers had gone.
-    #[must_use]
-    pub const fn expired(&self, kind: ServerKind) -> u64 {
-        self.expired[kind as usize]
-    }
-
-    /// Requests that servers of this kind refused, because they could not answer in time. They are a
-    /// part of [`CallCounters::overloaded`].
-    #[must_use]
-    pub const fn refused(&self, kind: ServerKind) -> u64 {
-        self.refused[kind as usize]
-    }
-}
-
-impl AddAssign for CallCounters {
-    fn add_assign(&mut self, other: Self) {
-        self.asked += other.asked;
-        self.served += other.served;
-        self.overloaded += other.overloaded;
-        self.timeouts += other.timeouts;
-        self.late += other.late;
-        self.unsent += other.unsent;
-        for kind in 0..KINDS {
-            self.expired[kind] += other.expired[kind];
-            self.refused[kind] += other.refused[kind];
-        }
-    }
-}
-
-impl ServerKind {
-    /// All kinds.
-    pub const ALL: &[Self] = &[
-        Self::Process,
-        Self::GenServer,
-        Self::GenStatem,
-        Self::GenEvent,
-        Self::Keyed,
-        Self::Function,
-    ];
-
-    /// The name in metrics. That of a behavior is its name in OTP.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Process => "process",
-            Self::GenServer => "gen_server",
-            Self::GenStatem => "gen_statem",
-            Self::GenEvent => "gen_event",
-            Self::Keyed => "keyed",
-            Self::Function => "function",
-        }
-    }
-
-    pub(crate) fn named(name: &str) -> Self {
-        Self::ALL.iter().copied().find(|kind| kind.name() == name).unwrap_or_default()
-    }
 }
 
 impl Tally {

@@ -12,7 +12,7 @@ use super::backlog::{CallMessage, HEADER, Outgoing};
 use super::pace::PROBER;
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Share;
-use crate::processes::declaration::{is_between_servers, is_control_request, is_control_server};
+use crate::interface::declaration::{is_between_servers, is_control_request, is_control_server};
 use crate::types::{Incarnation, ReplyTo, RequestId, Serial};
 use crate::wire::{Destination, Frame, ProcessMessage, ServerAt};
 

@@ -78,7 +78,6 @@ use bytes::Bytes;
 
 pub(crate) use self::callers::Callers;
 pub use self::callers::SharedCallers;
-pub use self::counters::{CallCounters, ServerKind};
 pub(crate) use self::ended::{ask_which_ended, read_ended};
 pub use self::followers::follower_bytes;
 pub(crate) use self::queue::Take;
@@ -86,6 +85,7 @@ pub use self::queue::{Serving, Turn};
 pub use self::rules::Calls;
 pub use self::table::CallTable;
 pub use self::trace::HandlerObserver;
+pub use crate::interface::call_counters::{CallCounters, ServerKind};
 use crate::interface::{Lane, Request};
 use crate::types::{
     CallError, CommandError, ConnectionId, Duration, Failure, Instance, Instant, NodeId, ReplyTo,

@@ -12,7 +12,8 @@
 
 use alloc::boxed::Box;
 
-use super::counters::{ServerKind, Tally};
+use super::ServerKind;
+use super::counters::Tally;
 use super::missed::{Missed, Withdrawals};
 use super::standing::Standing;
 use super::wait::{Limit, Stage, Wait};

@@ -44,5 +44,5 @@ pub use runner::{Intake, Runner, Step};
 pub(crate) use stop::UNSENT_TIME;
 pub use stop::{PROCESS_GRACE, Stop, StopStep};
 
-pub use crate::processes::declaration::is_service;
+pub use crate::interface::declaration::is_service;
 pub use crate::services::startup::Service;

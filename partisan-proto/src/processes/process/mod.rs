@@ -36,7 +36,7 @@ pub(crate) use self::timers::Late;
 use self::timers::SendLater;
 use self::watchers::{DownNotice, Watcher, Watchers};
 use self::watches::{Watched, Watches};
-use super::declaration::{Declaration, is_internal_timer};
+use crate::interface::declaration::{Declaration, is_internal_timer};
 use crate::interface::{
     Action, AliasUntil, Change, Context, Lane, ProcessAct, ProcessInfo, Signal, SpawnOptions,
     Transport,

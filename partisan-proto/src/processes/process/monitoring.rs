@@ -5,8 +5,8 @@
 
 use super::limits::Limit;
 use super::{DownNotice, Process, Processes, Watched, Watcher, send, split};
+use crate::interface::declaration::is_service;
 use crate::interface::{Action, Context, Lane, Signal, Step, Transport};
-use crate::processes::declaration::is_service;
 use crate::types::planted::Bug;
 use crate::types::{CommandError, ExitReason, MonitorId, NodeId, Serial, Target};
 use crate::wire::{Frame, ProcessMessage, TargetAt};

@@ -1,4 +1,4 @@
-//! Calls to keyed servers, through the local router.
+//! Calls to keyed servers, as requests for the local router.
 
 use alloc::string::ToString;
 use core::fmt;
@@ -9,11 +9,8 @@ use bytes::Bytes;
 use super::Request;
 use super::request::{Call, Read, Reply, TIMEOUT};
 use crate::processes::behaviour::{Messages, Protocol, ServerRef};
-use crate::services::keyed::{KeyedError, KeyedProtocol, nested_request};
+use crate::services::keyed::{KeyedError, KeyedProtocol, ROUTER_MARGIN, nested_request};
 use crate::types::{Duration, ProcessId};
-
-/// Added to a call's timeout, so that the router's more specific error arrives first.
-const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 
 /// The [keyed servers](crate::processes::keyed) of one kind, which have the protocol `P`: see
 /// [`Endpoint::start_keyed`](crate::Endpoint::start_keyed).

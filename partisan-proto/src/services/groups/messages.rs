@@ -120,7 +120,7 @@ pub(super) fn is_offer(payload: &[u8]) -> bool {
 }
 
 /// The message of the application in a [`MemberMessage::Offer`].
-pub(super) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
+pub(in crate::services) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
     let (variant, group, _, message) = MARK.read::<(u8, &str, ProcessId, &[u8])>(payload)?;
     (variant == OFFER).then(|| Meaning::new(MessageKind::Message, message).about(group))
 }

@@ -116,6 +116,7 @@ pub use members::{
     MAX_VALUE, MAX_VALUE_BYTES, MemberCall, MemberChange, MemberProtocol, MemberReply,
     MemberRequest, Value, ValueError,
 };
+pub(super) use messages::meaning;
 pub use sending::{MAX_COURIERS, SendOutcome};
 pub use server::GroupServer;
 

@@ -16,11 +16,12 @@ use alloc::sync::Arc;
 use core::task::Context;
 
 use self::pacing::Pacing;
+use super::activity::{Activity, Gate};
 use super::admission::Ticket;
 use super::local::{ADMITTED, CHECK, RENEW, as_nested, is_check, nested_request};
 use super::messages::{STARTED, STOP, unserved};
 use super::nested::NestedCalls;
-use super::shared::{Activity, Gate, Hosted, Kind, Permit};
+use super::shared::{Hosted, Kind, Permit};
 use super::work::Work;
 use super::{Activation, HANG_WARNING, KEYED_PREFIX};
 use crate::interface::{ProcessAct, Send, Server, Signal};

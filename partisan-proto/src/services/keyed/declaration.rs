@@ -1,12 +1,15 @@
-//! What the process runtime must know about keyed servers.
+//! What the layers below must know about keyed servers.
 
+use super::host_list::HOST_HANDLER;
 use super::{KEYED_PREFIX, is_check, is_question};
-use crate::processes::declaration::{Declaration, ServerName};
+use crate::interface::declaration::{Declaration, ServerName};
 
 pub(in crate::services) const DECLARATION: Declaration = Declaration {
     is_reserved_lease: is_shard,
+    on_demand_handlers: &[HOST_HANDLER],
     is_control_request: is_question,
     is_internal_timer: is_check,
+    hands_over: true,
     needs_sessions_on_demand: true,
     ..Declaration::new(ServerName::Prefix(KEYED_PREFIX))
 };

@@ -25,7 +25,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Duration, HandlerId, Instant, NodeId, ProcessId, ProcessName};
 
 /// The broadcast handler of [`HostNews`].
-pub(crate) const HOST_HANDLER: &str = "partisan.hosts";
+pub(super) const HOST_HANDLER: &str = "partisan.hosts";
 const MARK: Mark = Mark::new(*b"kh");
 /// The most routers in the list. Further hosts are known only to their neighbors.
 const MAX_LISTED: usize = 8_192;

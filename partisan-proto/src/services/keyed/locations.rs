@@ -17,7 +17,8 @@ use hashbrown::HashMap;
 use super::KeyedError;
 use super::messages::unserved;
 use crate::types::ordered::OrderedMap;
-use crate::types::{CallError, CommandError, Failure, NodeId, ProcessId};
+use crate::types::sync::Mutex;
+use crate::types::{CallError, CommandError, Duration, Failure, Instant, NodeId, ProcessId};
 
 /// The maximum number of keys in one part. This also bounds the harm of keys whose hashes collide.
 pub(super) const MAX_PER_PART: usize = 1_024;
@@ -28,7 +29,7 @@ const TIMEOUTS_PER_REFUSAL: u8 = 8;
 /// One of the [`Locations::PARTS`] parts of a node's cache from keys to servers. A part is cleared when it would
 /// exceed 1,024 keys.
 ///
-/// An entry may be stale. A call to a stale server does not run, and [`Locations::on_failure`] detects that.
+/// An entry may be stale. A call to a stale server does not run, and [`Locations::on_call_failed`] detects that.
 #[derive(Debug, Default)]
 pub struct Locations {
     servers: HashMap<Box<str>, Location, FixedState>,
@@ -45,15 +46,27 @@ struct Location {
     handle: Option<Arc<dyn Any + Send + Sync>>,
 }
 
+/// A call that goes straight to the cached server of its key, past the router: see [`Locations::begin_call`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DirectCall {
+    /// The process to call, with the whole timeout.
+    pub server: ProcessId,
+    /// Whether to wrap the request in [`nested_request`](super::nested_request).
+    pub is_nested: bool,
+    began: Instant,
+    timeout: Duration,
+}
+
 /// All parts of the [`Locations`] of a router, which a driver may keep behind its own locks.
 pub trait SharedLocations: fmt::Debug + Send {
     /// Calls `change` once with the part that has this number.
     fn with(&mut self, part: usize, change: &mut dyn FnMut(&mut Locations));
 }
 
-/// The parts of a router whose driver does not read them.
-#[derive(Debug)]
-pub(super) struct OwnLocations(Vec<Locations>);
+/// The parts of a router whose driver has no locks of its own.
+#[derive(Clone, Debug)]
+pub(super) struct OwnLocations(Arc<Mutex<Vec<Locations>>>);
 
 impl Locations {
     /// The number of parts.
@@ -67,8 +80,43 @@ impl Locations {
         usize::from((FixedState::default().hash_one(key) >> 16) as u8)
     }
 
+    /// Begins a call to the cached server of a key. Returns `None` if the call must go to the router.
+    ///
+    /// `is_in_server` says that the handler of a keyed server calls. `create` makes the driver's handle of the
+    /// server, once for each location. If the call fails, pass its error to [`Locations::on_call_failed`].
+    #[inline]
+    pub fn begin_call<H: Any + Send + Sync>(
+        &mut self,
+        now: Instant,
+        key: &str,
+        timeout: Duration,
+        is_in_server: bool,
+        create: impl FnOnce(ProcessId) -> H,
+    ) -> Option<(DirectCall, Arc<H>)> {
+        let is_nested = is_in_server && self.takes_nested(key);
+        let (server, handle) = self.handle(key, create)?;
+        Some((DirectCall { server, is_nested, began: now, timeout }, handle))
+    }
+
+    /// Handles the failure of a direct call. `Ok` means that it has not run, and holds the timeout with which
+    /// the driver must repeat it through the router.
+    ///
+    /// # Errors
+    /// The outcome for the caller, if the call must not be repeated.
+    pub fn on_call_failed(
+        &mut self,
+        now: Instant,
+        key: &str,
+        call: DirectCall,
+        error: CallError,
+    ) -> Result<Duration, KeyedError> {
+        self.on_failure(key, call.server, error)?;
+        Ok(call.timeout.saturating_sub(now.since(call.began)))
+    }
+
     /// Returns the process to call for a key, and the driver's handle of it. `create` makes the handle, once
     /// for each location. Without a location, the call goes to the router.
+    #[doc(hidden)]
     #[inline]
     pub fn handle<H: Any + Send + Sync>(
         &mut self,
@@ -83,6 +131,7 @@ impl Locations {
     /// Whether the server of a key understands [`nested_request`](super::nested_request). If so, mark each direct
     /// call from a keyed server's handler with it. An unmarked call could wait for the concurrency slot that its
     /// own caller occupies.
+    #[doc(hidden)]
     #[must_use]
     pub fn takes_nested(&self, key: &str) -> bool {
         self.servers.get(key).is_some_and(|location| location.takes_nested)
@@ -93,6 +142,7 @@ impl Locations {
     ///
     /// # Errors
     /// The outcome for the caller, if the request must not be repeated.
+    #[doc(hidden)]
     pub fn on_failure(
         &mut self,
         key: &str,
@@ -165,14 +215,21 @@ impl dyn SharedLocations {
     }
 }
 
+impl OwnLocations {
+    /// Calls `visit` with the part for a key.
+    pub(super) fn visit<R>(&self, key: &str, visit: impl FnOnce(&mut Locations) -> R) -> R {
+        visit(&mut self.0.lock()[Locations::part_of(key)])
+    }
+}
+
 impl Default for OwnLocations {
     fn default() -> Self {
-        Self((0..Locations::PARTS).map(|_| Locations::default()).collect())
+        Self(Arc::new(Mutex::new((0..Locations::PARTS).map(|_| Locations::default()).collect())))
     }
 }
 
 impl SharedLocations for OwnLocations {
     fn with(&mut self, part: usize, change: &mut dyn FnMut(&mut Locations)) {
-        change(&mut self.0[part]);
+        change(&mut self.0.lock()[part]);
     }
 }

@@ -198,6 +198,14 @@ impl Request {
     }
 }
 
+impl KeyedCall<Bytes> {
+    /// The inverse of [`Request::read`].
+    pub(super) fn write(&self) -> Bytes {
+        let head = write_behind(&[CALL], &(&self.key, self.timeout)).unwrap_or_default();
+        [&head, &self.call[1..]].concat().into()
+    }
+}
+
 impl Question {
     pub(super) fn write(&self) -> Bytes {
         write_behind(&[QUESTION], self).unwrap_or_default()
@@ -227,15 +235,11 @@ pub(super) fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl 
     cx.reply(reply_to, Ok(write_whole(value).unwrap_or_default()));
 }
 
-/// Answers a [`KeyedCall`] with the encoded reply of its server.
-pub(super) fn answer_call(
-    cx: &mut ActorContext<'_>,
-    reply_to: ReplyTo,
-    outcome: Result<Bytes, KeyedError>,
-) {
+/// Encodes the router's answer to a [`KeyedCall`], from the encoded reply of its server.
+pub(super) fn write_outcome(outcome: Result<Bytes, KeyedError>) -> Bytes {
     match outcome {
-        Ok(reply) => cx.reply(reply_to, Ok([&[OK], &reply[..]].concat().into())),
-        Err(error) => answer(cx, reply_to, &Found::Err(error)),
+        Ok(reply) => [&[OK], &reply[..]].concat().into(),
+        Err(error) => write_whole(&Found::Err(error)).unwrap_or_default(),
     }
 }
 

@@ -97,9 +97,11 @@
 //! reply.
 
 mod activation;
+mod activity;
 mod admission;
 mod agenda;
 mod declaration;
+mod direct;
 mod error;
 mod host_list;
 mod local;
@@ -124,8 +126,8 @@ mod work;
 
 pub use admission::SharedLimits;
 pub(super) use declaration::DECLARATION;
+pub(crate) use direct::{Attempt, DirectCalls, Verdict};
 pub use error::KeyedError;
-pub(crate) use host_list::HOST_HANDLER;
 use local::is_check;
 use messages::is_question;
 pub use messages::{HostRequest, KeyedCall, KeyedProtocol};
@@ -136,7 +138,7 @@ pub use shared::KeyedCounts;
 #[doc(hidden)]
 pub use {
     local::nested_request,
-    locations::{Locations, SharedLocations},
+    locations::{DirectCall, Locations, SharedLocations},
 };
 
 use alloc::format;
@@ -146,9 +148,12 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::panic::RefUnwindSafe;
 
-use self::shared::{Activity, Tenure};
+use self::activity::{Activity, Tenure};
 use crate::processes::behaviour::{Behaviour, Protocol, ServerRef};
 use crate::types::{Duration, Instant, NameError, NodeId, ProcessName};
+
+/// Added to a call's timeout, so that the router's more specific error arrives first.
+pub(super) const ROUTER_MARGIN: Duration = Duration::from_secs(1);
 
 /// The prefix of router names and of the names of shard leases.
 pub const KEYED_PREFIX: &str = "partisan-keyed-";

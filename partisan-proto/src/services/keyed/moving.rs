@@ -9,7 +9,8 @@
 
 use alloc::vec::Vec;
 
-use super::shared::{Gate, Permit};
+use super::activity::Gate;
+use super::shared::Permit;
 use super::slot::Slot;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, Serial};

@@ -6,6 +6,7 @@ mod route;
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use self::route::Route;
 use super::agenda::Agenda;
 use super::local::nested_request;
 use super::locations::OwnLocations;
-use super::messages::{Found, KeyedCall, answer_call, read_found};
+use super::messages::{Found, KeyedCall, read_found, write_outcome};
 use super::peers::Peers;
 use super::placement::Placement;
 use super::shared::{Gauge, KeyedCounts, Permit};
@@ -26,6 +27,7 @@ use crate::interface::{Server, Signal};
 use crate::processes::ActorContext;
 use crate::processes::overview::CallStats;
 use crate::types::ordered::{OrderedMap, OrderedSet};
+use crate::types::sync::Mutex;
 use crate::types::{CallError, Duration, Failure, Instant, NodeId, ProcessId, ReplyTo};
 
 /// The bounds of the exponential backoff between retries.
@@ -46,7 +48,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Requests {
     pub(super) locations: Box<dyn SharedLocations>,
-    pub(super) stats: CallStats<KeyedError>,
+    pub(super) stats: Arc<Mutex<CallStats<KeyedError>>>,
     /// The caller that is excluded from `stats`, because the driver counts its calls.
     pub(super) uncounted: Option<ProcessId>,
     gauge: Gauge,
@@ -117,7 +119,7 @@ impl Requests {
     pub(super) fn new(gauge: Gauge) -> Self {
         Self {
             locations: Box::new(OwnLocations::default()),
-            stats: CallStats::default(),
+            stats: Arc::default(),
             uncounted: None,
             gauge,
             entries: OrderedMap::new(),
@@ -587,7 +589,7 @@ impl Requests {
     /// Counts a canceled call, unless the driver keeps the statistics for its caller.
     fn count_cancel(&mut self, call: ReplyTo) {
         if self.uncounted != Some(call.caller()) {
-            self.stats.on_cancel();
+            self.stats.lock().on_cancel();
         }
     }
 
@@ -600,10 +602,10 @@ impl Requests {
     ) {
         match &outcome {
             _ if self.uncounted == Some(to.caller()) => {}
-            Ok(_) => self.stats.on_successes(1),
-            Err(error) => self.stats.on_failure(cx.now(), key, error.clone()),
+            Ok(_) => self.stats.lock().on_successes(1),
+            Err(error) => self.stats.lock().on_failure(cx.now(), key, error.clone()),
         }
-        answer_call(cx, to, outcome);
+        cx.reply(to, Ok(write_outcome(outcome)));
     }
 }
 

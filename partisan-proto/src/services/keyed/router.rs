@@ -114,6 +114,11 @@ impl KeyRouter {
         self
     }
 
+    /// Lets a driver on one thread call the servers past this router.
+    pub(crate) fn direct_calls(&mut self) -> super::DirectCalls {
+        super::DirectCalls::new(&mut self.requests)
+    }
+
     /// Lets this kind share a limit with the other kinds on its node that name the same
     /// [pool](KeyedOptions::shared_concurrency). Give all routers of one node the same `limits`.
     /// Without this, each kind has the whole limit to itself, and its final writes may be killed while
@@ -379,7 +384,7 @@ impl Actor for KeyRouter {
                 shed: Some(self.counts.shed_by_limit()),
             }),
         };
-        self.requests.stats.add_to(now, &mut keyed);
+        self.requests.stats.lock().add_to(now, &mut keyed);
         overview.keyed.push(keyed);
     }
 }

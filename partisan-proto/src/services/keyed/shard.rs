@@ -22,12 +22,13 @@ use core::mem;
 
 use self::starts::PendingStart;
 use self::stops::Purpose;
+use super::activity::{Gate, Tenure};
 use super::admission::Ticket;
 use super::agenda::Agenda;
 use super::local::{ADMITTED, MOVE, RENEW, as_nested};
 use super::messages::{Found, Question, Request, STARTED, answer, unserved};
 use super::moving::Move;
-use super::shared::{Gate, Kind, Permit, Tenure};
+use super::shared::{Kind, Permit};
 use super::slot::{Slot, Waiters};
 use super::{KEYED_PREFIX, KeyedError, ShardId};
 use crate::interface::Signal;

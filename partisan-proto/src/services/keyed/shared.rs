@@ -1,31 +1,26 @@
 //! State that the processes of one kind of keyed servers share within a node.
 //!
-//! The lease's expiry, each server's last use and the counters are atomics. With messages instead,
-//! each renewal would wake every server, each server would need a timer, and a server would learn
-//! too late that its shard has ended.
+//! The counters are atomics that order nothing, so a reader may see them slightly late.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
-use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use core::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
+use core::sync::atomic::Ordering::Relaxed;
 
 use super::admission::{Admission, Limit};
 use super::error::undecodable;
-use super::{Activation, KeyedError, KeyedOptions, ShardId, StopCause};
+use super::{Activation, KeyedError, KeyedOptions, ShardId};
 use crate::processes::behaviour::{Behaviour, Engine, Report};
 use crate::processes::call::CallClass;
 use crate::processes::description::Description;
 use crate::processes::overview::ShedCounts;
 use crate::processes::{Actor, ActorContext, Input};
-use crate::services::leases::Offset;
-use crate::types::{Duration, Instant, NodeId, ReplyTo};
+use crate::types::sync::{AtomicBool, AtomicUsize};
+use crate::types::{Instant, ReplyTo};
 
 /// The shortest time between two reports of a lasting condition, in seconds.
 pub(super) const REPORT_INTERVAL: usize = 10;
-/// Represents `None` in an atomic that holds a time in milliseconds.
-const NO_TIME: usize = usize::MAX;
 
 /// The live counts of one kind of keyed servers on one node. Reading them takes no lock and no call.
 #[derive(Clone, Debug, Default)]
@@ -104,50 +99,6 @@ pub(super) trait Hosted: Actor {
 
     /// Handles the input that [`Self::due_input`] returns.
     fn take_due_input(&mut self, cx: &mut ActorContext<'_>);
-}
-
-/// The validity period of a shard's lease. Its servers may run only within it.
-#[derive(Debug)]
-pub(super) struct Tenure {
-    began: Instant,
-    /// In milliseconds. Some targets have no atomic `u64`.
-    length: AtomicUsize,
-    /// Whether no suspend was noticed since the last renewal.
-    is_trusted: AtomicBool,
-    /// The [`Offset`] of the clocks at that renewal.
-    offset: AtomicUsize,
-}
-
-/// State shared between a server and its shard. Times are milliseconds since the [`Tenure`] began.
-#[derive(Debug)]
-pub(super) struct Activity {
-    pub(super) tenure: Arc<Tenure>,
-    used_at: AtomicUsize,
-    /// The value of `used_at` when the shard saw the idle timeout expire. The server is overdue
-    /// while the two are equal.
-    overdue_for: AtomicUsize,
-    busy_since: AtomicUsize,
-    /// [`NO_TIME`] while the caller of a begun request waits.
-    awaited_until: AtomicUsize,
-    /// One bit for each node that has located the server and not called it yet. Nodes may share a bit.
-    expected: AtomicUsize,
-    has_handler: AtomicBool,
-    is_kept: AtomicBool,
-    gate: AtomicU8,
-    /// Zero until the server is asked to stop, and then its [`StopCause`] plus one.
-    cause: AtomicU8,
-    is_aborted: AtomicBool,
-}
-
-/// Which requests a server begins. It refuses the others, and their callers locate the key again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Gate {
-    Open,
-    /// Only [nested](super::local) ones.
-    Nested,
-    Closed,
-    /// Closed permanently.
-    Final,
 }
 
 impl KeyedCounts {
@@ -333,222 +284,4 @@ impl<E: Engine> Hosted for Behaviour<E> {
     fn take_due_input(&mut self, cx: &mut ActorContext<'_>) {
         Self::take_due_input(self, cx);
     }
-}
-
-impl Tenure {
-    pub(super) const fn new(now: Instant) -> Self {
-        let length = AtomicUsize::new(0);
-        let offset = AtomicUsize::new(0);
-        Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
-    }
-
-    /// Extends the tenure to `until`. Returns `false` on overflow, which takes 49 days on a 32-bit
-    /// machine.
-    pub(super) fn extend(&self, until: Instant) -> bool {
-        let length = usize::try_from(until.since(self.began).as_millis());
-        length.map(|length| self.length.store(length, Release)).is_ok()
-    }
-
-    /// Makes the tenure invalid, so that no server takes another step.
-    pub(super) fn end(&self) {
-        self.length.store(0, Release);
-    }
-
-    /// Whether the shard has ended, so that no renewal can follow.
-    pub(super) fn has_ended(&self) -> bool {
-        self.length.load(Acquire) == 0
-    }
-
-    #[inline]
-    pub(super) fn is_valid(&self, now: Instant) -> bool {
-        self.millis(now) < self.length.load(Acquire)
-    }
-
-    /// Records the offset between the wall and monotonic clocks at a renewal. `None` marks the
-    /// tenure as untrusted, because the machine may have been suspended.
-    pub(super) fn trust(&self, offset: Option<Offset>) {
-        offset.into_iter().for_each(|Offset(offset)| self.offset.store(offset, Release));
-        self.is_trusted.store(offset.is_some(), Release);
-    }
-
-    /// Whether the clocks' current `offset` shows that there was no suspend since the last renewal.
-    #[inline]
-    pub(super) fn is_trusted(&self, offset: Offset) -> bool {
-        self.is_trusted.load(Acquire) && offset.is_near(Offset(self.offset.load(Acquire)))
-    }
-
-    #[inline]
-    fn millis(&self, time: Instant) -> usize {
-        let millis = time.as_nanos().saturating_sub(self.began.as_nanos()) / 1_000_000;
-        usize::try_from(millis).unwrap_or(usize::MAX)
-    }
-
-    /// Decodes an atomic that holds the milliseconds since the tenure began, or [`NO_TIME`].
-    fn time(&self, millis: &AtomicUsize) -> Option<Instant> {
-        let millis = millis.load(Relaxed);
-        (millis != NO_TIME).then(|| self.began + Duration::from_millis(millis as u64))
-    }
-}
-
-impl Activity {
-    /// The activity of a server that starts now.
-    pub(super) fn new(tenure: Arc<Tenure>, now: Instant) -> Self {
-        let now = tenure.millis(now);
-        Self {
-            tenure,
-            used_at: AtomicUsize::new(now),
-            overdue_for: AtomicUsize::new(NO_TIME),
-            busy_since: AtomicUsize::new(now),
-            awaited_until: AtomicUsize::new(now),
-            expected: AtomicUsize::new(0),
-            has_handler: AtomicBool::new(false),
-            is_kept: AtomicBool::new(false),
-            gate: AtomicU8::new(Gate::Open as u8),
-            cause: AtomicU8::new(0),
-            is_aborted: AtomicBool::new(false),
-        }
-    }
-
-    /// Returns when the server was last used. `None` while a caller waits for it, or a timer keeps
-    /// it alive.
-    pub(super) fn last_used(&self) -> Option<Instant> {
-        if self.is_kept() || self.awaited_until().is_none() {
-            return None;
-        }
-        self.tenure.time(&self.used_at)
-    }
-
-    /// Records that the idle timeout since `last_used` has expired while background work is still
-    /// running.
-    pub(super) fn set_overdue(&self, last_used: Instant) {
-        self.overdue_for.store(self.tenure.millis(last_used), Relaxed);
-    }
-
-    /// Whether the idle timeout has expired during background work, and the server was not used
-    /// since.
-    #[inline]
-    pub(super) fn is_overdue(&self) -> bool {
-        self.overdue_for.load(Relaxed) == self.used_at.load(Relaxed)
-    }
-
-    /// Whether a timer keeps the server from ending as idle.
-    #[inline]
-    pub(super) fn is_kept(&self) -> bool {
-        self.is_kept.load(Acquire)
-    }
-
-    /// Sets whether a timer keeps the server alive. A change restarts the idle timeout.
-    #[inline]
-    pub(super) fn set_kept(&self, now: Instant, is_kept: bool) {
-        if is_kept != self.is_kept() {
-            self.set_used(now);
-            self.is_kept.store(is_kept, Release);
-        }
-    }
-
-    /// Returns when the oldest unfinished work began.
-    pub(super) fn busy_since(&self) -> Option<Instant> {
-        self.tenure.time(&self.busy_since)
-    }
-
-    /// Returns when the last caller of a running request stopped waiting, or `None` if one still
-    /// waits.
-    pub(super) fn awaited_until(&self) -> Option<Instant> {
-        self.tenure.time(&self.awaited_until)
-    }
-
-    /// Whether an async handler is pending, so that further requests would queue behind it.
-    pub(super) fn has_handler(&self) -> bool {
-        self.has_handler.load(Relaxed)
-    }
-
-    #[inline]
-    pub(super) fn set_used(&self, now: Instant) {
-        self.used_at.store(self.tenure.millis(now), Relaxed);
-    }
-
-    /// Publishes when the oldest unfinished work began, and whether an async handler is pending.
-    #[inline]
-    pub(super) fn set_work(&self, oldest: Option<Instant>, has_handler: bool) {
-        self.busy_since.store(oldest.map_or(NO_TIME, |time| self.tenure.millis(time)), Relaxed);
-        self.has_handler.store(has_handler, Relaxed);
-    }
-
-    /// Publishes whether a caller waits for a running request. When the last one stops waiting,
-    /// records that time, from which the grace period counts.
-    #[inline]
-    pub(super) fn set_awaited(&self, now: Instant, is_awaited: bool) {
-        if is_awaited {
-            self.awaited_until.store(NO_TIME, Relaxed);
-        } else if self.awaited_until.load(Relaxed) == NO_TIME {
-            self.awaited_until.store(self.tenure.millis(now), Relaxed);
-        }
-    }
-
-    /// Records that `node` has located the server, so its call may be in flight.
-    pub(super) fn expect(&self, node: NodeId) {
-        self.expected.fetch_or(bit_of(node), Relaxed);
-    }
-
-    /// Records that a request from `node` has arrived.
-    #[inline]
-    pub(super) fn on_arrival(&self, node: NodeId) {
-        if self.expects_callers() {
-            self.expected.fetch_and(!bit_of(node), Relaxed);
-        }
-    }
-
-    /// Whether a node has located the server, and its call has not arrived yet.
-    #[inline]
-    pub(super) fn expects_callers(&self) -> bool {
-        self.expected.load(Relaxed) != 0
-    }
-
-    #[inline]
-    pub(super) fn gate(&self) -> Gate {
-        [Gate::Open, Gate::Nested, Gate::Closed, Gate::Final]
-            [usize::from(self.gate.load(Acquire) & 3)]
-    }
-
-    /// Sets the gate, unless it is [`Gate::Final`]. It applies from the server's next step, even to
-    /// requests already in its mailbox.
-    pub(super) fn set_gate(&self, gate: Gate) {
-        let change = |before| (before != Gate::Final as u8).then_some(gate as u8);
-        _ = self.gate.fetch_update(Release, Relaxed, change);
-    }
-
-    #[inline]
-    pub(super) fn stop_cause(&self) -> Option<StopCause> {
-        let causes =
-            [None, Some(StopCause::Idle), Some(StopCause::Move), Some(StopCause::Shutdown)];
-        causes[usize::from(self.cause.load(Acquire) & 3)]
-    }
-
-    /// Makes the server end when it has answered its requests.
-    pub(super) fn stop(&self, cause: StopCause) {
-        self.cause.store(cause as u8 + 1, Release);
-    }
-
-    #[inline]
-    pub(super) fn is_aborted(&self) -> bool {
-        self.is_aborted.load(Acquire)
-    }
-
-    /// Makes the server end in its next step.
-    pub(super) fn abort(&self) {
-        self.set_gate(Gate::Final);
-        self.is_aborted.store(true, Release);
-    }
-}
-
-impl Gate {
-    #[inline]
-    pub(super) fn admits(self, is_nested: bool) -> bool {
-        self == Self::Open || (self == Self::Nested && is_nested)
-    }
-}
-
-/// The bit of a node in [`Activity::expected`].
-fn bit_of(node: NodeId) -> usize {
-    1 << (node.as_u64() % u64::from(usize::BITS))
 }

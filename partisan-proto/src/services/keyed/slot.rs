@@ -5,10 +5,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
+use super::activity::Activity;
 use super::admission::{Outcome, Ticket};
 use super::messages::{Found, QUESTION_TIMEOUT, answer};
 use super::shard::EXPLAIN_AFTER;
-use super::shared::Activity;
 use super::{KeyedError, START_TIMEOUT};
 use crate::processes::ActorContext;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, ReplyTo, TraceParent};

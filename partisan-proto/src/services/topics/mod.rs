@@ -120,7 +120,6 @@ mod tests;
 
 pub(super) use declaration::DECLARATION;
 pub use progress::NODE_PATIENCE;
-pub(crate) use restarts::PREVIOUS_RUN;
 pub use server::TopicServer;
 
 pub use crate::processes::overview::counts::TopicCounts;
@@ -285,7 +284,7 @@ impl<T: DeserializeOwned> TopicEvent<T> {
 }
 
 /// The publication in a message to a subscriber.
-fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
+pub(super) fn meaning(payload: &[u8]) -> Option<Meaning<'_>> {
     let (topic, [MESSAGE, message @ ..]) = EVENT_MARK.split(payload)? else { return None };
     Some(Meaning::new(MessageKind::Publication, message).about(topic))
 }

@@ -22,13 +22,13 @@ const MARK: u8 = 0x70;
 
 /// Whether an arbitrary message begins with a publication: a record that holds a marked event.
 #[inline]
-pub(crate) fn is_publication(payload: &[u8]) -> bool {
+pub(super) fn is_publication(payload: &[u8]) -> bool {
     is_record(payload) && payload.get(HEAD..).is_some_and(|event| EVENT_MARK.is_prefix_of(event))
 }
 
 /// A cheaper [`is_publication`], for a message that is known to be addressed to a forwarder.
 #[inline]
-pub(crate) const fn is_record(payload: &[u8]) -> bool {
+pub(super) const fn is_record(payload: &[u8]) -> bool {
     matches!(payload, [MARK, ..])
 }
 

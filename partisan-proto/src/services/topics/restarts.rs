@@ -18,13 +18,10 @@ use super::absent::Absence;
 use super::discovery::{Discovery, is_transient};
 use super::messages::ServerMessage;
 use crate::interface::{Server, Signal};
+use crate::node::built_in::PREVIOUS_RUN;
 use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId, ProcessName, read_flat};
-
-/// The built-in function that returns the incarnation in the state with which a node has started,
-/// or [`Incarnation::NONE`]. Its argument is `()`.
-pub(crate) const PREVIOUS_RUN: &str = "partisan.previous_run";
 
 /// How long a server waits for the answer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -629,7 +629,7 @@ fn the_questions_about_a_previous_run_never_change() {
     let message = [ServerMessage::AskPreviousRun, ServerMessage::PreviousRun(Incarnation(300))];
     let payloads = [("ask", message[0].write()), ("answer", message[1].write())];
     assert_golden("ask [ff746e019dc4e7b105]\nanswer [ff746e019dc4e7b106ac02]\n", &payloads);
-    assert_eq!(PREVIOUS_RUN, "partisan.previous_run");
+    assert_eq!(crate::node::built_in::PREVIOUS_RUN, "partisan.previous_run");
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod front;
 mod layers;
 mod parts;
 mod repeatable;
+mod shared_state;
 mod source;
 
 use std::fs;
@@ -18,18 +19,30 @@ const LONGEST_FUNCTION: usize = 70;
 const TOP_LEVEL: [&str; 7] =
     ["docs", "fuzz", "partisan-proto", "partisan-sim", "partisan-tokio", "target", "tests"];
 /// The layers of the core, from the top.
-const LAYERS: [&str; 11] = [
+const LAYERS: [&str; 12] = [
     "endpoint",
+    "services",
     "node",
+    "processes",
+    "overlay",
     "connections",
     "messaging",
-    "services",
-    "processes",
     "membership",
     "interface",
     "config",
     "wire",
     "types",
+];
+
+/// The only file through which the layers below `processes` see the services.
+const DECLARATIONS: &str = "interface/declaration.rs";
+/// The public paths of the services.
+const SERVICES_IN_PROCESSES: [&str; 5] = [
+    "processes::client",
+    "processes::groups",
+    "processes::keyed",
+    "processes::leases",
+    "processes::topics",
 ];
 
 type Complaints = Vec<String>;
@@ -262,7 +275,11 @@ fn layer_order(source: &Source) -> Complaints {
         None => return Vec::new(),
     };
     // `parts.rs` checks this boundary item by item.
-    forbidden.retain(|layer| (folder, *layer) != ("processes", "services"));
+    let sees_services = folder == "processes" || path == DECLARATIONS;
+    forbidden.retain(|layer| !sees_services || *layer != "services");
+    if folder == "node" {
+        forbidden.extend(SERVICES_IN_PROCESSES);
+    }
     // `driver` shows items of all layers.
     let forbidden = forbidden.iter().chain(&["driver"]);
     let forbidden: Vec<String> = forbidden.map(|layer| format!("crate::{layer}")).collect();
@@ -371,6 +388,11 @@ mod violations_are_found {
         let complaints = |text| layer_order(&Source::new("partisan-proto/src/wire/x.rs", text));
         assert_eq!(complaints("use crate::node::Node;").len(), 1);
         assert_eq!(complaints("use crate::types::NodeId;"), Complaints::new());
+        let node = |text| layer_order(&Source::new("partisan-proto/src/node/x.rs", text)).len();
+        assert_eq!(
+            ["use crate::services::keyed;", "use crate::processes::keyed;"].map(node),
+            [1, 1]
+        );
         let beside = |text| layer_order(&Source::new("partisan-proto/src/erlang/x.rs", text));
         assert_eq!(beside("use crate::wire::Frame;").len(), 1);
         assert_eq!(beside("use crate::erlang::term::Term;"), Complaints::new());

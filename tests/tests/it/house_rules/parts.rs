@@ -32,7 +32,6 @@ const RUNTIME: &[&str] = &[
     "offer",
     "mailbox",
     "description",
-    "declaration",
     "report",
     "envelope",
     "marked",
@@ -40,17 +39,15 @@ const RUNTIME: &[&str] = &[
 
 /// The upward imports that are allowed: a file, and the items that it may name.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
-    // The runtime's only view of the services. `Share::of` and `is_service` are released functions
-    // without a node, so the list cannot be passed in. A declaration describes payloads by a `Meaning`.
-    ("processes/declaration.rs", &["DECLARATIONS", "Meaning"]),
     // A re-export under a released path.
     ("processes/host/mod.rs", &["Service"]),
     // The released trait `RunMailboxes` takes it.
     ("processes/offer.rs", &["EventRun"]),
     // Any actor can emit the released enum `Report`, whose variants are built from these.
     ("processes/report.rs", &["ChildError", "HandlerId", "Info", "KeyedError"]),
-    // The released `Description::of_protocol` decodes the requests of a behavior.
-    ("processes/description.rs", &["Protocol", "SystemRequest"]),
+    // The released `Description::of_protocol` decodes the requests of a behavior, and every
+    // description the messages of the services.
+    ("processes/description.rs", &["Protocol", "SystemRequest", "describe"]),
     // The released method `Actor::inspect` takes it.
     ("processes/process/actor.rs", &["Overview"]),
     // These extend the context with operations on state and messages that are private to calls.
@@ -76,7 +73,7 @@ fn depth(path: &[&str]) -> Option<usize> {
         ["processes", "Offer", ..] => "offer",
         ["processes", "Solo", ..] => "solo",
         ["processes", item, ..] if !item.starts_with(char::is_lowercase) => "process",
-        ["services"] => "services",
+        ["services"] | ["services", "describe"] => "services",
         ["services", item, ..] if !item.starts_with(char::is_lowercase) => "services",
         ["processes" | "services", part, ..] => *part,
         _ => return None,

@@ -1,7 +1,8 @@
 //! The laws of the member set, and its effect at each step.
 
 use super::*;
-use crate::membership::testing::spec_at;
+use crate::types::Channels;
+use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use proptest::prelude::*;
@@ -15,6 +16,11 @@ const LIMITS: Limits = Limits {
 
 fn set() -> MemberSet {
     MemberSet::new(LIMITS)
+}
+
+fn spec_at(name: &str, port: u16) -> Arc<NodeSpec> {
+    let addresses = vec![core::net::SocketAddr::from(([127, 0, 0, 1], port)).into()];
+    Arc::new(NodeSpec::new(name.parse().unwrap(), addresses, &Channels::default(), vec![]).unwrap())
 }
 
 fn node(name: &str) -> NodeId {

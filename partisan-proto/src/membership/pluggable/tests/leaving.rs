@@ -299,17 +299,12 @@ fn a_removed_node_is_told_is_gone_everywhere_and_can_join_again() {
 #[test]
 fn a_node_removed_while_unreachable_learns_of_it_on_return() {
     let mut mesh = cluster(4);
-    for other in 0..3 {
-        mesh.disconnect(3, other);
-    }
-    mesh.cut.push(3);
+    mesh.lose(3);
     let node = mesh.machines[3].me.instance.node;
     mesh.command(0, Remove(node));
     mesh.pass(Duration::from_secs(1));
     assert_eq!(mesh.machines[3].names().len(), 4);
     mesh.cut.clear();
-    // The node dials a member that it remembers, as `connections` would.
-    mesh.connect(3, 1, None);
     mesh.pass(Duration::from_secs(20));
     assert_eq!(mesh.machines[3].names(), ["n0004"]);
     for machine in &mesh.machines[..3] {

@@ -7,7 +7,8 @@ use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut};
 
 use crate::config::Config;
-use crate::interface::testing::{Due, InFlight, Network, TestNode, lane};
+use crate::interface::Environment;
+use crate::interface::testing::{Due, InFlight, Network, lane};
 use crate::interface::{
     Action, Broadcast, Change, Context, Notification, Question, QuestionId, Response, Room, Timer,
 };
@@ -115,9 +116,14 @@ impl Net {
         self.run(number, |part, cx| part.start(cx));
     }
 
-    fn node(config: &Config, number: usize, incarnation: u64) -> TestNode {
+    fn node(config: &Config, number: usize, incarnation: u64) -> Environment {
         let spec = spec_at(&alloc::format!("n{number}"), number as u16 + 1);
-        TestNode::of(me(&spec, incarnation), config, Instant::ZERO)
+        Environment::new(
+            Instant::ZERO,
+            me(&spec, incarnation),
+            config.clone(),
+            crate::interface::Routes::new(true),
+        )
     }
 
     /// Runs one step of a node and all that follows from it.

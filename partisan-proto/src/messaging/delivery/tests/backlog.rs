@@ -4,7 +4,8 @@
 use alloc::sync::Arc;
 
 use super::*;
-use crate::interface::testing::{TestNode, id, instance};
+use crate::interface::Environment;
+use crate::interface::testing::{id, instance};
 use crate::interface::{Lane, Send};
 use crate::types::{ConnectionId, Member, NodeSpec};
 use crate::wire::Frame;
@@ -51,9 +52,9 @@ impl Transport for FullLanes {
 
 /// A sender with [`MESSAGES`] waiting acknowledged messages, and as many monotonic ones. Each has
 /// its own key and its own time. The attempts so far are counted.
-fn backlog() -> (TestNode, Deliveries, FullLanes) {
+fn backlog() -> (Environment, Deliveries, FullLanes) {
     let (config, mut lanes) = (Config::default(), FullLanes::default());
-    let (mut node, mut deliveries) = (TestNode::new(0, &config), Deliveries::new(&config));
+    let (mut node, mut deliveries) = (Environment::numbered(0, &config), Deliveries::new(&config));
     node.connect(1);
     for number in 0..MESSAGES {
         node.now += Duration::from_millis(1);
@@ -95,7 +96,8 @@ fn an_expired_message_tries_no_other_message() {
 
 #[test]
 fn waiting_causal_messages_name_each_other_by_the_incarnation_that_transmits_them() {
-    let (mut node, mut deliveries) = (TestNode::new(0, &config()), Deliveries::new(&config()));
+    let (mut node, mut deliveries) =
+        (Environment::numbered(0, &config()), Deliveries::new(&config()));
     node.connect(1);
     let (cx, label) = (&mut node.context(), Some(LabelId::of(&label())));
     let mut lanes = FullLanes::default();

@@ -15,12 +15,12 @@ use super::spec::Make;
 use super::{
     Answer, Ask, AutoShutdown, ChildError, ChildSpec, Lost, Restart, Shutdown, Strategy, Supervisor,
 };
+use crate::interface::declaration::is_eviction;
 use crate::interface::{Server, Signal, SpawnOptions};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::{
     Beginning, Caller, Engine, Flow, Info, Never, Report, Started, SystemRequest, envelope,
 };
-use crate::processes::declaration::is_eviction;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{
     CallError, CommandError, Duration, ExitReason, Failure, Instant, MAX_REASON, ProcessId,

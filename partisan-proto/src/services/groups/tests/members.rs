@@ -465,7 +465,7 @@ fn the_messages_between_servers_never_change() {
     ];
     assert!(news.iter().all(|news| MemberMessage::read(&news.write()).as_ref() == Some(news)));
     let [ask, values, offer] = news.map(|news| news.write());
-    let meant = |payload| messages::meaning(payload).map(|it| (it.subject, it.value));
+    let meant = |payload| meaning(payload).map(|it| (it.subject, it.value));
     assert_eq!((meant(&offer), meant(&ask)), (Some((Some("a"), &[9][..])), None));
     let numbered = NodeValues { node, asked, last: 7, values: vec![(9, member)] };
     let state = RecordState { node, server, beat: 10, version: 11 };

@@ -28,7 +28,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
-use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::Relaxed;
 
 pub use self::pool::SharedLimits;
@@ -42,7 +41,7 @@ use super::KeyedOptions;
 use super::local::ADMITTED;
 use crate::processes::call::CallClass;
 use crate::processes::{ActorContext, Offer};
-use crate::types::mutex::Mutex;
+use crate::types::sync::{AtomicBool, Mutex};
 use crate::types::{ChannelId, Duration, Instant, ProcessId, ProcessName, Target};
 
 /// How often the router polls while jobs wait.

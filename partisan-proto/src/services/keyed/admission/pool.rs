@@ -15,8 +15,8 @@ use super::automatic::AutomaticLimit;
 use super::queue::{Place, Queue, Waiter};
 use super::stops::{StatedLimit, Writes};
 use super::{Limit, Outcome, Stage};
-use crate::types::mutex::Mutex;
 use crate::types::ordered::OrderedMap;
+use crate::types::sync::Mutex;
 use crate::types::{Duration, Instant};
 
 /// A full pool in which no job has begun or ended for this long may be deadlocked.

@@ -17,8 +17,8 @@ use alloc::vec::Vec;
 use super::queue::{Place, Priority, Queue, Waiter};
 use super::{Outcome, POLL_INTERVAL};
 use crate::services::keyed::STOP_TIMEOUT;
-use crate::types::mutex::Mutex;
 use crate::types::ordered::OrderedMap;
+use crate::types::sync::Mutex;
 use crate::types::{Duration, Instant};
 
 /// The first and the smallest window. So few stops hardly delay each other.

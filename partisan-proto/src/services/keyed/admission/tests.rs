@@ -1,5 +1,7 @@
 //! The limits in front of a model of a database.
 
+mod interleavings;
+
 use alloc::collections::BTreeSet;
 use alloc::vec;
 

@@ -9,11 +9,11 @@ use super::{
 use crate::processes::ActorContext;
 use crate::processes::behaviour::Report;
 use crate::services::keyed::activation::CHECK_INTERVAL;
+use crate::services::keyed::activity::Gate;
 use crate::services::keyed::admission::{Priority, Stage};
 use crate::services::keyed::local::RESTART;
 use crate::services::keyed::messages::STOP;
 use crate::services::keyed::moving::MIN_PAUSE;
-use crate::services::keyed::shared::Gate;
 use crate::services::keyed::slot::{Slot, State};
 use crate::services::keyed::{KeyedError, START_PAUSE, StopCause};
 use crate::types::{ExitReason, Instant, ProcessId, Serial};

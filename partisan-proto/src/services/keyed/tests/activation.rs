@@ -3,8 +3,8 @@
 use super::*;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
 use crate::services::keyed::activation::{KeyedProcess, SHORT_CHECK_INTERVAL};
+use crate::services::keyed::activity::{Activity, Gate, Tenure};
 use crate::services::keyed::messages::{STARTED, STOP};
-use crate::services::keyed::shared::{Activity, Gate, Tenure};
 use crate::services::leases::Offset;
 
 /// Takes a second for its start, and for each call. It never answers 0.

@@ -230,3 +230,19 @@ fn hedged_lookups_keep_their_bytes() {
     let found = HEDGE.write(&Hedge::Found { from, shard: 9, found: Ok(from) });
     assert_eq!(found[8..], [1, 2, 1, 7, 9, 0, 2, 1, 7]);
 }
+
+#[test]
+fn a_direct_call_that_has_not_run_goes_to_the_router_with_the_time_that_is_left() {
+    let (at, timeout) = (Instant::from_secs, Duration::from_secs(5));
+    for (takes_nested, is_in_server) in [(true, true), (true, false), (false, true)] {
+        let mut locations = Locations::default();
+        assert!(locations.begin_call(at(1), "a", timeout, is_in_server, drop).is_none());
+        locations.insert("a", process(2, 7), takes_nested);
+        let (call, _) = locations.begin_call(at(1), "a", timeout, is_in_server, drop).unwrap();
+        assert_eq!((call.server, call.is_nested), (process(2, 7), takes_nested && is_in_server));
+        let missed = CallError::Failed(Failure::NoProcess);
+        assert_eq!(locations.on_call_failed(at(3), "a", call, missed), Ok(Duration::from_secs(3)));
+        let late = locations.on_call_failed(at(6), "a", call, CallError::Timeout);
+        assert_eq!(late, Err(KeyedError::Timeout));
+    }
+}

@@ -1,8 +1,8 @@
 //! When a shard pauses for its move.
 
 use super::*;
+use crate::services::keyed::activity::Gate;
 use crate::services::keyed::moving::{MIN_PAUSE, Move};
-use crate::services::keyed::shared::Gate;
 
 #[test]
 fn a_pause_in_vain_admits_nested_requests_and_then_all() {

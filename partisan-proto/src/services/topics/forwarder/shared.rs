@@ -16,7 +16,7 @@ use crate::processes::description::Description;
 use crate::processes::offer::{DirectDelivery, RunMailboxes};
 use crate::processes::{Actor, ActorContext, Input};
 use crate::services::topics::TopicName;
-use crate::types::mutex::Mutex;
+use crate::types::sync::Mutex;
 use crate::types::{ChannelId, Instant, NodeId, ProcessId};
 
 /// A larger fan-out is left to the process, so that it does not delay the connection's other traffic.
@@ -100,13 +100,16 @@ impl Actor for SharedForwarder {
 #[cfg(test)]
 mod tests {
     use alloc::vec;
+    use alloc::vec::Vec;
     use core::sync::atomic::AtomicUsize;
     use core::sync::atomic::Ordering::Relaxed;
 
     use super::super::*;
     use super::*;
+    use crate::processes::Offer;
     use crate::processes::mailbox::Load;
     use crate::processes::testing::Bench;
+    use crate::types::sync::testing::{check, spawn};
 
     const FROM: (NodeId, ChannelId) = (Bench::ME.node, ChannelId::DEFAULT);
 
@@ -201,5 +204,60 @@ mod tests {
         assert_eq!(topic.deliver(1, 1), MAX_DIRECT_SUBSCRIBERS);
         let _step = topic.0.state.0.lock();
         assert_eq!(topic.deliver(2, 1), 0);
+    }
+
+    /// The mailbox of one subscriber, with the length of each event.
+    #[derive(Debug, Default)]
+    struct Mailbox(Mutex<Vec<usize>>);
+
+    impl RefUnwindSafe for Mailbox {}
+
+    impl RunMailboxes for Mailbox {
+        fn has_room(&self, _: Serial, _: Load) -> bool {
+            true
+        }
+
+        fn add(&self, _: Serial, _: (NodeId, ChannelId), run: EventRun) {
+            self.0.lock().push(run.load().bytes);
+        }
+    }
+
+    #[test]
+    fn two_connections_and_the_process_keep_a_feed_in_order_under_every_interleaving() {
+        check(|| {
+            let Topic(forwarder, _) = Topic::new(1, WhenFull::Miss);
+            let mailbox = Arc::new(Mailbox::default());
+            // Each takes the path of a connection, and else that of the process.
+            let threads = [1, 2, 2].map(|number: usize| {
+                let mut forwarder =
+                    SharedForwarder { state: Arc::clone(&forwarder.state), is_full: false };
+                let mailbox = Arc::clone(&mailbox);
+                move || {
+                    let mut payload = publication(number as u64, number);
+                    if forwarder.state.try_deliver(Instant::ZERO, &*mailbox, FROM, &mut payload) {
+                        return;
+                    }
+                    let mut offer = |offer: Offer| {
+                        mailbox.0.lock().push(offer.payload.len());
+                        true
+                    };
+                    let (mut numbers, mut serials, mut effects) = (0, || Serial(0), Vec::new());
+                    let cx = ActorContext::new(
+                        Instant::ZERO,
+                        Bench::ME,
+                        &mut numbers,
+                        &mut serials,
+                        &mut effects,
+                    );
+                    let input = Input::Message { from: FROM.0, channel: FROM.1, payload };
+                    forwarder.handle(&mut cx.offering(&mut offer), input);
+                }
+            });
+            let [first, second, mut duplicate] = threads;
+            let threads = [spawn(first), spawn(second)];
+            duplicate();
+            threads.into_iter().for_each(|thread| thread.join().unwrap());
+            assert_eq!(*mailbox.0.lock(), [1, 2]);
+        });
     }
 }

@@ -1,13 +1,12 @@
-//! What the process runtime must know about the cluster services.
+//! What the layers below the cluster services must know about them.
 //!
 //! Services run as ordinary actors, but they need some privileges. For example, a lease renewal must not
 //! queue behind application traffic. Each service lists its privileges in a [`Declaration`], and the
-//! runtime consults those through the functions below instead of naming a service.
+//! lower layers consult those through the functions below instead of naming a service.
 //!
 //! The list is a constant and not a registry, for two reasons. Drivers classify frames on any thread,
 //! without access to a node. And a node that only relays the traffic of a service must classify it too.
 
-use super::description::Meaning;
 use crate::services::DECLARATIONS;
 use crate::types::{ExitReason, HandlerId};
 use crate::wire::Destination;
@@ -20,6 +19,10 @@ pub(crate) struct Declaration {
     pub(crate) server: ServerName,
     /// Recognizes the lease names that the service reserves.
     pub(crate) is_reserved_lease: fn(&str) -> bool,
+    /// The broadcast handlers that every node has for the service.
+    pub(crate) handlers: &'static [&'static str],
+    /// The handlers that only nodes with sessions on demand have. Each node sends few of their messages.
+    pub(crate) on_demand_handlers: &'static [&'static str],
     /// The broadcast handlers whose messages are control traffic, which bypasses application traffic.
     pub(crate) control_handlers: &'static [HandlerId],
     /// Recognizes control traffic among the messages that are addressed by process identifier.
@@ -28,18 +31,23 @@ pub(crate) struct Declaration {
     pub(crate) is_control_request: fn(&[u8]) -> bool,
     /// Recognizes application traffic among the messages for a [`ServerName::Exact`].
     pub(crate) is_application_message: fn(&[u8]) -> bool,
+    /// Recognizes *publications* among arbitrary messages. Those for one process can share a frame, and
+    /// may be relayed if there is no room for a session on demand.
+    pub(crate) is_publication: fn(&[u8]) -> bool,
+    /// A cheaper `is_publication`, for a message that the service's own server has sent.
+    pub(crate) is_own_publication: fn(&[u8]) -> bool,
     /// Recognizes the timers that the service sets inside application processes. They count toward no limit.
     pub(crate) is_internal_timer: fn(&[u8]) -> bool,
     /// The text of the [`ExitReason::ShutdownWith`] with which the service evicts a local process.
     /// A supervisor obeys that exit signal, although it does not come from its parent.
     pub(crate) eviction_reason: Option<&'static str>,
+    /// Whether the server must hand its work over to other nodes before this one leaves or stops.
+    pub(crate) hands_over: bool,
     /// Whether the node delivers the votes of its peers to this server.
     pub(crate) receives_votes: bool,
     /// Whether the server calls nodes outside a partial view. If so, its node warns when sessions on
     /// demand are disabled.
     pub(crate) needs_sessions_on_demand: bool,
-    /// Extracts the application's value from a message of the service, for simulator reports.
-    pub(crate) describe: fn(&[u8]) -> Option<Meaning<'_>>,
 }
 
 impl Declaration {
@@ -48,20 +56,24 @@ impl Declaration {
         Self {
             server,
             is_reserved_lease: |_| false,
+            handlers: &[],
+            on_demand_handlers: &[],
             control_handlers: &[],
             is_control_message: |_| false,
             is_control_request: |_| false,
             is_application_message: |_| false,
+            is_publication: |_| false,
+            is_own_publication: |_| false,
             is_internal_timer: |_| false,
             eviction_reason: None,
+            hands_over: false,
             receives_votes: false,
             needs_sessions_on_demand: false,
-            describe: |_| None,
         }
     }
 
     /// The declaration of the service whose server has this name.
-    pub(super) fn of_server(name: &str) -> Option<&'static Self> {
+    pub(crate) fn of_server(name: &str) -> Option<&'static Self> {
         DECLARATIONS.iter().find(|service| match service.server {
             ServerName::Exact(server) => name == server,
             ServerName::Prefix(prefix) => name.starts_with(prefix),
@@ -87,7 +99,7 @@ pub fn is_service(name: &str) -> bool {
 
 /// Whether traffic to this name is control traffic by default.
 #[inline]
-pub(super) fn is_control_server(name: &str) -> bool {
+pub(crate) fn is_control_server(name: &str) -> bool {
     DECLARATIONS.iter().any(|it| matches!(it.server, ServerName::Exact(server) if server == name))
 }
 
@@ -107,7 +119,7 @@ pub(crate) fn is_between_servers(destination: &Destination, payload: &[u8]) -> b
 
 /// Whether a request looks like control traffic. An application's payload may look the same.
 #[inline]
-pub(super) fn is_control_request(payload: &[u8]) -> bool {
+pub(crate) fn is_control_request(payload: &[u8]) -> bool {
     DECLARATIONS.iter().any(|service| (service.is_control_request)(payload))
 }
 
@@ -115,19 +127,40 @@ pub(crate) fn is_control_handler(handler: HandlerId) -> bool {
     DECLARATIONS.iter().any(|service| service.control_handlers.contains(&handler))
 }
 
-pub(super) fn is_reserved_lease(name: &str) -> bool {
+pub(crate) fn is_reserved_lease(name: &str) -> bool {
     DECLARATIONS.iter().any(|service| (service.is_reserved_lease)(name))
 }
 
-pub(super) fn is_internal_timer(payload: &[u8]) -> bool {
+pub(crate) fn is_internal_timer(payload: &[u8]) -> bool {
     DECLARATIONS.iter().any(|service| (service.is_internal_timer)(payload))
 }
 
-pub(super) fn is_eviction(reason: &ExitReason) -> bool {
+pub(crate) fn is_eviction(reason: &ExitReason) -> bool {
     let mut texts = DECLARATIONS.iter().filter_map(|service| service.eviction_reason);
     texts.any(|text| ExitReason::shutdown_with(text.as_bytes()).as_ref() == Some(reason))
 }
 
-pub(super) fn describe(message: &[u8]) -> Option<Meaning<'_>> {
-    DECLARATIONS.iter().find_map(|service| (service.describe)(message))
+/// The broadcast handlers that every node has.
+pub(crate) fn handlers() -> impl Iterator<Item = &'static str> {
+    DECLARATIONS.iter().flat_map(|service| service.handlers).copied()
+}
+
+/// The broadcast handlers that nodes with sessions on demand have too.
+pub(crate) fn on_demand_handlers() -> impl Iterator<Item = &'static str> {
+    DECLARATIONS.iter().flat_map(|service| service.on_demand_handlers).copied()
+}
+
+#[inline]
+pub(crate) fn is_publication(payload: &[u8]) -> bool {
+    DECLARATIONS.iter().any(|service| (service.is_publication)(payload))
+}
+
+/// The name of the server for whose messages this payload would be a publication.
+#[inline]
+pub(crate) fn publisher_of(payload: &[u8]) -> Option<&'static str> {
+    let service = DECLARATIONS.iter().find(|service| (service.is_own_publication)(payload))?;
+    match service.server {
+        ServerName::Exact(name) => Some(name),
+        ServerName::Prefix(_) => None,
+    }
 }

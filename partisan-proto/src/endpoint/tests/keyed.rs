@@ -1,0 +1,77 @@
+//! The paths of calls to keyed servers, and the limits that their kinds share.
+
+use super::*;
+use crate::processes::behaviour::{AsyncContext, AsyncServer, Never};
+use crate::services::client::Keyed;
+use crate::services::keyed::KeyedOptions;
+use crate::services::leases::LeaseOptions;
+
+const IDLE: Duration = Duration::from_secs(10);
+
+/// Sleeps for as many milliseconds as a call says, and answers with the number of its calls.
+#[derive(Debug)]
+struct Counter(u32);
+
+impl Protocol for Counter {
+    type Call = u64;
+    type Reply = u32;
+    type Cast = Never;
+}
+
+impl AsyncServer for Counter {
+    async fn handle_call(&mut self, millis: u64, cx: &AsyncContext) -> u32 {
+        let work = Duration::from_millis(millis);
+        cx.sleep(work).await;
+        self.0 += 1;
+        self.0
+    }
+}
+
+/// Endpoint 1 hosts these kinds, and endpoint 0 calls them.
+fn pair<const N: usize>(kinds: [KeyedOptions; N]) -> (Network, [Keyed<Counter>; N]) {
+    let mut net = cluster(2, |_, _| {});
+    let now = net.now();
+    let voter = net[1].node().spec().name().clone();
+    net[1].leases(now, LeaseOptions::new(&[voter]).length(2 * SECOND)).unwrap();
+    let kinds = kinds.map(|options| {
+        net[1].start_keyed(now, options.clone(), |_| Counter(0)).unwrap();
+        net[0].keyed_client(now, options).unwrap()
+    });
+    net.run_for(4 * SECOND);
+    (net, kinds)
+}
+
+/// Calls one key three times at once. Returns the replies, and how many calls the endpoint has made for that.
+fn call_thrice(net: &mut Network, counters: Keyed<Counter>) -> ([u32; 3], u64) {
+    let now = net.now();
+    let before = net[0].node().counters().calls.asked;
+    let requests = [(); 3].map(|()| net[0].request(now, counters.call("a", &0)));
+    net.run_for(SECOND / 10);
+    let replies = requests.map(|request| net[0].take_outcome(&request).unwrap().unwrap());
+    (replies, net[0].node().counters().calls.asked - before)
+}
+
+#[test]
+fn calls_go_past_the_router_while_their_server_is_known_and_keep_their_order() {
+    let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
+    assert_eq!(call_thrice(&mut net, counters).0, [1, 2, 3]);
+    assert_eq!(call_thrice(&mut net, counters), ([4, 5, 6], 3));
+    net.run_for(2 * IDLE);
+    assert_eq!(call_thrice(&mut net, counters).0, [1, 2, 3], "they follow the server's successor");
+    assert_eq!(call_thrice(&mut net, counters), ([4, 5, 6], 3));
+    assert_eq!(net[0].host().overview(net.now()).keyed[0].calls.as_ref().unwrap().succeeded, 12);
+}
+
+#[test]
+fn the_kinds_of_an_endpoint_share_the_limit_of_their_pool() {
+    let kind = |name| KeyedOptions::new(name).unwrap().shared_concurrency("pool", 1);
+    let (mut net, kinds) = pair([kind("a"), kind("b")]);
+    kinds.into_iter().for_each(|kind| _ = call_thrice(&mut net, kind));
+    let now = net.now();
+    let requests = kinds.map(|kind| net[0].request(now, kind.call("a", &200)));
+    let answered = [300, 200].map(|millis| {
+        net.run_for(Duration::from_millis(millis));
+        requests.iter().filter_map(|request| net[0].take_outcome(request)).count()
+    });
+    assert_eq!(answered, [1, 1]);
+}

@@ -1,0 +1,387 @@
+//! A membership manager and Plumtree alone, on a transport of your own.
+//!
+//! An [`Overlay`] has no processes, services, channels or addresses. It knows each peer by a name that
+//! you choose, such as a public key or a number, and gives you opaque messages to carry there.
+//!
+//! ```
+//! use partisan_proto::overlay::{Output, Overlay, OverlayOptions};
+//! use partisan_proto::{Incarnation, Instant, NodeName};
+//!
+//! let now = Instant::ZERO;
+//! let names: [NodeName; 2] = ["alice".parse()?, "bob".parse()?];
+//! let mut nodes = Vec::new();
+//! for (index, name) in names.iter().enumerate() {
+//!     let seed = [index as u8; 32]; // in production: random bytes
+//!     nodes.push(Overlay::start(now, OverlayOptions::new(name.clone(), Incarnation(1), seed))?);
+//! }
+//! nodes[0].join(now, names[1].clone())?;
+//!
+//! // The transport: each message goes straight to the other node.
+//! while let Some((from, output)) = (0..2).find_map(|it| Some((it, nodes[it].poll_output()?))) {
+//!     match output {
+//!         Output::Connect(peer) => nodes[from].on_link_up(now, &peer),
+//!         Output::Send(_, message) => nodes[1 - from].on_message(now, &names[from], &message)?,
+//!         Output::Notify(notification) => println!("{}: {notification}", names[from]),
+//!         _ => {}
+//!     }
+//! }
+//! assert_eq!(nodes[1].manager().members().len(), 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! The example `gossip` broadcasts among 50 HyParView nodes, with time and failures.
+//!
+//! # Your part
+//!
+//! - After each call that takes `now`, perform every [`Output`] of [`Overlay::poll_output`], in order.
+//! - Call [`Overlay::on_wake`] at [`Overlay::wake_at`].
+//! - Carry the messages for each peer whole, reliably and in order. A message that is lost, repeated or
+//!   reordered ends the session with that peer, and the overlay opens a new one if it still needs it.
+//! - Report a failed link or peer with [`Overlay::on_link_down`]. If your transport detects no failures,
+//!   turn `connections.keep_alive` on instead.
+//!
+//! # What runs
+//!
+//! | To run | Set `config.manager` to |
+//! |---|---|
+//! | HyParView, SCAMP, a full mesh or client-server | that manager |
+//! | Plumtree alone, over peers that you choose | `Static`, and [`join`](Overlay::join) each peer from both sides |
+//! | your own manager | `Custom`, and use [`Overlay::with_manager`] |
+//!
+//! Plumtree begins with the first broadcast. Until then it sends nothing and allocates nothing.
+//!
+//! The manager, Plumtree and the sessions are the structs that a [`Node`](crate::Node) runs. So a session
+//! begins with the same four messages, which check the cluster name, the incarnation and the secret, and
+//! resolve simultaneous dials. Nothing is encrypted. Overlays talk only to each other, and not to nodes
+//! on TCP.
+
+pub(crate) mod address;
+pub(crate) mod links;
+mod parts;
+#[cfg(test)]
+mod tests;
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use self::address::address_of;
+use self::links::{Arrival, Links, Message};
+use crate::config::{BroadcastConfig, Config, ManagerConfig};
+use crate::connections::Connections;
+use crate::interface::{
+    Answer, Broadcast, Command, Contact, Environment, Neighbors, Notification, Question,
+    QuestionId, Response, Room, Routes, Snapshot,
+};
+use crate::membership::Manager;
+use crate::membership::start::NodeOptions;
+use crate::messaging::broadcast::Broadcasts;
+use crate::types::{
+    CloseReason, CommandError, ConfigError, DecodeError, HandlerId, Incarnation, Instance, Instant,
+    NodeName, NodeSpec, OpenError, Seed, Tag, Ticket,
+};
+use crate::wire::BroadcastMessage;
+
+/// The options with which an [`Overlay`] starts.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct OverlayOptions {
+    /// The name by which the transports of other nodes reach this one. It may have 252 bytes, where each
+    /// byte other than an ASCII letter, a digit, `-` and `.` counts as three.
+    pub name: NodeName,
+    /// Must be greater at each start, such as the time in milliseconds since 1970.
+    pub incarnation: Incarnation,
+    /// The seed of all random numbers. Draw it anew for each start.
+    pub seed: Seed,
+    /// The tags of the node, such as its role under the client-server manager.
+    pub tags: Vec<Tag>,
+    /// The last [`Output::Store`] of the previous start, if any.
+    pub snapshot: Option<Snapshot>,
+    /// An overlay reads `manager`, `broadcast`, `connections`, `cluster` and the secrets. The peers of the
+    /// static manager need no addresses. The default is a full mesh without keep-alive pings.
+    pub config: Config,
+}
+
+impl OverlayOptions {
+    /// Options without tags or stored state.
+    #[must_use]
+    pub fn new(name: NodeName, incarnation: Incarnation, seed: Seed) -> Self {
+        let mut config = Config::default();
+        config.connections.keep_alive.enabled = false;
+        Self { name, incarnation, seed, tags: Vec::new(), snapshot: None, config }
+    }
+
+    /// Checks the options, and gives this node and its static peers their names as addresses.
+    fn split(self) -> Result<(NodeOptions, Config), ConfigError> {
+        let Self { name, incarnation, seed, tags, snapshot, mut config } = self;
+        config.on_demand.enabled = false;
+        if let ManagerConfig::Static(fixed) = &mut config.manager {
+            for peer in &mut fixed.peers {
+                peer.addresses = vec![address_of(&peer.name)?];
+            }
+        }
+        let spec = NodeSpec::with_one_lane(name.clone(), address_of(&name)?, tags)
+            .map_err(|error| ConfigError::BadPeer { name, error })?;
+        let options = NodeOptions { spec, incarnation, seed, snapshot, manager: None };
+        options.validate(&config)?;
+        Ok((options, config))
+    }
+}
+
+/// What an [`Overlay`] asks you to do, or tells you.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Output {
+    /// Open a link to this peer, unless there is one. Then call [`Overlay::on_link_up`], or
+    /// [`Overlay::on_link_down`] if that fails. A transport without connections answers at once. Without an
+    /// answer, the attempt fails after `connections.handshake_timeout`.
+    Connect(NodeName),
+    /// Send this message to a peer, or drop it if the link is down. It has at most 64 KiB, unless it
+    /// carries a longer broadcast.
+    Send(NodeName, Vec<u8>),
+    /// The overlay does not need the link any longer. You may close it, once its messages are sent.
+    Disconnect(NodeName),
+    /// A broadcast, which each node gets once. That includes its sender.
+    Deliver(Arc<BroadcastMessage>),
+    /// News of the cluster, such as [`Notification::NeighborUp`] and [`Notification::MemberJoined`].
+    Notify(Notification),
+    /// The result of an [`Overlay::command`].
+    Reply(Ticket, Result<Answer, CommandError>),
+    /// An encoded [`Snapshot`], with which the node finds its cluster after a restart. You may ignore it.
+    Store(Bytes),
+    /// A question for a broadcast store or a cost oracle, if you have configured one. Call
+    /// [`Overlay::answer`].
+    Ask(QuestionId, Question),
+}
+
+/// A membership manager and Plumtree, without I/O: see [the module](self).
+#[derive(Debug)]
+#[doc(alias("gossip", "plumtree", "hyparview", "swarm"))]
+pub struct Overlay<M: ?Sized = dyn Manager> {
+    pub(crate) environment: Environment,
+    pub(crate) manager: Box<M>,
+    connections: Connections,
+    broadcast: Broadcasts,
+    links: Links,
+    output: VecDeque<Output>,
+    last_ticket: u64,
+}
+
+impl Overlay {
+    /// Starts an overlay with the manager of `options.config`.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for invalid options, or a snapshot of another node.
+    pub fn start(now: Instant, options: OverlayOptions) -> Result<Self, ConfigError> {
+        let (mut options, config) = options.split()?;
+        let manager = options.take_manager(&options.me(), &config.manager)?;
+        Ok(Self::started(now, &options, config, manager))
+    }
+}
+
+impl<M: Manager + ?Sized> Overlay<M> {
+    /// Starts an overlay with the manager that `create` returns: your own, or one built-in manager, which
+    /// keeps the others out of your program. `config.manager` must still say whether it builds a full
+    /// mesh: see [`ManagerConfig::Custom`].
+    ///
+    /// # Errors
+    /// [`ConfigError`] for invalid options, and that of `create`.
+    pub fn with_manager(
+        now: Instant,
+        options: OverlayOptions,
+        create: impl FnOnce(&NodeOptions) -> Result<Box<M>, ConfigError>,
+    ) -> Result<Self, ConfigError> {
+        let (options, config) = options.split()?;
+        Ok(Self::started(now, &options, config, create(&options)?))
+    }
+
+    fn started(now: Instant, options: &NodeOptions, config: Config, manager: Box<M>) -> Self {
+        let environment = Environment::new(now, options.me(), config, Routes::with_one_lane());
+        let mut overlay = Self::new(environment, &options.seed, manager);
+        overlay.step(|parts, cx| {
+            parts.broadcast.start(cx);
+            parts.manager.start(cx);
+        });
+        overlay
+    }
+
+    /// An overlay whose parts have not started.
+    pub(crate) fn new(environment: Environment, seed: &Seed, manager: Box<M>) -> Self {
+        Self {
+            environment,
+            manager,
+            connections: Connections::new(seed),
+            broadcast: Broadcasts::new(seed),
+            links: Links::new(seed),
+            output: VecDeque::new(),
+            last_ticket: 0,
+        }
+    }
+
+    /// Joins the cluster of a peer, in the background: see [`Command::Join`].
+    ///
+    /// # Errors
+    /// The peer is this node, its name is too long to be an address, or too many joins are in progress.
+    pub fn join(&mut self, now: Instant, peer: NodeName) -> Result<(), CommandError> {
+        self.execute(now, Command::Join(Contact { name: Some(peer), addresses: Vec::new() }))
+    }
+
+    /// Sends a message to all nodes, with the default handler: see [`Command::Broadcast`].
+    ///
+    /// # Errors
+    /// The message is too large, or the links to all neighbors are [congested](Self::set_congested).
+    pub fn broadcast(
+        &mut self,
+        now: Instant,
+        payload: impl Into<Bytes>,
+    ) -> Result<(), CommandError> {
+        let handler = HandlerId::of_library(BroadcastConfig::DEFAULT_HANDLER);
+        let broadcast = Broadcast { handler, key: Bytes::new(), payload: payload.into() };
+        self.execute(now, Command::Broadcast(broadcast))
+    }
+
+    /// Gives any command about membership or broadcasts, such as [`Command::Leave`], [`Command::Remove`] or
+    /// [`Command::Stop`]. Contacts and specs need names, and no addresses. One [`Output::Reply`] with the
+    /// returned ticket follows. Other commands fail with [`CommandError::NotSupported`].
+    pub fn command(&mut self, now: Instant, command: Command) -> Ticket {
+        self.set_time(now);
+        self.last_ticket += 1;
+        let ticket = Ticket(self.last_ticket);
+        self.step(|parts, cx| parts.command(cx, ticket, command));
+        ticket
+    }
+
+    /// Handles a message that a peer has sent. A link that the peer has opened needs no other call.
+    ///
+    /// # Errors
+    /// The bytes are not those of one [`Output::Send`]. They are ignored, as if the transport had lost them.
+    pub fn on_message(
+        &mut self,
+        now: Instant,
+        from: &NodeName,
+        message: &[u8],
+    ) -> Result<(), DecodeError> {
+        let message = Message::decode(message, self.environment.config.connections.max_frame)?;
+        let (connection, reason) = match self.arrive(now, from, message) {
+            Arrival::Ignored => return Ok(()),
+            Arrival::Accepted(connection, frame) => {
+                self.step(|parts, cx| parts.connections.accepted(cx, connection, None));
+                self.step(|parts, cx| parts.receive(cx, connection, frame));
+                return Ok(());
+            }
+            Arrival::Frame(connection, frame) => {
+                self.step(|parts, cx| parts.receive(cx, connection, frame));
+                return Ok(());
+            }
+            Arrival::Closed(connection) => {
+                self.links.remove(connection, &mut self.output);
+                (connection, CloseReason::ClosedByPeer)
+            }
+            Arrival::Broken(connection) => {
+                self.links.close(connection, &mut self.output);
+                (connection, CloseReason::Broken)
+            }
+        };
+        self.step(|parts, cx| parts.connections.closed(cx, connection, reason));
+        Ok(())
+    }
+
+    /// Reports that the link of an [`Output::Connect`] can carry messages.
+    pub fn on_link_up(&mut self, now: Instant, peer: &NodeName) {
+        self.set_time(now);
+        for connection in self.links.on_up(peer.id()) {
+            self.step(|parts, cx| parts.connections.opened(cx, connection));
+        }
+    }
+
+    /// Reports that a link could not be opened, or has broken. If the manager still needs the peer, another
+    /// [`Output::Connect`] follows, with exponential backoff.
+    pub fn on_link_down(&mut self, now: Instant, peer: &NodeName) {
+        self.set_time(now);
+        let (was_up, connections) = self.links.on_down(peer.id());
+        for connection in connections {
+            self.step(|parts, cx| match was_up {
+                true => parts.connections.closed(cx, connection, CloseReason::Broken),
+                false => parts.connections.open_failed(cx, connection, OpenError::Unreachable),
+            });
+        }
+    }
+
+    /// Applies backpressure until it is lifted, or the session with the peer ends. Meanwhile, Plumtree only
+    /// announces its broadcasts to that peer, which requests them later or from another neighbor.
+    pub fn set_congested(&mut self, peer: &NodeName, is_congested: bool) {
+        if let Some(connection) = self.environment.routes.membership_connection(peer.id()) {
+            self.broadcast.set_room(connection, if is_congested { Room::NONE } else { Room::ALL });
+        }
+    }
+
+    /// Answers an [`Output::Ask`].
+    pub fn answer(&mut self, now: Instant, id: QuestionId, response: Response) {
+        self.set_time(now);
+        self.step(|parts, cx| match response {
+            Response::Cost(_) => parts.manager.answered(cx, id, &response),
+            _ => parts.broadcast.answered(cx, id, response),
+        });
+    }
+
+    /// Fires the timers that are due. An early call does no harm.
+    pub fn on_wake(&mut self, now: Instant) {
+        self.set_time(now);
+        while let Some(timer) = self.environment.timers.pop_due(self.environment.now) {
+            self.step(|parts, cx| parts.fire(cx, timer));
+        }
+    }
+
+    /// When [`Overlay::on_wake`] is due. Each call that takes `now` may change it.
+    #[must_use]
+    pub fn wake_at(&self) -> Option<Instant> {
+        self.environment.timers.next().map(|(at, _)| at)
+    }
+
+    /// Takes the next output. Outputs wait without a bound, so take all of them after each call.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.output.pop_front()
+    }
+
+    /// The manager, which knows the members, the views and the joins in progress.
+    #[must_use]
+    pub fn manager(&self) -> &M {
+        &self.manager
+    }
+
+    /// The connected peers over which broadcasts travel.
+    #[must_use]
+    pub const fn neighbors(&self) -> &Neighbors {
+        &self.environment.neighbors
+    }
+
+    /// This node's identifier and its current incarnation.
+    #[must_use]
+    pub const fn instance(&self) -> Instance {
+        self.environment.me.instance
+    }
+
+    fn arrive(&mut self, now: Instant, from: &NodeName, message: Message) -> Arrival {
+        // The peer has been faster to open the link.
+        self.on_link_up(now, from);
+        self.links.on_message(from, message, &mut self.output)
+    }
+
+    /// Gives a command, and takes its immediate reply out of the output.
+    fn execute(&mut self, now: Instant, command: Command) -> Result<(), CommandError> {
+        let ticket = self.command(now, command);
+        let is_reply = |output: &Output| matches!(output, Output::Reply(of, _) if *of == ticket);
+        match self.output.iter().rposition(is_reply).and_then(|at| self.output.remove(at)) {
+            Some(Output::Reply(_, result)) => result.map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    fn set_time(&mut self, now: Instant) {
+        self.environment.now = self.environment.now.max(now);
+    }
+}

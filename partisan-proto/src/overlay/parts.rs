@@ -1,0 +1,173 @@
+//! Passes each frame, command and timer of an overlay to the part that handles it.
+
+use alloc::vec;
+
+use super::address::{address_of, name_of};
+use super::{Output, Overlay};
+use crate::connections::{Connections, Source, Users};
+use crate::interface::{Action, Answer, Command, Contact, Context, Timer};
+use crate::membership::Manager;
+use crate::messaging::broadcast::Broadcasts;
+use crate::types::{CommandError, ConnectionId, NodeId, NodeSpec, OpenError, Ticket};
+use crate::wire::{ControlMessage, Frame};
+
+/// The parts of an overlay during one step.
+pub(crate) struct Parts<'a, M: ?Sized> {
+    pub(crate) manager: &'a mut M,
+    pub(super) connections: &'a mut Connections,
+    pub(super) broadcast: &'a mut Broadcasts,
+}
+
+/// An overlay has no processes, so only its manager needs sessions.
+struct NoUsers;
+
+impl Users for NoUsers {
+    fn need(&self, _: NodeId) -> bool {
+        false
+    }
+
+    fn is_voter(&self, _: NodeId) -> bool {
+        false
+    }
+}
+
+impl<M: Manager + ?Sized> Overlay<M> {
+    /// Runs one step, passes its changes to every part, and turns its actions into outputs.
+    pub(crate) fn step(&mut self, step: impl FnOnce(&mut Parts<'_, M>, &mut Context<'_>)) {
+        let Self { manager, connections, broadcast, environment, .. } = self;
+        step(&mut Parts { manager, connections, broadcast }, &mut environment.context());
+        self.settle();
+    }
+
+    fn settle(&mut self) {
+        while !(self.environment.changes.is_empty() && self.environment.actions.is_empty()) {
+            let cx = &mut self.environment.context();
+            while let Some(change) = cx.changes.pop_front() {
+                self.connections.change(cx, &change);
+                self.manager.change(cx, &change);
+                self.broadcast.change(cx, &change);
+            }
+            for action in core::mem::take(&mut self.environment.actions) {
+                self.perform(action);
+            }
+        }
+    }
+
+    fn perform(&mut self, action: Action) {
+        let Self { connections, links, output, environment, .. } = self;
+        let cx = &mut environment.context();
+        match action {
+            Action::Open { connection, addresses, .. } => {
+                match addresses.iter().find_map(name_of) {
+                    None => connections.open_failed(cx, connection, OpenError::Unresolved),
+                    Some(peer) if links.dial(connection, &peer, output) => {
+                        connections.opened(cx, connection);
+                    }
+                    // The transport may never answer.
+                    Some(_) => {
+                        let timeout = cx.config.connections.handshake_timeout;
+                        cx.set_timer(Timer::EndHandshake(connection), timeout);
+                    }
+                }
+            }
+            Action::Send { connection, frame } => links.send(connection, Some(frame), output),
+            Action::Close { connection, .. } => links.close(connection, output),
+            Action::DeliverBroadcast(message) => output.push_back(Output::Deliver(message)),
+            Action::Notify(notification) => output.push_back(Output::Notify(notification)),
+            Action::Reply { ticket, result } => output.push_back(Output::Reply(ticket, result)),
+            Action::Persist(bytes) => output.push_back(Output::Store(bytes)),
+            Action::Ask { id, question } => output.push_back(Output::Ask(id, question)),
+            // These are for processes.
+            Action::Deliver(_) | Action::Signal { .. } | Action::Serve(_) | Action::End { .. } => {}
+        }
+    }
+}
+
+impl<M: Manager + ?Sized> Parts<'_, M> {
+    pub(super) fn receive(&mut self, cx: &mut Context<'_>, connection: ConnectionId, frame: Frame) {
+        let Some((Source { peer, .. }, frame)) = self.connections.received(cx, connection, frame)
+        else {
+            return;
+        };
+        match frame {
+            Frame::Broadcast(message) => self.broadcast.receive_messages(cx, peer, &[message]),
+            Frame::Control(ControlMessage::Plumtree(message)) => {
+                self.broadcast.receive(cx, peer, message);
+            }
+            Frame::Control(ControlMessage::Silent { node }) => {
+                self.connections.on_silence(cx, node)
+            }
+            Frame::Control(ControlMessage::Flow(message)) => {
+                self.connections.on_flow(cx, peer.node, message);
+            }
+            Frame::Control(message) => {
+                if self.manager.receive(cx, peer, message).is_err() {
+                    self.connections.has_other_manager(cx, peer.node);
+                }
+            }
+            // The connections have refused all other frames.
+            _ => {}
+        }
+    }
+
+    pub(super) fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
+        match timer {
+            Timer::KeepAlive(connection) => {
+                self.connections.check_keep_alive(cx, &NoUsers, connection);
+            }
+            Timer::EndHandshake(_)
+            | Timer::Dial(..)
+            | Timer::DialContact(_)
+            | Timer::EndGoodbye(_) => self.connections.fire(cx, timer),
+            Timer::Broadcast(timer) => self.broadcast.fire(cx, timer),
+            _ => self.manager.fire(cx, timer),
+        }
+    }
+
+    pub(super) fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, mut command: Command) {
+        let result = match &mut command {
+            _ if cx.me.stopping => Err(CommandError::Stopping),
+            Command::Join(contact)
+            | Command::SyncJoin { contact, .. }
+            | Command::TryJoin { contact, .. } => {
+                add_address(contact);
+                return self.manager.command(cx, ticket, command);
+            }
+            Command::UpdateMembers(specs) => {
+                specs.iter_mut().for_each(set_address);
+                return self.manager.command(cx, ticket, command);
+            }
+            Command::Leave | Command::Remove(_) => {
+                return self.manager.command(cx, ticket, command);
+            }
+            Command::Stop => return cx.stop(ticket),
+            Command::Disconnect(node) => {
+                self.connections.disconnect(cx, *node).map(|()| Answer::Done)
+            }
+            Command::Broadcast(broadcast) => {
+                self.broadcast.send(cx, broadcast.clone()).map(Answer::Broadcast)
+            }
+            Command::CancelExchanges(which) => {
+                Ok(Answer::Cancelled(self.broadcast.cancel_exchanges(cx, *which)))
+            }
+            _ => Err(CommandError::NotSupported(
+                "an overlay has only membership and broadcasts; use an `Endpoint`",
+            )),
+        };
+        cx.reply(ticket, result);
+    }
+}
+
+/// Lets a contact with a name be dialed by that name.
+fn add_address(contact: &mut Contact) {
+    if let Some(Ok(address)) = contact.name.as_ref().map(address_of) {
+        contact.addresses = vec![address];
+    }
+}
+
+fn set_address(spec: &mut NodeSpec) {
+    let with = |address| NodeSpec::with_one_lane(spec.name().clone(), address, spec.tags().into());
+    if let Ok(Ok(dialable)) = address_of(spec.name()).map(with) {
+        *spec = dialable;
+    }
+}

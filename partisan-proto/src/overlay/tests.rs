@@ -1,0 +1,329 @@
+//! Overlays on a network with delays and faults.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::ToString;
+
+use super::*;
+use crate::config::{
+    ClientServerConfig, HyParViewConfig, PluggableConfig, ScampConfig, Secret, StaticConfig,
+    StaticPeer, StrategyConfig,
+};
+use crate::processes::testing::hex;
+use crate::types::{Duration, Random};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Node `n` is called `n`. A link has a fixed delay of 1 to 50 ms.
+struct Net {
+    now: Instant,
+    random: Random,
+    nodes: Vec<Option<Overlay>>,
+    configure: fn(usize, &mut OverlayOptions),
+    /// By their arrival, and then in the order of sending: from, to and message.
+    in_flight: BTreeMap<(Instant, u64), (usize, usize, Vec<u8>)>,
+    sent: u64,
+    /// The share of messages that are lost, and the share that are repeated.
+    unreliability: f64,
+    stored: BTreeMap<usize, Bytes>,
+    /// The other outputs.
+    seen: Vec<(usize, Output)>,
+}
+
+fn name(node: usize) -> NodeName {
+    NodeName::new(&node.to_string()).unwrap()
+}
+
+impl Net {
+    fn new(seed: u8, count: usize, configure: fn(usize, &mut OverlayOptions)) -> Self {
+        let mut net = Self {
+            now: Instant::ZERO,
+            random: Random::fork(&[seed; 32], "net"),
+            nodes: (0..count).map(|_| None).collect(),
+            configure,
+            in_flight: BTreeMap::new(),
+            sent: 0,
+            unreliability: 0.0,
+            stored: BTreeMap::new(),
+            seen: Vec::new(),
+        };
+        (0..count).for_each(|node| net.start(node));
+        net
+    }
+
+    fn joined(seed: u8, count: usize, configure: fn(usize, &mut OverlayOptions)) -> Self {
+        let mut net = Self::new(seed, count, configure);
+        for node in 1..count {
+            net.call(node, |it, now| it.join(now, name(0))).unwrap();
+            net.run_for(SECOND / 5);
+        }
+        net.run_for(10 * SECOND);
+        net
+    }
+
+    fn start(&mut self, node: usize) {
+        let seed = [(); 32].map(|()| self.random.below(256) as u8);
+        let incarnation = Incarnation(1 + self.now.as_nanos() / 1_000_000);
+        let mut options = OverlayOptions::new(name(node), incarnation, seed);
+        options.snapshot = self.stored.get(&node).map(|bytes| Snapshot::decode(bytes).unwrap());
+        (self.configure)(node, &mut options);
+        self.nodes[node] = Some(Overlay::start(self.now, options).unwrap());
+        self.call(node, |_, _| {});
+    }
+
+    fn crash(&mut self, node: usize) {
+        self.nodes[node] = None;
+        for other in self.live() {
+            self.call(other, |it, now| it.on_link_down(now, &name(node)));
+        }
+    }
+
+    fn live(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| self.nodes[*node].is_some()).collect()
+    }
+
+    fn node(&self, node: usize) -> &Overlay {
+        self.nodes[node].as_ref().unwrap()
+    }
+
+    fn call<R>(&mut self, from: usize, call: impl FnOnce(&mut Overlay, Instant) -> R) -> R {
+        let now = self.now;
+        let mut overlay = self.nodes[from].take().unwrap();
+        let result = call(&mut overlay, now);
+        while let Some(output) = overlay.poll_output() {
+            let number = |peer: &NodeName| peer.as_str().parse::<usize>().unwrap();
+            match output {
+                Output::Connect(peer) if self.nodes[number(&peer)].is_some() => {
+                    overlay.on_link_up(now, &peer);
+                }
+                Output::Connect(peer) => overlay.on_link_down(now, &peer),
+                Output::Send(peer, message) => self.send(from, number(&peer), &message),
+                Output::Store(bytes) => _ = self.stored.insert(from, bytes),
+                other => self.seen.push((from, other)),
+            }
+        }
+        self.nodes[from] = Some(overlay);
+        result
+    }
+
+    fn send(&mut self, from: usize, to: usize, message: &[u8]) {
+        let [is_lost, is_repeated] = [(); 2].map(|()| self.random.chance(self.unreliability));
+        let delay = Duration::from_millis(1 + (from * to * 7 + from + to) as u64 % 50);
+        for _ in 0..usize::from(!is_lost) + usize::from(is_repeated) {
+            self.sent += 1;
+            self.in_flight.insert((self.now + delay, self.sent), (from, to, message.to_vec()));
+        }
+    }
+
+    fn run_for(&mut self, span: Duration) {
+        let end = self.now + span;
+        loop {
+            let wake = |node: usize| Some((self.nodes[node].as_ref()?.wake_at()?, node));
+            let timer = (0..self.nodes.len()).filter_map(wake).min().filter(|(at, _)| *at <= end);
+            let until = timer.map_or(end, |(at, _)| at);
+            if let Some(next) = self.in_flight.first_entry().filter(|it| it.key().0 <= until) {
+                let ((at, _), (from, to, message)) = next.remove_entry();
+                self.now = self.now.max(at);
+                if self.nodes[to].is_some() {
+                    self.call(to, |it, now| it.on_message(now, &name(from), &message)).unwrap();
+                }
+                continue;
+            }
+            self.now = self.now.max(until);
+            let Some((_, node)) = timer else { return };
+            self.call(node, Overlay::on_wake);
+        }
+    }
+
+    /// Broadcasts, and returns the nodes that get the message, once for each delivery.
+    fn reach_of(&mut self, sender: usize) -> Vec<usize> {
+        self.seen.clear();
+        self.call(sender, |it, now| it.broadcast(now, "news")).unwrap();
+        self.run_for(5 * SECOND);
+        let delivered = self.seen.iter().filter(|(_, it)| matches!(it, Output::Deliver(_)));
+        let mut nodes: Vec<_> = delivered.map(|(node, _)| *node).collect();
+        nodes.sort_unstable();
+        nodes
+    }
+
+    fn has_seen(&self, node: usize, text: &str) -> bool {
+        self.seen.iter().any(|(at, output)| *at == node && format!("{output:?}").contains(text))
+    }
+}
+
+fn full_mesh(_: usize, _: &mut OverlayOptions) {}
+
+fn hyparview(_: usize, options: &mut OverlayOptions) {
+    options.config.manager = HyParViewConfig::default().into();
+}
+
+fn scamp(_: usize, options: &mut OverlayOptions) {
+    let strategy = StrategyConfig::ScampV2(ScampConfig::default());
+    options.config.manager =
+        ManagerConfig::Pluggable(PluggableConfig { strategy, ..Default::default() });
+}
+
+fn star(node: usize, options: &mut OverlayOptions) {
+    let config = ClientServerConfig::default();
+    options.tags =
+        vec![if node < 3 { config.server_tag.clone() } else { config.client_tag.clone() }];
+    options.config.manager = ManagerConfig::ClientServer(config);
+}
+
+/// Each node lists its two neighbors in a ring of eight.
+fn ring(node: usize, options: &mut OverlayOptions) {
+    let peer = |step| StaticPeer { name: name((node + step) % 8), addresses: Vec::new() };
+    let peers = vec![peer(1), peer(7)];
+    options.config.manager = ManagerConfig::Static(StaticConfig { peers, ..Default::default() });
+}
+
+#[test]
+fn every_manager_carries_each_broadcast_once_through_crashes_and_restarts() {
+    type Configure = fn(usize, &mut OverlayOptions);
+    let managers: [(usize, Configure); 4] =
+        [(10, full_mesh), (40, hyparview), (20, scamp), (20, star)];
+    for (seed, (count, configure)) in (0..8).zip(managers.into_iter().cycle()) {
+        let mut net = Net::joined(seed, count, configure);
+        assert_eq!(net.reach_of(1), net.live(), "seed {seed}");
+        let crashed = [0, count / 2, count - 1];
+        crashed.into_iter().for_each(|node| net.crash(node));
+        net.run_for(20 * SECOND);
+        assert_eq!(net.reach_of(4), net.live(), "seed {seed}");
+        crashed.into_iter().for_each(|node| net.start(node));
+        net.run_for(40 * SECOND);
+        assert_eq!(net.reach_of(0), net.live(), "seed {seed}");
+    }
+}
+
+#[test]
+fn plumtree_runs_alone_over_listed_peers() {
+    let mut net = Net::new(0, 8, ring);
+    net.run_for(5 * SECOND);
+    assert!(net.live().into_iter().all(|node| net.node(node).neighbors().len() == 2));
+    assert_eq!(net.reach_of(3), net.live());
+}
+
+#[test]
+fn an_overlay_without_broadcasts_sends_only_what_its_manager_does() {
+    let mut net = Net::new(0, 8, ring);
+    net.run_for(5 * SECOND);
+    let sent = net.sent;
+    net.run_for(600 * SECOND);
+    assert_eq!(net.sent, sent, "the static manager sends nothing");
+}
+
+#[test]
+fn an_overlay_recovers_from_a_transport_that_loses_and_repeats_messages() {
+    for seed in 0..6 {
+        let mut net = Net::joined(seed, 12, |node, options| {
+            hyparview(node, options);
+            options.config.connections.keep_alive.enabled = true;
+        });
+        net.unreliability = 0.05;
+        for sender in 0..6 {
+            // No neighbor may be left to take it.
+            _ = net.call(sender, |it, now| it.broadcast(now, "news"));
+            net.run_for(5 * SECOND);
+        }
+        assert!(net.seen.iter().any(|(_, it)| format!("{it:?}").contains("Broken")));
+        net.unreliability = 0.0;
+        net.run_for(90 * SECOND);
+        assert_eq!(net.reach_of(5), net.live(), "seed {seed}");
+    }
+}
+
+#[test]
+fn two_nodes_that_join_each_other_at_once_get_one_session_and_keep_their_link() {
+    let mut net = Net::new(0, 2, full_mesh);
+    (0..2).for_each(|node| net.call(node, |it, now| it.join(now, name(1 - node))).unwrap());
+    net.run_for(10 * SECOND);
+    let sessions = net.seen.iter().filter(|(_, it)| format!("{it:?}").contains("NodeUp"));
+    assert_eq!(sessions.count(), 2, "one at each node");
+    assert!(!net.has_seen(0, "Disconnect(") && !net.has_seen(1, "Disconnect("));
+}
+
+#[test]
+fn a_node_that_leaves_closes_its_links_and_other_commands_are_refused() {
+    let mut net = Net::joined(0, 3, full_mesh);
+    let ticket = net.call(2, |it, now| it.command(now, Command::Leave));
+    net.call(1, |it, now| it.command(now, Command::HandOver));
+    net.run_for(SECOND);
+    assert!(net.seen.contains(&(2, Output::Reply(ticket, Ok(Answer::Done)))));
+    assert!(net.seen.contains(&(2, Output::Disconnect(name(0)))));
+    assert!(net.seen.contains(&(0, Output::Disconnect(name(2)))));
+    assert!(net.has_seen(1, "NotSupported"));
+    assert_eq!(net.node(0).manager().members().len(), 2);
+    net.call(0, |it, now| it.command(now, Command::Stop));
+    assert_eq!(net.node(0).wake_at(), None);
+    assert_eq!(net.call(0, |it, now| it.broadcast(now, "")), Err(CommandError::Stopping));
+}
+
+#[test]
+fn a_peer_needs_the_secret() {
+    let net = Net::joined(0, 3, |node, options| {
+        options.config.secret =
+            Some(Secret(["the secret of 0 and 1", "the secret of node 2"][node / 2].into()));
+    });
+    assert_eq!([0, 1, 2].map(|node| net.node(node).neighbors().len()), [1, 1, 0]);
+}
+
+#[test]
+fn a_broadcast_is_refused_while_all_neighbors_are_congested() {
+    let mut net = Net::joined(0, 2, full_mesh);
+    assert_eq!(net.reach_of(0), [0, 1]);
+    net.call(0, |it, _| it.set_congested(&name(1), true));
+    let refused = net.call(0, |it, now| it.broadcast(now, "news"));
+    assert_eq!(refused, Err(CommandError::QueueFull(name(1).id())));
+    net.call(0, |it, _| it.set_congested(&name(1), false));
+    assert_eq!(net.reach_of(0), [0, 1]);
+}
+
+fn alone(node: usize) -> Overlay {
+    let options = OverlayOptions::new(name(node), Incarnation(1), [node as u8; 32]);
+    Overlay::start(Instant::ZERO, options).unwrap()
+}
+
+fn outputs(overlay: &mut Overlay) -> Vec<Output> {
+    let is_for_transport = |it: &Output| !matches!(it, Output::Notify(_) | Output::Store(_));
+    core::iter::from_fn(|| overlay.poll_output()).filter(is_for_transport).collect()
+}
+
+/// The first message of node 0 to node 1.
+fn hello() -> Vec<u8> {
+    let mut overlay = alone(0);
+    overlay.join(Instant::ZERO, name(1)).unwrap();
+    assert_eq!(outputs(&mut overlay), [Output::Connect(name(1))]);
+    overlay.on_link_up(Instant::ZERO, &name(1));
+    let Some(Output::Send(_, hello)) = outputs(&mut overlay).pop() else { unreachable!() };
+    hello
+}
+
+#[test]
+fn a_peer_cannot_claim_another_name_than_that_of_its_link() {
+    let hello = hello();
+    let mut overlay = alone(1);
+    overlay.on_message(Instant::ZERO, &name(2), &hello).unwrap();
+    let reset = [&[1], &hello[1..5], &[0]].concat();
+    assert_eq!(outputs(&mut overlay), [Output::Send(name(2), reset)]);
+}
+
+#[test]
+fn messages_keep_their_format_and_damaged_ones_are_errors() {
+    let hello = hello();
+    assert_eq!(hex(&hello[..19]), "003c0a0569000000006900504152544953414e");
+    let mut overlay = alone(1);
+    let damaged = [&hello[..5], &hello[..20], &[&hello[..], &[0]].concat(), b"GET / HTTP/1.1"];
+    for message in damaged {
+        assert!(overlay.on_message(Instant::ZERO, &name(0), message).is_err());
+    }
+    assert_eq!(outputs(&mut overlay), []);
+}
+
+#[test]
+fn a_link_that_never_comes_up_is_given_up_and_tried_again() {
+    let mut overlay = alone(0);
+    overlay.join(Instant::ZERO, name(1)).unwrap();
+    [5, 7].into_iter().for_each(|second| overlay.on_wake(Instant::from_secs(second)));
+    let [connect, disconnect] = [Output::Connect, Output::Disconnect].map(|output| output(name(1)));
+    assert_eq!(outputs(&mut overlay), [connect.clone(), disconnect, connect]);
+}
