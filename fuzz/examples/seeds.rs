@@ -50,6 +50,15 @@ fn main() -> std::io::Result<()> {
     for target in ["admission", "order"] {
         write_scripts(target, 12, |random, i| random.bytes(256 + i * 128))?;
     }
+    for target in ["on_demand", "overlay", "stored_state", "endpoint"] {
+        // Odd bytes keep a list of moves from ending early.
+        let odd =
+            |random: &mut XorShift, i| random.bytes(96 + i * 24).iter().map(|it| it | 1).collect();
+        write_scripts(target, 16, odd)?;
+    }
+    for target in ["tls", "partial_view"] {
+        write_scripts(target, 10, |random, i| random.bytes(64 + i * 32))?;
+    }
     write_scripts("statem", 60, |random, i| random.bytes(128 + i * 16))?;
     let frames = erlang_frames();
     write("erlang_term", frames.iter().cloned())?;

@@ -7,11 +7,11 @@ use arbitrary::Arbitrary;
 use partisan_proto::wire::Frame;
 use partisan_proto::{
     Action, CloseReason, Command, Config, ConnectionId, Contact, Duration, Event, Instant,
-    OpenError, Tag, Ticket,
+    OpenError, Ticket,
 };
 
 use crate::settings::{Settings, hide_default};
-use crate::watch::{Watched, address, config, manager};
+use crate::watch::{Watched, address, config, manager, tags};
 
 const MAX_STEPS: usize = 300;
 const MAX_WAKES: usize = 10_000;
@@ -59,13 +59,11 @@ pub(crate) fn run(script: &Script) -> Outcome {
 
 /// As [`run`], with the manager that `number` selects.
 pub(crate) fn run_managed(number: u8, script: &Script) -> Outcome {
-    let (manager, tags) = manager(number);
+    let (manager, roles) = manager(number);
     let config = Config { manager, ..Config::clone(&config(script.secret)) };
     let config = Arc::new(config);
     let start = |which: usize, name, port| {
-        let tags = Some(tags[which]).filter(|tag| !tag.is_empty());
-        let tags = tags.map(|tag| Tag::new(tag).expect("a good tag"));
-        Watched::start_as(name, port, config.clone(), tags.into_iter().collect())
+        Watched::start_as(name, port, config.clone(), tags(roles[which]))
     };
     play(script, [start(0, "a", 1), start(1, "b", 2)])
 }
@@ -75,7 +73,7 @@ pub(crate) fn run_with(settings: &Settings, script: &Script) -> Outcome {
     play_with(script, settings.start(), settings.hides_default())
 }
 
-fn play(script: &Script, nodes: [(Watched, Vec<Action>); 2]) -> Outcome {
+pub(crate) fn play(script: &Script, nodes: [(Watched, Vec<Action>); 2]) -> Outcome {
     play_with(script, nodes, false)
 }
 
@@ -216,6 +214,17 @@ impl Arena {
         for node in 0..self.nodes.len() {
             self.handle(node, Event::Wake);
         }
+    }
+
+    /// Handles all pending frames and dials, and those that follow from them.
+    pub(crate) fn settle(&mut self) {
+        for _ in 0..MAX_WAKES {
+            if self.dials.is_empty() && self.lanes.iter().all(|lane| lane.queue.is_empty()) {
+                return;
+            }
+            self.proceed();
+        }
+        panic!("the nodes answer each other without end");
     }
 
     /// Handles the next pending item: a frame arrives, or a dial is answered.

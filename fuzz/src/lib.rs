@@ -19,12 +19,15 @@ mod erlang;
 mod handshake;
 mod host;
 mod messages;
+mod on_demand;
 mod order;
+mod overlay;
 mod processes;
 mod references;
 mod services;
 mod settings;
 pub mod statem;
+mod stored_state;
 mod watch;
 mod wire;
 
@@ -33,14 +36,15 @@ use arbitrary::{Arbitrary, Unstructured};
 pub use admission::admission;
 pub use calls::calls;
 pub use discovery::discovery;
-pub use endpoint::endpoint;
+pub use endpoint::{endpoint, tls};
 pub use erlang::{erlang_machine, erlang_term};
 pub use handshake::handshake;
 pub use host::host;
 pub use messages::messages;
 pub use order::order;
 pub use references::references;
-pub use services::services;
+pub use services::{partial_view, services};
+pub use stored_state::stored_state;
 pub use wire::{wire_decode, wire_round_trip};
 
 /// The name of a target, which is also that of its corpus, and its function.
@@ -54,6 +58,9 @@ pub const TARGETS: &[Target] = &[
     ("node", node),
     ("managers", managers),
     ("settings", settings),
+    ("stored_state", stored_state),
+    ("on_demand", on_demand),
+    ("overlay", overlay),
     ("broadcasts", broadcasts),
     ("references", references),
     ("messages", messages),
@@ -65,7 +72,9 @@ pub const TARGETS: &[Target] = &[
     ("order", order),
     ("discovery", discovery),
     ("endpoint", endpoint),
+    ("tls", tls),
     ("services", services),
+    ("partial_view", partial_view),
     ("statem", statem::statem),
     ("erlang_term", erlang_term),
     ("erlang_machine", erlang_machine),
@@ -135,4 +144,23 @@ pub fn deliveries(data: &[u8]) {
     };
     let first = deliveries::run(&script);
     assert_eq!(first, deliveries::run(&script), "two runs of one script differ");
+}
+
+/// Two nodes with sessions on demand, and stray messages about them. Runs the input twice, and both
+/// runs must have the same actions.
+pub fn on_demand(data: &[u8]) {
+    let Ok(script) = on_demand::Script::arbitrary(&mut Unstructured::new(data)) else {
+        return;
+    };
+    let first = on_demand::run(&script);
+    assert_eq!(first, on_demand::run(&script), "two runs of one script differ");
+}
+
+/// Three overlays on a hostile transport. Runs the input twice, and both runs must have the same outputs.
+pub fn overlay(data: &[u8]) {
+    let Ok(script) = overlay::Script::arbitrary(&mut Unstructured::new(data)) else {
+        return;
+    };
+    let first = overlay::run(&script);
+    assert_eq!(first, overlay::run(&script), "two runs of one script differ");
 }

@@ -7,10 +7,10 @@ use bytes::BytesMut;
 use partisan_proto::config::{KeepAliveConfig, ManagerConfig};
 use partisan_proto::wire::{ControlMessage, Decoded, Frame, decode, encode};
 use partisan_proto::{
-    Action, Address, ChannelName, ChannelOptions, Channels, Config, Duration, Incarnation, Tag,
+    Action, Address, ChannelName, ChannelOptions, Channels, Config, Duration, Incarnation,
 };
 
-use crate::watch::{Watched, address, config, manager};
+use crate::watch::{Watched, address, config, manager, tags};
 
 /// The most lanes of a channel. This exceeds the connections that a node may have.
 const LANES: u8 = 64;
@@ -35,6 +35,7 @@ struct Own {
     lanes: [u8; 4],
     monotonic: bool,
     fallback: bool,
+    on_demand: bool,
     addresses: u8,
     incarnation: u8,
     /// In milliseconds: idle timeout, ping timeout, how long removals are remembered, and how long
@@ -50,17 +51,21 @@ impl Settings {
 
     /// Starts both nodes, and returns their first actions.
     pub(crate) fn start(&self) -> [(Watched, Vec<Action>); 2] {
-        let (manager, tags) = match self.manager {
+        let (manager, roles) = match self.manager {
             0..=63 => (config(false).manager.clone(), [""; 2]),
             number => manager(number),
         };
         [("a", 0), ("b", 1)].map(|(name, which)| {
             let own = &self.nodes[which];
-            let tags = Some(tags[which]).filter(|tag| !tag.is_empty());
-            let tags = tags.map(|tag| Tag::new(tag).expect("a good tag")).into_iter().collect();
             let incarnation = Incarnation(1 + u64::from(own.incarnation));
             let config = own.config(manager.clone());
-            Watched::start_at(name, own.addresses(which as u16), incarnation, config, tags)
+            Watched::start_at(
+                name,
+                own.addresses(which as u16),
+                incarnation,
+                config,
+                tags(roles[which]),
+            )
         })
     }
 }
@@ -104,6 +109,7 @@ impl Own {
             ..KeepAliveConfig::default()
         };
         config.connections.channel_fallback = self.fallback;
+        config.on_demand.enabled = self.on_demand;
         Arc::new(config)
     }
 }

@@ -11,8 +11,9 @@ use partisan_proto::config::{
 use partisan_proto::wire::{Decoded, Frame, decode, encode};
 use partisan_proto::{
     Action, Address, ChannelId, ChannelName, ChannelOptions, Channels, CloseReason, ClusterName,
-    Command, Config, ConnectionId, Epoch, Event, Incarnation, Instance, Instant, MessageId, Node,
-    NodeId, NodeName, NodeOptions, NodeSpec, Notification, Outbox, Snapshot, Tag, Ticket, Timer,
+    Command, Config, ConfigError, ConnectionId, Duration, Epoch, Event, Incarnation, Instance,
+    Instant, MessageId, Node, NodeId, NodeName, NodeOptions, NodeSpec, Notification, Outbox,
+    Snapshot, Tag, Ticket, Timer,
 };
 
 /// A node within the limits of [`config`] never needs more timers than this.
@@ -96,6 +97,11 @@ pub(crate) fn manager(number: u8) -> (ManagerConfig, [&'static str; 2]) {
     }
 }
 
+/// The tags of a node with a role of [`manager`].
+pub(crate) fn tags(role: &str) -> Vec<Tag> {
+    Tag::new(role).into_iter().collect()
+}
+
 /// An address on this machine.
 pub(crate) fn address(port: u16) -> Address {
     std::net::SocketAddr::from(([127, 0, 0, 1], port)).into()
@@ -174,14 +180,38 @@ impl Watched {
         tags: Vec<Tag>,
     ) -> (Self, Vec<Action>) {
         let name = NodeName::new(name).expect("a good name");
+        Self::try_start(name, addresses, incarnation, None, config, tags)
+            .expect("a good configuration")
+    }
+
+    /// As [`Watched::start_as`], from stored state.
+    pub(crate) fn restore(
+        snapshot: Snapshot,
+        port: u16,
+        config: Arc<Config>,
+        tags: Vec<Tag>,
+    ) -> Result<(Self, Vec<Action>), ConfigError> {
+        let name = snapshot.name.clone();
+        let incarnation = snapshot.incarnation.at_restart(Duration::ZERO);
+        Self::try_start(name, vec![address(port)], incarnation, Some(snapshot), config, tags)
+    }
+
+    fn try_start(
+        name: NodeName,
+        addresses: Vec<Address>,
+        incarnation: Incarnation,
+        snapshot: Option<Snapshot>,
+        config: Arc<Config>,
+        tags: Vec<Tag>,
+    ) -> Result<(Self, Vec<Action>), ConfigError> {
         let seed = [name.as_str().as_bytes()[0] & 0x0f; 32];
         let spec = NodeSpec::new(name, addresses, &config.channels, tags);
         let spec = spec.expect("a good spec");
-        let options = NodeOptions { spec, incarnation, seed, snapshot: None, manager: None };
+        let options = NodeOptions { spec, incarnation, seed, snapshot, manager: None };
         let mut outbox = Outbox::default();
-        let node = Node::start(Instant::ZERO, options, config, &mut outbox);
+        let node = Node::start(Instant::ZERO, options, config, &mut outbox)?;
         let mut watched = Self {
-            node: node.expect("a good configuration"),
+            node,
             outbox,
             connections: BTreeMap::new(),
             used: BTreeSet::new(),
@@ -197,7 +227,7 @@ impl Watched {
             unanswered: BTreeMap::new(),
         };
         let actions = watched.check(Instant::ZERO, false);
-        (watched, actions)
+        Ok((watched, actions))
     }
 
     /// When the node wants to be woken.
@@ -323,7 +353,9 @@ impl Watched {
                 // A causal message may have waited for earlier ones for longer than the session
                 // lasted.
                 let late = self.waited > 0 && self.met.contains(&delivery.from);
-                let known = own || relayed || late || self.up.contains(&delivery.from);
+                // Sessions on demand are not reported as up.
+                let on_demand = self.receives && self.node.config().on_demand.enabled;
+                let known = own || relayed || late || on_demand || self.up.contains(&delivery.from);
                 assert!(known, "a message from a node that is not connected: {delivery:?}");
             }
             Action::Reply { ticket, .. } => {
@@ -374,6 +406,13 @@ impl Watched {
         {
             // The node may forget a peer when its session ends, and even dial it again in the same
             // step. The epochs of a forgotten peer start again.
+            self.epochs.remove(&instance.node);
+        }
+        if let Notification::NodeDown { instance, reason: CloseReason::NotWanted, .. } =
+            notification
+            && self.node.config().on_demand.enabled
+        {
+            // The session may go on outside the overlay, and come back with its epoch.
             self.epochs.remove(&instance.node);
         }
         let right = match notification {
@@ -467,7 +506,8 @@ impl Watched {
             "a node is always a member of its own cluster"
         );
         if self.node.is_stopping() {
-            assert!(self.connections.is_empty(), "connections outlive the node");
+            let left = &self.connections;
+            assert!(left.is_empty(), "connections outlive the node: {left:?}");
         }
     }
 }

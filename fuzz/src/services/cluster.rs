@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use arbitrary::Arbitrary;
 use bytes::Bytes;
+use partisan_proto::config::{ClientServerConfig, ManagerConfig, OnDemandConfig};
 use partisan_proto::endpoint::{EndpointEvent, Network};
 use partisan_proto::interface::{Server, SpawnOptions};
 use partisan_proto::messaging::interposition::Passing;
@@ -11,7 +12,7 @@ use partisan_proto::processes::behaviour::{
     CallResult, Caller, GenServer, Never, Next, Protocol, ServerProcess, ServerRef,
 };
 use partisan_proto::processes::groups::{
-    GroupCall, GroupServer, MemberReply, MemberRequest, Value,
+    GroupCall, GroupReply, GroupServer, MemberReply, MemberRequest, Value,
 };
 use partisan_proto::processes::host::Service;
 use partisan_proto::processes::keyed::{HostRequest, KeyRouter, KeyedCall, KeyedOptions};
@@ -58,9 +59,17 @@ pub(super) enum Use {
     End,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Overlay {
+    FullMesh,
+    /// Node 0 is the server of the others.
+    Star,
+}
+
 #[derive(Debug)]
 pub(super) struct Cluster {
     network: Network,
+    overlay: Overlay,
     /// The process that plays the application of each node.
     users: Vec<ProcessId>,
     servers: Vec<ProcessId>,
@@ -73,10 +82,10 @@ pub(super) struct Cluster {
 struct Echo;
 
 impl Cluster {
-    pub(super) fn start(has_keys: bool) -> Self {
+    pub(super) fn start(overlay: Overlay, has_keys: bool) -> Self {
         let (network, keyed) = (Network::default(), KeyedOptions::new("echo").ok());
         let (users, servers, keyed) = (Vec::new(), Vec::new(), keyed.filter(|_| has_keys));
-        let mut cluster = Self { network, users, servers, keyed, tap: Arc::default() };
+        let mut cluster = Self { network, overlay, users, servers, keyed, tap: Arc::default() };
         (0..NODES).for_each(|_| cluster.start_node());
         let tap = Arc::clone(&cluster.tap);
         let judge = move |passing: &Passing<'_>| tap.lock().unwrap().judge(passing);
@@ -91,7 +100,16 @@ impl Cluster {
     }
 
     fn start_node(&mut self) {
-        let (node, now) = (self.network.start(|_| {}).unwrap(), self.network.now());
+        let star = ClientServerConfig::default();
+        let role = if self.users.is_empty() { &star.server_tag } else { &star.client_tag };
+        let node = self.network.start(|options| {
+            if self.overlay == Overlay::Star {
+                options.tags = vec![role.clone()];
+                options.config.manager = ManagerConfig::ClientServer(star.clone());
+                options.config.on_demand = OnDemandConfig::enabled();
+            }
+        });
+        let (node, now) = (node.unwrap(), self.network.now());
         let endpoint = &mut self.network[node];
         for service in [Service::Groups, Service::Topics, Service::Leases(lease_options())] {
             self.servers.push(endpoint.start_service(now, service).unwrap());
@@ -186,6 +204,16 @@ impl Cluster {
                 self.network[node].end(now, user, ExitReason::Normal);
                 self.users[node] = self.spare(node);
             }
+        }
+    }
+
+    /// Registers a cluster name for a new process, which ends if it loses a conflict. With the highest bit,
+    /// it gives the name up again.
+    pub(super) fn register_name(&mut self, node: usize, pick: u8) {
+        let (server, holder) = (GroupServer::on(self.id(node)), self.spare(node));
+        self.ask(node, &server, &GroupCall::Register(name(pick), holder), Duration::ZERO);
+        if pick >= 128 {
+            self.ask(node, &server, &GroupCall::Unregister(name(pick), holder), Duration::ZERO);
         }
     }
 
@@ -288,7 +316,11 @@ impl Cluster {
             let host = self.network[node].host();
             assert!(host.actors().all(|(_, actor)| !actor.is_full()), "a process is blocked");
             let topics = host.overview(self.network.now()).topics.unwrap();
-            let most = (NODES - 1) * SERVERS_OF_NODE + self.tap().for_groups;
+            let invented = match self.overlay {
+                Overlay::FullMesh => self.tap().for_groups,
+                Overlay::Star => self.tap().changed,
+            };
+            let most = (NODES - 1) * SERVERS_OF_NODE + invented;
             assert!(topics.counts.nodes <= most, "{:?}", topics.counts);
         }
     }
@@ -302,10 +334,15 @@ impl Cluster {
             }
         }
         self.run_for(RECOVERY);
+        // By now, the topic servers have forgotten the senders that no group lists.
+        let mut tap = self.tap();
+        tap.changed = tap.for_groups;
+        drop(tap);
         self.users = (0..NODES).map(|node| self.spare(node)).collect();
         self.check_topic(&topic(0));
         self.check_topic(&TopicName::new("new").unwrap());
         self.check_group();
+        self.check_name();
         for node in 0..NODES {
             self.check_lease(node);
             for key in [name(0).as_str(), "a", "b", "c", "d"] {
@@ -350,6 +387,21 @@ impl Cluster {
             let is_message = |input| matches!(input, Input::Message { .. }).then_some(());
             assert!(self.await_input(node, SECOND, is_message).is_some(), "{node} gets no message");
         }
+    }
+
+    /// All nodes register one cluster name at once, and then agree on its holder.
+    fn check_name(&mut self) {
+        let name = ProcessName::new("contested").unwrap();
+        for node in 0..NODES {
+            let register = GroupCall::Register(name.clone(), self.spare(node));
+            self.ask(node, &GroupServer::on(self.id(node)), &register, SECOND);
+        }
+        self.run_for(SECOND);
+        let whereis = GroupCall::Whereis(name);
+        let holders =
+            [0, 1, 2].map(|it| self.ask(it, &GroupServer::on(self.id(it)), &whereis, SECOND));
+        assert!(matches!(holders[0], Some(GroupReply::Taken(_))), "{holders:?}");
+        assert!(holders.iter().all(|holder| *holder == holders[0]), "{holders:?}");
     }
 
     /// A used name is free or has a holder that runs, and a new one gets a fencing number.

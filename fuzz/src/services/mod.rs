@@ -14,7 +14,7 @@ mod nonsense;
 use arbitrary::{Arbitrary, Unstructured};
 use partisan_proto::Duration;
 
-use self::cluster::{Cluster, NODES, Use};
+use self::cluster::{Cluster, NODES, Overlay, Use};
 use self::nonsense::{Change, Nonsense};
 
 const MAX_STEPS: usize = 128;
@@ -35,9 +35,19 @@ enum Step {
 /// A member talks nonsense to the servers of groups, topics, leases and keys. They keep their bounds,
 /// and work again afterwards.
 pub fn services(data: &[u8]) {
+    run(data, Overlay::FullMesh);
+}
+
+/// As [`services`], where the member reaches one node only by sessions on demand. The applications also
+/// register cluster names.
+pub fn partial_view(data: &[u8]) {
+    run(data, Overlay::Star);
+}
+
+fn run(data: &[u8], overlay: Overlay) {
     let mut data = Unstructured::new(data);
     // Keyed servers renew 256 leases, which takes most of the time.
-    let mut cluster = Cluster::start(data.ratio(1, 4_u8).unwrap_or(false));
+    let mut cluster = Cluster::start(overlay, data.ratio(1, 4_u8).unwrap_or(false));
     for _ in 0..MAX_STEPS {
         let Some(Ok(step)) = (!data.is_empty()).then(|| Step::arbitrary(&mut data)) else { break };
         let node = |pick: u8| usize::from(pick) % NODES;
@@ -52,6 +62,11 @@ pub fn services(data: &[u8]) {
                 cluster.perform(node(pick), what);
             }
             Step::NewSession => cluster.end_sessions(),
+        }
+        if overlay == Overlay::Star
+            && let Ok(Some((pick, name))) = data.arbitrary()
+        {
+            cluster.register_name(node(pick), name);
         }
         cluster.run_for(Duration::ZERO);
     }

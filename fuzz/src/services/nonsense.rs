@@ -65,6 +65,9 @@ pub(super) struct Tap {
     pub(super) payloads: usize,
     /// The changed payloads for group servers. Each may list the topic server of an invented node.
     pub(super) for_groups: usize,
+    /// All changed payloads. Under a partial view, a topic server believes the sender that a relayed message
+    /// names, until the group has had time to list it.
+    pub(super) changed: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -151,7 +154,9 @@ impl Tap {
         match &mut self.damage {
             Some((0, change)) => {
                 let payload = change.apply(passing.payload);
-                (self.damage, self.for_groups) = (None, self.for_groups + 1);
+                self.damage = None;
+                self.for_groups += 1;
+                self.changed += 1;
                 match passing.kind {
                     Kind::Request(_) if payload.first() == Some(&SYSTEM_REQUEST) => Verdict::Drop,
                     _ => Verdict::Rewrite(payload),
@@ -198,6 +203,7 @@ fn send(cluster: &mut Cluster, way: Way, payload: Bytes) {
         (way, _) => matches!(way, Way::Broadcast),
     };
     cluster.tap().for_groups += usize::from(is_for_groups);
+    cluster.tap().changed += 1;
     cluster.tap().is_repeating = true;
     cluster.act(MEMBER, |cx| match way {
         Way::Message(to) => cx.send(&to, payload),

@@ -1,17 +1,25 @@
-//! Two whole nodes in the public harness, with actors that answer, spawn, monitor and end.
+//! Two whole nodes in the public harness, with actors that answer, spawn, monitor and end, with streams,
+//! and with supervised servers.
 
+mod servers;
+mod streams;
+
+use partisan_proto::config::{HyParViewConfig, OnDemandConfig, Secret};
 use partisan_proto::endpoint::Harness;
 use partisan_proto::interface::Server;
 use partisan_proto::processes::mailbox::Load;
 use partisan_proto::processes::{Actor, ActorContext, Input};
 use partisan_proto::{Duration, ExitReason, ProcessName, Target};
 
+use self::servers::CountingProtocol;
+use self::streams::Streamer;
+
 /// Does what the first byte of a message says, towards the node that sent it.
 #[derive(Debug)]
 struct Worker;
 
-fn name() -> ProcessName {
-    ProcessName::new("worker").expect("a good name")
+fn name(text: &str) -> ProcessName {
+    ProcessName::new(text).expect("a good name")
 }
 
 impl Actor for Worker {
@@ -21,7 +29,7 @@ impl Actor for Worker {
                 cx.reply(reply_to, Ok(payload));
             }
             Input::Message { from, payload, .. } if !payload.is_empty() => {
-                let (other, rest) = (Target::Name(from, name()), payload.slice(1..));
+                let (other, rest) = (Target::Name(from, name("worker")), payload.slice(1..));
                 match payload[0] % 8 {
                     0 => cx.send(&other, rest),
                     1 => _ = cx.call(Server::Process(other), rest, Some(Duration::from_secs(1))),
@@ -40,12 +48,31 @@ impl Actor for Worker {
 
 /// Two endpoints with small mailboxes survive a hostile network, and two runs end alike.
 pub fn endpoint(data: &[u8]) {
+    let Some((&variant, data)) = data.split_first() else { return };
     let harness = Harness::new()
-        .options(|_, options| options.host.mailbox = Load { messages: 4, bytes: 1 << 10 })
-        .actor(name(), || Worker);
+        .options(move |_, options| {
+            options.host.mailbox = Load { messages: 4, bytes: 1 << 10 };
+            if variant & 1 == 1 {
+                options.config.manager = HyParViewConfig::default().into();
+                options.config.on_demand = OnDemandConfig::enabled();
+            }
+        })
+        .actor(name("worker"), || Worker)
+        .actor(name(streams::NAME), Streamer::default)
+        .server::<CountingProtocol, _>(name("unsupervised"), servers::counter)
+        .actor(name("supervisor"), move || servers::supervisor(variant / 2))
+        .actor(name("host"), servers::host);
     let [first, second] = [(); 2].map(|()| {
         let nodes = harness.run(data).expect("the nodes connect");
         [0, 1].map(|node| nodes[node].node().fingerprint())
     });
     assert_eq!(first, second, "two runs of one input differ");
+}
+
+/// As [`endpoint`], with encrypted connections. Runs may differ, because rustls draws its own keys. Each
+/// start derives a key from the secret, so this target is slow.
+pub fn tls(data: &[u8]) {
+    let secret = || Some(Secret("sixteen bytes or more".into()));
+    let harness = Harness::new().options(move |_, options| options.config.secret = secret());
+    harness.actor(name("worker"), || Worker).run(data).expect("the nodes connect");
 }

@@ -1,0 +1,128 @@
+//! Two nodes with sessions on demand, whose session moves into and out of the overlay while the script
+//! forges the messages about that. In the end they must agree on where it is.
+
+use std::sync::Arc;
+
+use arbitrary::Arbitrary;
+use bytes::Bytes;
+use partisan_proto::config::OnDemandConfig;
+use partisan_proto::driver::queues::Room;
+use partisan_proto::wire::{ControlMessage, Destination, Frame, OnDemandMessage, ProcessMessage};
+use partisan_proto::{ChannelId, Command, Config, Duration, Event, NodeId, Send, Ticket};
+
+use crate::arena::{Arena, Outcome};
+use crate::watch::{Watched, config, manager, tags};
+
+const MAX_MOVES: usize = 100;
+const TICK: Duration = Duration::from_millis(250);
+/// Longer than a goodbye, the end of an idle session, and the failure detector take.
+const AGREEMENT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Arbitrary)]
+pub(crate) struct Script {
+    manager: u8,
+    moves: Vec<Move>,
+}
+
+/// The boolean names a node.
+#[derive(Debug, Arbitrary)]
+enum Move {
+    /// In units of 10 ms.
+    Wait(u8),
+    /// This many pending frames and dials are handled, in order.
+    Run(u8),
+    Settle,
+    Cut(u8),
+    Join(bool),
+    Remove(bool),
+    Leave(bool),
+    Send(bool),
+    /// A sender of the driver requires a session, or prefers one.
+    Want(bool, bool),
+    /// A node gets a message that its peer did not send.
+    Stray(bool, OnDemandMessage),
+    /// A node gets an end marker that its peer did not send, on one of the lanes.
+    StrayMarker(bool, u8, u8),
+    Room(bool, u8, Room),
+}
+
+pub(crate) fn run(script: &Script) -> Outcome {
+    let (manager, roles) = manager(script.manager);
+    let on_demand = OnDemandConfig { idle: 2 * TICK, max_sessions: 1, ..OnDemandConfig::enabled() };
+    let config = Arc::new(Config { manager, on_demand, ..Config::clone(&config(false)) });
+    let start = |node: usize| {
+        Watched::start_as(["a", "b"][node], 1 + node as u16, config.clone(), tags(roles[node]))
+    };
+    let mut arena = Arena::new([start(0), start(1)]);
+    arena.join(false);
+    arena.settle();
+    script.moves.iter().take(MAX_MOVES).for_each(|next| play(&mut arena, next));
+    let agrees = |_| {
+        arena.wait(TICK);
+        arena.settle();
+        standing(&arena, 0) == standing(&arena, 1)
+    };
+    assert!((0..AGREEMENT.div_duration_f64(TICK) as u32).any(agrees), "the session is one-sided");
+    arena.end()
+}
+
+fn peer_of(arena: &Arena, node: usize) -> NodeId {
+    arena.nodes[1 - node].node.instance().node
+}
+
+/// Whether a node has a session with its peer, and whether that is in the overlay.
+fn standing(arena: &Arena, node: usize) -> (bool, bool) {
+    let (routes, peer) = (arena.nodes[node].node.routes(), peer_of(arena, node));
+    (routes.session(peer).is_some(), routes.peer(peer).is_some())
+}
+
+fn play(arena: &mut Arena, next: &Move) {
+    let node = match *next {
+        Move::Wait(span) => return arena.wait(Duration::from_millis(10) * span.into()),
+        Move::Run(times) => return (0..times % 16).for_each(|_| arena.proceed()),
+        Move::Settle => return arena.settle(),
+        Move::Cut(link) => return arena.cut(link),
+        Move::Join(node) => return arena.join(node),
+        Move::Remove(node)
+        | Move::Leave(node)
+        | Move::Send(node)
+        | Move::Want(node, _)
+        | Move::Stray(node, _)
+        | Move::StrayMarker(node, ..)
+        | Move::Room(node, ..) => usize::from(node),
+    };
+    if let Some(event) = event(arena, node, next) {
+        arena.handle(node, event);
+    }
+}
+
+fn event(arena: &Arena, node: usize, next: &Move) -> Option<Event> {
+    let peer = peer_of(arena, node);
+    let session = arena.nodes[node].node.routes().session(peer);
+    let lane = |pick: u8| session?.connections().nth(1 + usize::from(pick % 3));
+    let command = |command| Event::Command { ticket: Ticket(0), command };
+    Some(match *next {
+        Move::Remove(_) => command(Command::Remove(peer)),
+        Move::Leave(_) => command(Command::Leave),
+        Move::Send(_) => command(Command::Send(Send {
+            to: peer,
+            channel: ChannelId::DEFAULT,
+            key: None,
+            destination: Destination::Inbox,
+            relay: false,
+            payload: Bytes::new(),
+        })),
+        Move::Want(_, true) => Event::SessionWanted { node: peer },
+        Move::Want(_, false) => Event::SessionPreferred { node: peer },
+        Move::Stray(_, message) => {
+            let frame = Frame::Control(ControlMessage::OnDemand(Box::new(message)));
+            Event::Received { connection: session?.anchor, frame }
+        }
+        Move::StrayMarker(_, pick, round) => {
+            let marker = ProcessMessage::Settle { number: u64::from(round % 3) };
+            Event::Received { connection: lane(pick)?, frame: Frame::Signal(Box::new(marker)) }
+        }
+        Move::Room(_, pick, room) => Event::Room { connection: lane(pick)?, room },
+        _ => return None,
+    })
+}
