@@ -2,13 +2,17 @@
 
 use svg::node::element::{Path, Rectangle};
 
-use super::{Picture, WIDTH, brief, hint, number, short, ticks};
+use super::{Picture, WIDTH, brief, hint, line, number, short, ticks};
 
 const HEIGHT: f64 = 220.0;
 const LEFT: f64 = 52.0;
 const RIGHT: f64 = 116.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 40.0;
+/// About how wide a letter is, in a wide font.
+const LETTER: f64 = 7.5;
+/// The rows in which the labels of marks may stand.
+const MARK_ROWS: usize = 3;
 /// The maximum number of points of a curve that are drawn. If there are more, some are left out.
 const MAX_POINTS: usize = 600;
 
@@ -76,22 +80,30 @@ impl Chart<'_> {
         }
         picture.text((WIDTH - RIGHT, HEIGHT - 6.0), "label end", self.axis);
         picture.line(frame.at((x.0, y.0)), frame.at((x.1, y.0)), "axis");
-        let mut named = f64::MIN;
-        for (at, what) in &self.marks {
-            let (at, top) = frame.at((*at, y.1));
-            picture.line((at, top), (at, HEIGHT - BOTTOM), "mark");
-            // A label that would overlap the previous one is left out.
-            if at > named + 70.0 {
-                picture.text((at + 4.0, top + 8.0), "label", what);
-                named = at;
-            }
-        }
+        self.draw_marks(&mut picture, &frame);
         for (number, curve) in self.curves.iter().enumerate() {
             picture.add(path(curve, number, &frame));
         }
         self.name_curves(&mut picture, &frame);
         self.add_hints(&mut picture, &frame);
         picture
+    }
+
+    /// Draws a line for each mark. Its label takes the highest row in which it overlaps no other. If there
+    /// is none, only the tooltip names the mark.
+    fn draw_marks(&self, picture: &mut Picture, frame: &Frame) {
+        let mut free_from = [f64::MIN; MARK_ROWS];
+        for (at, what) in &self.marks {
+            let (at, top) = frame.at((*at, frame.y.1));
+            picture.add(line((at, top), (at, HEIGHT - BOTTOM), "mark").add(hint(what.as_str())));
+            let width = what.chars().count() as f64 * LETTER;
+            // To the right of the chart stand the names of the curves.
+            let left = (at + 4.0).min(WIDTH - RIGHT - width);
+            if let Some(row) = free_from.iter().position(|free| *free <= left) {
+                picture.text((left, top + 10.0 + 13.0 * row as f64), "label", what);
+                free_from[row] = left + width + LETTER;
+            }
+        }
     }
 
     /// Writes the names at the ends of the curves, and moves them apart if they would overlap.
@@ -181,6 +193,20 @@ mod tests {
             assert!(text.contains(part), "{part}");
         }
         assert!(!text.contains("NaN"));
+    }
+
+    #[test]
+    fn labels_of_marks_take_other_rows_instead_of_overlapping() {
+        let curves = vec![Curve { name: String::new(), points: vec![(0.0, 0.0), (100.0, 1.0)] }];
+        let marks =
+            [10.0, 12.0, 14.0, 16.0, 60.0].map(|at| (at, "a long partition".to_owned())).into();
+        let text =
+            Chart { title: "", axis: "", curves, range: (0.0, 1.0), marks }.picture().inline();
+        let labels =
+            text.split("<text").filter(|it| it.split("</text").next().unwrap().contains("long"));
+        let rows: Vec<_> =
+            labels.filter_map(|it| it.split("y=\"").nth(1)?.split('"').next()).collect();
+        assert_eq!(rows, ["24", "37", "50", "24"]);
     }
 
     #[test]

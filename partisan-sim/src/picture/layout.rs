@@ -10,6 +10,9 @@ use crate::measure::Overlay;
 
 /// How strongly the center attracts nodes, relative to their distance.
 const GRAVITY: f64 = 0.02;
+/// How strongly it attracts each component as a whole. No link resists the repulsion between components, so
+/// one isolated node would drift far away, and all others would shrink to fit.
+const COMPONENT_GRAVITY: f64 = 1.0;
 
 /// The position of every node of a world, dead ones included, by node number.
 #[derive(Clone, Debug)]
@@ -53,6 +56,7 @@ impl Layout {
         let mut points: Vec<_> =
             (0..overlay.len()).map(|place| self.points[overlay.node(place)]).collect();
         let ideal = 2.0 / (overlay.len() as f64).sqrt();
+        let components = overlay.component_of_each();
         for round in 0..rounds {
             let heat = heat * (1.0 - round as f64 / rounds as f64).powi(2) + 0.001;
             let mut forces = repulsion(&points, ideal);
@@ -63,6 +67,10 @@ impl Layout {
                     forces[place].0 += sign * dx * pull;
                     forces[place].1 += sign * dy * pull;
                 }
+            }
+            for (force, center) in forces.iter_mut().zip(centers(&points, &components)) {
+                force.0 -= COMPONENT_GRAVITY * center.0 / ideal;
+                force.1 -= COMPONENT_GRAVITY * center.1 / ideal;
             }
             for (point, force) in points.iter_mut().zip(&forces) {
                 let (x, y) =
@@ -91,6 +99,22 @@ impl Layout {
         let fit = |at: f64, middle: f64| (0.5 + (at - middle) / size).clamp(0.0, 1.0);
         self.points.iter().map(|(x, y)| (fit(*x, middle.0), fit(*y, middle.1))).collect()
     }
+}
+
+/// The center of the component of each point.
+fn centers(points: &[(f64, f64)], components: &[u32]) -> Vec<(f64, f64)> {
+    let mut sums = vec![(0.0, 0.0, 0.0); points.len()];
+    for (point, component) in points.iter().zip(components) {
+        let (x, y, count) = &mut sums[*component as usize];
+        *x += point.0;
+        *y += point.1;
+        *count += 1.0;
+    }
+    components
+        .iter()
+        .map(|it| sums[*it as usize])
+        .map(|(x, y, count)| (x / count, y / count))
+        .collect()
 }
 
 /// The corners of the bounding box of some points.
@@ -182,6 +206,18 @@ mod tests {
         assert!(near < 0.6 * far, "{near} and {far}");
         assert!(points.iter().all(|(x, y)| (0.0..=1.0).contains(x) && (0.0..=1.0).contains(y)));
         assert_eq!(points, Layout::of(&overlay, 60, 1).fitted(&overlay));
+    }
+
+    #[test]
+    fn isolated_nodes_do_not_shrink_the_cluster() {
+        for (nodes, seed) in [(10, 1), (60, 2), (300, 3)] {
+            let cluster = Overlay::random(seed, nodes, 4);
+            let links = cluster.links().map(|(from, to)| (from as u32, to as u32));
+            let overlay = Overlay::from_links(nodes + 4, links);
+            let points = Layout::of(&overlay, nodes + 4, seed).fitted(&overlay);
+            let (least, most) = bounds(points[..nodes].iter().copied());
+            assert!((most.0 - least.0).max(most.1 - least.1) > 0.5, "{nodes}: {least:?} {most:?}");
+        }
     }
 
     #[test]

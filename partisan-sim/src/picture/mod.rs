@@ -1,7 +1,8 @@
 //! Pictures of overlays and runs as SVG, and the report that contains them.
 //!
 //! A [`Picture`] uses style classes instead of colors. [`Picture::standalone`] includes the style
-//! sheet and follows the reader's light or dark mode. [`Picture::inline`] is for a page that has
+//! sheet, in a form that converters and editors understand, and follows a browser's light or dark mode.
+//! [`Picture::inline`] is for a page that has
 //! the style sheet already. Equal overlays give identical pictures, byte for byte.
 
 mod curves;
@@ -30,7 +31,7 @@ pub use tree::{Edge, Tree};
 
 use svg::Document;
 use svg::node::Node as _;
-use svg::node::element::{Line, Style, Text, Title};
+use svg::node::element::{Line, Rectangle, Style, Text, Title};
 
 /// The style sheet with all colors, for light and dark mode.
 const STYLE: &str = include_str!("style.css");
@@ -42,6 +43,7 @@ const WIDTH: f64 = 640.0;
 #[derive(Clone, Debug)]
 pub struct Picture {
     document: Document,
+    size: (f64, f64),
     /// A short description.
     pub title: String,
 }
@@ -54,7 +56,7 @@ impl Picture {
             .set("class", "picture")
             .set("role", "img")
             .set("aria-label", title.clone());
-        Self { document, title }
+        Self { document, size: (short(width), short(height)), title }
     }
 
     fn add(&mut self, node: impl Into<Box<dyn svg::Node>>) {
@@ -79,12 +81,28 @@ impl Picture {
     /// The picture as a complete SVG file.
     #[must_use]
     pub fn standalone(&self) -> String {
-        let mut document = self.document.clone();
+        let (width, height) = self.size;
+        let mut document = self.document.clone().set("width", width).set("height", height);
+        let paper =
+            Rectangle::new().set("width", width).set("height", height).set("class", "paper");
         if let Some(children) = document.get_children_mut() {
-            children.insert(0, Style::new(STYLE).into());
+            children.splice(..0, [Style::new(plain_style()).into(), paper.into()]);
         }
         format!("{document}\n")
     }
+}
+
+/// [`STYLE`] with each color in place of its variable, because only browsers know CSS variables.
+fn plain_style() -> String {
+    let (colors, rules) = STYLE.split_at(STYLE.find(".picture").unwrap_or_default());
+    let (light, dark) = colors.split_once("@media").unwrap_or_default();
+    let with = |colors: &str| {
+        let colors = colors.split("--").filter_map(|it| it.split(';').next()?.split_once(": "));
+        colors.fold(rules.to_owned(), |rules, (name, color)| {
+            rules.replace(&format!("var(--{name})"), color)
+        })
+    };
+    format!("{}@media (prefers-color-scheme: dark) {{\n{}}}", with(light), with(dark))
 }
 
 fn line(from: (f64, f64), to: (f64, f64), class: &str) -> Line {
@@ -195,6 +213,7 @@ mod tests {
         picture.text((1.0, 2.0), "label", "5 > 3 & more");
         let (alone, inline) = (picture.standalone(), picture.inline());
         assert!(alone.contains("prefers-color-scheme") && !inline.contains("<style"));
+        assert!(alone.contains(".f0 { fill: #2a6fdb; }") && !alone.contains("var("), "{alone}");
         for text in [alone, inline] {
             assert!(text.contains("5 &gt; 3 &amp; more"), "{text}");
             assert!(text.contains("aria-label=\"a &lt; b\""), "{text}");

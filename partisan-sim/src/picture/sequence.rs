@@ -63,6 +63,8 @@ pub(crate) enum Tone {
     Note,
     /// The start of a node or of a server, an orderly end, or the end of a fault.
     Change,
+    /// A call fails, or a process crashes.
+    Error,
     Fault,
     Failure,
 }
@@ -113,7 +115,6 @@ impl Sequence {
         let bottom = top + self.rows.len() as f64 * ROW;
         let title = self.heading.first().cloned().unwrap_or_default();
         let mut picture = Picture::new(title, width, bottom + 2.0 * ROW);
-        picture.add(rectangle((0.0, 0.0), (width, bottom + 2.0 * ROW), "paper"));
         for (number, (class, text)) in heading.iter().enumerate() {
             picture.text((MARGIN, MARGIN + (number as f64 + 0.5) * ROW), class, text);
         }
@@ -161,7 +162,7 @@ impl Sequence {
         let y = grid.y(number as f64);
         let stripe = match row.tone {
             Tone::Failure => Some("failure"),
-            Tone::Fault => Some("fault"),
+            Tone::Error | Tone::Fault => Some("fault"),
             _ => number.is_multiple_of(2).then_some("stripe"),
         };
         if let Some(class) = stripe {
@@ -237,7 +238,7 @@ impl Tone {
             Self::Library => ("s7", "f7"),
             Self::Note => ("s1", "f1"),
             Self::Change => ("axis", "root"),
-            Self::Fault | Self::Failure => ("s-bad", "bad"),
+            Self::Error | Self::Fault | Self::Failure => ("s-bad", "bad"),
         }
     }
 }

@@ -18,13 +18,14 @@ use crate::run::workload::{Bootstrap, Load, Sends, Work, draw_relays, draw_work}
 use crate::world::naming::NodeNames;
 use crate::world::node_name;
 use crate::world::trace::{HELP, Trace};
-use crate::world::{Wire, World, WorldOptions};
+use crate::world::{Filter, Wire, World, WorldOptions};
 
 mod broadcasts;
 mod custom;
 pub mod fault;
 mod managers;
 mod processes;
+mod settings;
 mod settle;
 pub mod shrink;
 pub mod sparse;
@@ -34,6 +35,9 @@ mod sweep;
 pub mod workload;
 
 pub use custom::{CheckOverlay, CreateManager, CustomOverlay};
+pub use settings::{SettingsError, SettingsFile};
+#[doc(hidden)]
+pub use sweep::quoted;
 pub use sweep::{Swept, sweep};
 #[cfg(feature = "services")]
 pub(crate) use sweep::{number_in, selected};
@@ -44,6 +48,9 @@ const LARGE: usize = 300;
 
 /// The faults that delay messages but must not lose any.
 const SLOWING: [FaultClass; 2] = [FaultClass::LongMessage, FaultClass::Receiver];
+
+/// The trace of a run with at most this many faults, such as a shrunk one, shows the events around them.
+const FEW_FAULTS: usize = 6;
 
 /// The channel that has several lanes.
 const BULK: &str = "bulk";
@@ -79,8 +86,13 @@ pub struct Scenario {
     pub without_faults: Vec<usize>,
     /// The planned work to leave out, by its index in the plan.
     pub without_work: Vec<usize>,
-    /// How many lines of trace to keep, and the only node to trace, if set.
+    /// How many of the last lines of the trace to keep, and the only node to trace, if set. A run with up to
+    /// six faults also keeps the lines around each of them.
     pub trace: Option<(usize, Option<usize>)>,
+    /// Which events the trace has. By default all but pings and timers.
+    pub filter: Filter,
+    /// The settings file of a service, whose keys replace the choices of the scenario.
+    pub settings: Option<SettingsFile>,
     /// Functions that measure the memory in use.
     pub memory: Option<MemoryProbe>,
     /// Changes the world before the run, for example adds rules or further checkers.
@@ -116,6 +128,8 @@ impl Default for Scenario {
             without_faults: Vec::new(),
             without_work: Vec::new(),
             trace: None,
+            filter: Filter::new(),
+            settings: None,
             memory: None,
             prepare: None,
         }
@@ -148,7 +162,7 @@ pub struct Report {
     pub planned_work: usize,
     /// The violations that were found.
     pub violations: Vec<Violation>,
-    /// The last lines of the trace, if the scenario asks for one. The lines of [`Report::help`] are
+    /// The lines of the trace, if the scenario asks for one. The lines of [`Report::help`] are
     /// always there.
     pub trace: Vec<String>,
 }
@@ -272,7 +286,7 @@ impl Scenario {
         if let Some(application) = self.load.application() {
             application.configure(&mut config);
         }
-        Arc::new(config)
+        Arc::new(self.settings.iter().fold(config, |config, file| file.apply(config)))
     }
 
     /// Runs the scenario. A panic is reported as a violation.
@@ -323,7 +337,7 @@ impl Scenario {
                 world.check_end();
             }
             self.fill(&mut report, &world);
-            name_nodes(&mut report, &world);
+            name_nodes(self, &mut report, &world);
         }));
         if let Err(panic) = outcome {
             let text = panic
@@ -367,7 +381,8 @@ impl Scenario {
             record: false,
         });
         world.set_mailbox(crate::world::process_host::SWEEP_MAILBOX);
-        world.trace = self.trace.map(|(lines, node)| Trace::new(lines, node));
+        world.trace =
+            self.trace.map(|(lines, node)| Trace::for_report(lines, node, self.filter.clone()));
         if let Some((trace, overlay)) = world.trace.as_mut().zip(self.overlay) {
             trace.show_message = overlay.show_message;
         }
@@ -460,16 +475,18 @@ impl Scenario {
 }
 
 /// Adds the trace to a report. Trace and violations call each node by its number.
-fn name_nodes(report: &mut Report, world: &World) {
-    // The help that came before the last lines of the trace.
-    let is_cut = |line: &&str| world.trace.iter().flat_map(Trace::lines).all(|it| it != *line);
-    report.trace = world.help.lines().filter(is_cut).map(str::to_owned).collect();
+fn name_nodes(scenario: &Scenario, report: &mut Report, world: &World) {
+    report.trace = world.help.lines().map(str::to_owned).collect();
     if world.trace.is_none() && report.violations.is_empty() {
         return;
     }
     let name = |number| (node_name(number).id(), format!("node {number}"));
     let names = NodeNames::new((0..world.hosts().len()).map(name));
-    report.trace.extend(world.trace.iter().flat_map(Trace::lines).map(|line| names.apply(line)));
+    if let Some((trace, (count, _))) = world.trace.as_ref().zip(scenario.trace) {
+        let lines = trace.report(count, scenario.faults_left().len() <= FEW_FAULTS, &names);
+        report.trace.retain(|help| !lines.contains(help));
+        report.trace.extend(lines);
+    }
     for violation in &mut report.violations {
         violation.explanation = names.apply(&violation.explanation);
     }

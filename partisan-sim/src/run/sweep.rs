@@ -86,7 +86,10 @@ pub(super) fn command(seed: u64) -> String {
     format!("{SEED}={seed} {}", words.collect::<Vec<_>>().join(" "))
 }
 
-fn quoted(word: &str) -> String {
+/// Quotes a word for a shell, unless it needs no quotes.
+#[doc(hidden)]
+#[must_use]
+pub fn quoted(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-:,".contains(letter);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.to_owned(),

@@ -11,10 +11,13 @@ use partisan_proto::NodeId;
 use super::recording::{Arrival, Event, LinkChange, Links, Recording, SentFrame, What};
 use crate::picture::Picture;
 use crate::picture::sequence::{Condition, Row, Sequence, Shape, Tone, cut};
+use crate::world::filter::{self, Filter, Kind};
 use crate::world::naming::NodeNames;
 
 /// The most letters of the text of an event.
 pub(super) const MAX_TEXT: usize = 300;
+/// How many events [`Failure::conversation`] has at least.
+const MIN_CONVERSATION: usize = 60;
 /// The last row of a report and of its picture.
 const FAILS: &str = "the test fails";
 
@@ -71,6 +74,10 @@ pub(super) struct Narrator<'a> {
 /// An event in words.
 struct Line<'a> {
     event: &'a Event,
+    /// The number of the event in the run.
+    number: usize,
+    /// How many events are left out before it.
+    gap: usize,
     /// The node, or the sender and the receiver.
     place: String,
     text: String,
@@ -91,30 +98,34 @@ impl<'a> Narrator<'a> {
         Self { recording, names: NodeNames::new(names) }
     }
 
-    /// The failure, with the last `shown` events in its report and its picture.
+    /// The failure, with the events that the filter selects in its report and its picture.
     pub(super) fn failure(
         &self,
         seed: u64,
         Verdict { kind, at, explanation }: Verdict,
         faults: Vec<String>,
-        shown: usize,
+        (count, filter): (usize, &Filter),
     ) -> Failure {
         let heading = format!("seed {seed} fails after {at:?}: {explanation}");
         let mut heading: Vec<_> = heading.lines().map(|line| self.clean(line)).collect();
         heading.extend(faults.iter().map(|fault| self.clean(&format!("fault at {fault}"))));
-        let lines: Vec<_> = self.recording.events.iter().map(|event| self.line(event)).collect();
-        let last = &lines[lines.len().saturating_sub(shown)..];
-        let all = self.recording.dropped + lines.len();
+        let Recording { events, dropped, .. } = self.recording;
+        let all = dropped + events.len();
+        let shown = self.select(count, filter);
         let mut report = heading.join("\n") + "\n";
-        if last.len() < all {
-            // Writing to a string does not fail.
-            _ = writeln!(report, "the last {} of {all} events:", last.len());
+        // Writing to a string does not fail.
+        if shown.first().is_none_or(|first| first.number + shown.len() != all) && all > 0 {
+            _ = writeln!(report, "{} of {all} events:", shown.len());
+        } else if shown.len() < all {
+            _ = writeln!(report, "the last {} of {all} events:", shown.len());
         }
-        report += &table(last);
+        report += &table(&shown);
         // Runs that differ go on after their difference.
-        let end = last.last().map_or(at, |line| line.event.at.max(at));
+        let end = events.back().map_or(at, |event| event.at.max(at));
         report += &format!("{:>9}  {FAILS}\n", seconds(end));
-        let picture = self.sequence(heading, (last, all - last.len()), end).picture();
+        let picture = self.sequence(heading, &shown, end).picture();
+        let first = events.len().saturating_sub(count.max(MIN_CONVERSATION));
+        let lines: Vec<_> = (first..events.len()).map(|index| self.line(index)).collect();
         Failure {
             seed,
             kind,
@@ -145,7 +156,32 @@ impl<'a> Narrator<'a> {
         printable(&self.names.apply(text))
     }
 
-    fn line(&self, event: &'a Event) -> Line<'a> {
+    fn select(&self, count: usize, filter: &Filter) -> Vec<Line<'a>> {
+        let Recording { events, nodes, .. } = self.recording;
+        let matches = |index: &usize| {
+            let event = &events[*index];
+            let of_event = nodes_of(event);
+            filter.has_time_and_kind(event.at, kind_of(event))
+                && filter.has_node(nodes.iter().filter(|name| of_event.contains(&name.id())))
+                && filter.has_text(|| table(&[self.line(*index)]))
+        };
+        let matching: Vec<_> = (0..events.len()).filter(matches).collect();
+        let kinds: Vec<_> = matching.iter().map(|index| kind_of(&events[*index])).collect();
+        let mut lines = Vec::new();
+        let mut gap = 0;
+        for row in filter.select(&kinds, count, true) {
+            match row {
+                filter::Row::Gap(count) => gap = count,
+                filter::Row::Event(at) => {
+                    lines.push(Line { gap: std::mem::take(&mut gap), ..self.line(matching[at]) });
+                }
+            }
+        }
+        lines
+    }
+
+    fn line(&self, index: usize) -> Line<'a> {
+        let event = &self.recording.events[index];
         let (place, text, tone) = match &event.what {
             What::Sent { from, content, copies } => {
                 let place = match copies[..] {
@@ -171,16 +207,10 @@ impl<'a> Narrator<'a> {
         };
         let [place, text, arrival] =
             [place, text, arrival_of(event)].map(|it| cut(&self.clean(&it), MAX_TEXT));
-        Line { event, place, text, arrival, tone }
+        Line { event, number: self.recording.dropped + index, gap: 0, place, text, arrival, tone }
     }
 
-    /// The diagram of these lines, of which the first has the number `first`.
-    fn sequence(
-        &self,
-        heading: Vec<String>,
-        (lines, first): (&[Line<'_>], usize),
-        end: Duration,
-    ) -> Sequence {
+    fn sequence(&self, heading: Vec<String>, lines: &[Line<'_>], end: Duration) -> Sequence {
         let is_shown = |node: NodeId| {
             let has_trouble = |line: &Line<'_>| line.event.conditions.contains_key(&node);
             lines.iter().any(|line| nodes_of(line.event).contains(&node) || has_trouble(line))
@@ -191,7 +221,7 @@ impl<'a> Narrator<'a> {
             let shape = match &event.what {
                 What::Sent { from, copies, .. } => {
                     let arrow = |(to, arrival): &(NodeId, Option<Arrival>)| {
-                        Some((column(*to)?, arrival.map(|it| row_of(it, first))))
+                        Some((column(*to)?, arrival.map(|it| row_of(it, lines))))
                     };
                     let to = copies.iter().filter_map(arrow).collect();
                     Shape::Arrows { from: column(*from).unwrap_or_default(), to }
@@ -209,7 +239,20 @@ impl<'a> Narrator<'a> {
             tone: Tone::Failure,
             conditions: Vec::new(),
         };
-        let rows = lines.iter().map(row).chain([failure]).collect();
+        let mut rows: Vec<Row> = Vec::new();
+        for line in lines {
+            if line.gap > 0 {
+                rows.push(Row {
+                    time: String::new(),
+                    text: filter::Row::gap(line.gap),
+                    shape: Shape::Dots(Vec::new()),
+                    tone: Tone::Library,
+                    conditions: rows.last().map(|row| row.conditions.clone()).unwrap_or_default(),
+                });
+            }
+            rows.push(row(line));
+        }
+        rows.push(failure);
         Sequence {
             heading,
             nodes: nodes.iter().map(|name| printable(name.as_str())).collect(),
@@ -222,8 +265,11 @@ impl<'a> Narrator<'a> {
 fn table(lines: &[Line<'_>]) -> String {
     let width = lines.iter().map(|line| line.place.chars().count()).max().unwrap_or_default();
     let mut table = String::new();
-    for Line { event, place, text, arrival, .. } in lines {
+    for Line { event, gap, place, text, arrival, .. } in lines {
         // Writing to a string does not fail.
+        if *gap > 0 {
+            _ = writeln!(table, "{:>9}  {}", "", filter::Row::gap(*gap));
+        }
         _ = writeln!(table, "{:>9}  {place:<width$}  {text}{arrival}", seconds(event.at));
     }
     table
@@ -246,8 +292,28 @@ fn arrival_of(event: &Event) -> String {
 }
 
 /// The row of an arrival: below the event before it, and below earlier arrivals.
-fn row_of(Arrival { after, rank, .. }: Arrival, first: usize) -> f64 {
-    after.saturating_sub(first) as f64 + 0.9 - 0.5 / (rank + 1) as f64
+fn row_of(Arrival { after, rank, .. }: Arrival, lines: &[Line<'_>]) -> f64 {
+    let before = &lines[..lines.partition_point(|line| line.number <= after)];
+    let rows = before.len() + before.iter().filter(|line| line.gap > 0).count();
+    rows.saturating_sub(1) as f64 + 0.9 - 0.5 / (rank + 1) as f64
+}
+
+fn kind_of(event: &Event) -> Kind {
+    match &event.what {
+        What::Sent { content, .. } => match content.tone {
+            Tone::Call => Kind::Call,
+            Tone::Reply | Tone::Error => Kind::Reply,
+            Tone::Library if content.is_ping() => Kind::Ping,
+            Tone::Library => Kind::Library,
+            _ => Kind::Message,
+        },
+        What::Happened { tone: Tone::Note, .. } => Kind::Note,
+        What::Happened { tone: Tone::Fault, .. } => Kind::Fault,
+        What::Happened { .. } | What::Links(LinkChange::Healed | LinkChange::Fast, _) => {
+            Kind::Change
+        }
+        What::Links(..) => Kind::Fault,
+    }
 }
 
 fn nodes_of(event: &Event) -> Vec<NodeId> {

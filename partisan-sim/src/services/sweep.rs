@@ -21,6 +21,7 @@ use super::{Failure, FailureKind, Simulation, panics};
 use crate::run::shrink::minimize;
 use crate::run::{number_in, selected};
 use crate::tier;
+use crate::world::Filter;
 
 /// The variable with the name of the file for a picture of the failed run.
 const PICTURE: &str = "PARTISAN_SIM_PICTURE";
@@ -28,8 +29,8 @@ const PICTURE: &str = "PARTISAN_SIM_PICTURE";
 const LINES: &str = "PARTISAN_SIM_LINES";
 /// The variable that adds the messages of the library to a report.
 const LIBRARY: &str = "PARTISAN_SIM_LIBRARY";
-/// How many events a recording keeps at least.
-const EVENTS_MIN: usize = 60;
+/// The variable with the [`Filter`] of a report.
+const FILTER: &str = "PARTISAN_SIM_FILTER";
 /// How many events a report shows at most.
 const EVENTS_MAX: usize = 10_000;
 /// How often a run is repeated for its report, if its seed does not always give the same run.
@@ -56,6 +57,7 @@ pub struct Sweep {
     deadline: Duration,
     compares: bool,
     lines: usize,
+    filter: Filter,
     has_library: bool,
     fails_on_panics: bool,
     scales_faults: bool,
@@ -114,6 +116,7 @@ impl Sweep {
             deadline: Duration::from_secs(600),
             compares: true,
             lines: 20,
+            filter: Filter::new(),
             has_library: false,
             fails_on_panics: false,
             scales_faults: false,
@@ -153,11 +156,17 @@ impl Sweep {
     }
 
     /// Sets how many of the last events the report and the picture of a failure show: 20 by default,
-    /// and at most 10,000.
+    /// and at most 10,000. They also show the events around each fault that the failure needs.
     #[must_use]
     pub const fn lines(mut self, lines: usize) -> Self {
         self.lines = if lines < EVENTS_MAX { lines } else { EVENTS_MAX };
         self
+    }
+
+    /// Lets the report and the picture show only some events, by their node, time, kind and text.
+    #[must_use]
+    pub fn filter(self, filter: Filter) -> Self {
+        Self { filter, ..self }
     }
 
     /// Lets the report and the picture show the messages of the library too: membership, votes for
@@ -174,7 +183,7 @@ impl Sweep {
     /// If a run fails. The message says why, and how to repeat that run: with its seed in the
     /// environment variable `PARTISAN_SIM_SEED`, which replaces the seeds of all sweeps. If
     /// `PARTISAN_SIM_PICTURE` is the name of a file, the run is drawn there as SVG.
-    /// `PARTISAN_SIM_LINES` is [`Sweep::lines`], and `PARTISAN_SIM_LIBRARY=1` is
+    /// `PARTISAN_SIM_LINES` is [`Sweep::lines`], `PARTISAN_SIM_FILTER` is [`Sweep::filter`], and `PARTISAN_SIM_LIBRARY=1` is
     /// [`Sweep::with_library_messages`].
     #[track_caller]
     pub fn run<F, T, E>(&self, test: F)
@@ -187,13 +196,18 @@ impl Sweep {
         if let Some(lines) = number_in(LINES) {
             sweep = sweep.lines(lines);
         }
+        if let Ok(filter) = std::env::var(FILTER) {
+            sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER}: {error}"));
+        }
         sweep.has_library |= number_in::<u8>(LIBRARY).is_some_and(|flag| flag > 0);
         if let Some(failure) = sweep.first_failure(test) {
             if let Some(file) = std::env::var_os(PICTURE) {
                 let written = std::fs::write(&file, failure.picture.standalone());
                 written.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
             }
-            let more = format!("for more, add: {PICTURE}=run.svg {LINES}=200 {LIBRARY}=1");
+            let more = format!(
+                "for more, add: {PICTURE}=run.svg {LINES}=200 {LIBRARY}=1 {FILTER}='from=2s kind=call'"
+            );
             panic!("{failure}again: {}\n{more}", tier::command_to_repeat(failure.seed));
         }
     }
@@ -291,7 +305,11 @@ where
         };
         let (narrator, faults) = (Narrator::new(&run.recording), run.simulation.0.faults.struck());
         // Decoding runs code of the application, whose panics are not printed.
-        panics::listen(|| (), || narrator.failure(seed, verdict, faults, self.sweep.lines)).0
+        panics::listen(
+            || (),
+            || narrator.failure(seed, verdict, faults, (self.sweep.lines, &self.sweep.filter)),
+        )
+        .0
     }
 
     /// Finds the few faults that matter, and repeats the run with them alone.
@@ -352,8 +370,8 @@ where
         let on_panic = move || strict.iter().for_each(|tell| _ = tell.send(task_panicked()));
         let faults = Faults::new(mode.only, self.sweep.scales_faults);
         let simulation = runtime.block_on(async { Simulation::new(seed, faults, tell) });
-        let (events, has_library) = (self.sweep.lines.max(EVENTS_MIN), self.sweep.has_library);
-        let scope = Scope { events, has_library, compares: mode.compares };
+        let has_library = self.sweep.has_library || self.sweep.filter.asks_for_library();
+        let scope = Scope { has_library, compares: mode.compares };
         if mode.records {
             simulation.0.recorder.begin(simulation.network(), scope);
         }

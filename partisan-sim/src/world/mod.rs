@@ -3,6 +3,7 @@
 mod application;
 mod asking;
 mod checker;
+pub(crate) mod filter;
 pub(crate) mod growth;
 mod interposition;
 mod mishaps;
@@ -23,6 +24,7 @@ mod trial;
 
 pub(crate) use asking::Then;
 pub use checker::{Checker, Violation, ViolationKind};
+pub use filter::{Filter, FilterError};
 use interposition::Delayed;
 pub use mishaps::DriverError;
 use mishaps::Mishaps;

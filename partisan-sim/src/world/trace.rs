@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 use std::fmt::Write;
 
 use partisan_proto::wire::{ControlMessage, Frame};
-use partisan_proto::{Action, Event, Instant};
+use partisan_proto::{Action, Event, Instant, Notification};
+
+use super::filter::{Filter, Kind, Row};
+use super::naming::NodeNames;
 
 /// Writes a message of a custom manager in its own terms. `None` for any other message.
 pub(crate) type ShowMessage = fn(&ControlMessage) -> Option<String>;
@@ -12,13 +15,18 @@ pub(crate) type ShowMessage = fn(&ControlMessage) -> Option<String>;
 /// How a line begins, after its mark, that tells what the simulated operator did for an overlay.
 pub(crate) const HELP: &str = "the operator ";
 
+/// How many lines a report can choose from: the last ones.
+const MAX_REPORTED: usize = 1 << 18;
+
 /// The last lines of a run.
 #[derive(Debug)]
 pub struct Trace {
-    lines: VecDeque<String>,
+    lines: VecDeque<(Kind, String)>,
     most: usize,
     /// Records only this node, if set.
     node: Option<usize>,
+    /// `None` records every line.
+    filter: Option<Filter>,
     pub(crate) show_message: Option<ShowMessage>,
 }
 
@@ -26,16 +34,48 @@ impl Trace {
     /// Keeps the last `most` lines, of one node or of all.
     #[must_use]
     pub const fn new(most: usize, node: Option<usize>) -> Self {
-        Self { lines: VecDeque::new(), most, node, show_message: None }
+        Self { lines: VecDeque::new(), most, node, filter: None, show_message: None }
+    }
+
+    /// Keeps the lines from which [`Trace::report`] chooses `count`.
+    pub(crate) fn for_report(count: usize, node: Option<usize>, filter: Filter) -> Self {
+        Self { filter: Some(filter), ..Self::new(count.max(MAX_REPORTED), node) }
     }
 
     /// The recorded lines, oldest first.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
-        self.lines.iter().map(String::as_str)
+        self.lines.iter().map(|(_, line)| line.as_str())
     }
 
-    fn add(&mut self, now: Instant, node: Option<usize>, mark: &str, text: &str) {
-        if self.node.is_some() && node.is_some() && self.node != node {
+    /// The lines that the filter selects, with the names of nodes in place of their identifiers.
+    pub(crate) fn report(
+        &self,
+        count: usize,
+        has_excerpts: bool,
+        names: &NodeNames,
+    ) -> Vec<String> {
+        let filter = self.filter.clone().unwrap_or_default();
+        let matching = self.lines.iter().filter(|(_, line)| filter.has_text(|| names.apply(line)));
+        let (kinds, lines): (Vec<_>, Vec<_>) = matching.map(|(kind, line)| (*kind, line)).unzip();
+        let show = |row| match row {
+            Row::Event(at) => names.apply(lines[at]),
+            Row::Gap(count) => Row::gap(count),
+        };
+        filter.select(&kinds, count, has_excerpts).into_iter().map(show).collect()
+    }
+
+    fn add(
+        &mut self,
+        now: Instant,
+        node: Option<usize>,
+        kind: Kind,
+        text: impl FnOnce(&Self) -> String,
+    ) {
+        let passes = |filter: &Filter| {
+            filter.has_time_and_kind(now.since(Instant::ZERO), kind) && filter.has_node(node)
+        };
+        let is_of_other = self.node.is_some() && node.is_some() && self.node != node;
+        if is_of_other || !self.filter.as_ref().is_none_or(passes) {
             return;
         }
         if self.lines.len() >= self.most {
@@ -44,39 +84,64 @@ impl Trace {
         let mut line = format!("{now} ");
         match node {
             // Writing to a string cannot fail.
-            Some(node) => _ = write!(line, "node {node:<3}"),
-            None => line.push_str("        "),
+            Some(node) => _ = write!(line, "node {node:<3} "),
+            None => line.push_str("         "),
         }
-        let text: String = text.chars().take(240).collect();
-        _ = write!(line, " {mark} {text}");
-        self.lines.push_back(line);
+        line.extend(text(self).chars().take(243));
+        self.lines.push_back((kind, line));
     }
 
     /// Records that a node handles an event.
     pub fn event(&mut self, now: Instant, node: usize, event: &Event) {
-        let text = match event {
-            Event::Received { connection, frame } => format!("{connection:?} {}", self.show(frame)),
-            other => format!("{other:?}"),
+        let kind = match event {
+            Event::Received { frame, .. } => kind_of(frame),
+            Event::Wake | Event::Heard { .. } => Kind::Timer,
+            Event::Command { .. } | Event::Process { .. } => Kind::Call,
+            _ => Kind::Library,
         };
-        self.add(now, Some(node), "<-", &text);
+        self.add(now, Some(node), kind, |trace| match event {
+            Event::Received { connection, frame } => {
+                format!("<- {connection:?} {}", trace.show(frame))
+            }
+            other => format!("<- {other:?}"),
+        });
     }
 
     /// Records that a node requests an action.
     pub fn action(&mut self, now: Instant, node: usize, action: &Action) {
-        let text = match action {
-            Action::Send { connection, frame } => {
-                format!("send {connection:?} {}", self.show(frame))
+        use Notification::{ChannelDown, ChannelUp, FullyConnected};
+        let kind = match action {
+            Action::Send { frame, .. } => kind_of(frame),
+            // They only repeat that a session begins or ends.
+            Action::Notify(ChannelUp { .. } | ChannelDown { .. } | FullyConnected { .. }) => {
+                Kind::Library
             }
-            Action::Ask { id, question } => format!("ask {} {question:?}", id.0),
-            Action::Persist(bytes) => format!("persist {} bytes", bytes.len()),
-            other => format!("{other:?}"),
+            Action::Notify(_) | Action::End { .. } => Kind::Change,
+            Action::Deliver(_) | Action::DeliverBroadcast(_) | Action::Signal { .. } => {
+                Kind::Message
+            }
+            Action::Serve(_) => Kind::Call,
+            Action::Reply { .. } => Kind::Reply,
+            _ => Kind::Library,
         };
-        self.add(now, Some(node), "->", &text);
+        self.add(now, Some(node), kind, |trace| match action {
+            Action::Send { connection, frame } => {
+                format!("-> send {connection:?} {}", trace.show(frame))
+            }
+            Action::Ask { id, question } => format!("-> ask {} {question:?}", id.0),
+            Action::Persist(bytes) => format!("-> persist {} bytes", bytes.len()),
+            other => format!("-> {other:?}"),
+        });
     }
 
     /// Records anything else, for example a crash.
     pub fn note(&mut self, now: Instant, node: Option<usize>, text: &str) {
-        self.add(now, node, "**", text);
+        self.add(now, node, Kind::Note, |_| format!("** {text}"));
+    }
+
+    /// Records that a planned fault strikes, or ends.
+    pub(crate) fn fault(&mut self, now: Instant, text: &str) {
+        self.add(now, None, Kind::Fault, |_| format!("** {text}"));
     }
 
     fn show(&self, frame: &Frame) -> String {
@@ -88,6 +153,16 @@ impl Trace {
             Some(text) => format!("{name}: {text}"),
             None => format!("{name}: {:02x?}", &custom.content[..]),
         }
+    }
+}
+
+fn kind_of(frame: &Frame) -> Kind {
+    match frame {
+        Frame::Control(ControlMessage::Ping { .. } | ControlMessage::Pong { .. }) => Kind::Ping,
+        Frame::Request { .. } => Kind::Call,
+        Frame::Reply { .. } => Kind::Reply,
+        _ if frame.has_payload() => Kind::Message,
+        _ => Kind::Library,
     }
 }
 

@@ -168,6 +168,35 @@ fn faults_by_hand_and_their_effects_are_told() {
     }
 }
 
+/// Links are cut early, and a thousand notes follow.
+async fn early_fault(simulation: Simulation) -> Outcome {
+    let cluster = cluster(&simulation, 3).await?;
+    let [one, two, three] = [0, 1, 2].map(|number| cluster.node(number).id());
+    simulation.network().cut(one, two);
+    for number in 0..1_000 {
+        simulation.note_at([one, three][number % 2], format_args!("poll {number}"));
+        pass(SECOND / 10).await;
+    }
+    Err("wrong".into())
+}
+
+#[test]
+fn a_report_shows_the_events_around_a_fault_long_before_the_failure() {
+    let report = failure(Sweep::new(0..1), early_fault).to_string();
+    let places = ["links are cut", "poll 1\n", " events …", "poll 999"].map(|it| report.find(it));
+    assert!(places[0].is_some() && places.is_sorted() && report.lines().count() < 50, "{report}");
+}
+
+#[test]
+fn a_filter_selects_events_by_node_time_kind_and_text() {
+    let filter = "node=n3@127.0.0.1 from=30s kind=note text=poll 77".parse().unwrap();
+    let found = failure(Sweep::new(0..1).filter(filter), early_fault);
+    let report = found.to_string();
+    let polls: Vec<_> = report.lines().filter_map(|it| Some(it.split_once("poll ")?.1)).collect();
+    assert_eq!(polls, ["771", "773", "775", "777", "779"], "{report}");
+    assert!(found.picture.standalone().contains("poll 775"));
+}
+
 #[test]
 fn compressed_messages_of_a_cluster_with_a_secret_are_told_and_long_ones_are_cut() {
     let test = async |simulation: Simulation| -> Outcome {

@@ -14,6 +14,8 @@ use partisan_sim::draw::{Label, draw};
 use partisan_sim::paper::Paper;
 use partisan_sim::run::fault::FaultClass;
 use partisan_sim::run::workload::{Bootstrap, Load};
+use partisan_sim::run::{SettingsFile, quoted};
+use partisan_sim::world::Filter;
 use partisan_sim::{Latency, Scenario, Story, Wire};
 
 use crate::costs::CostArguments;
@@ -77,15 +79,23 @@ pub(crate) enum Command {
         cluster: Cluster,
         #[command(flatten)]
         selection: Selection,
-        /// Print the last events before the end.
+        /// Print the last events. With up to six faults, as after `--shrink`, also print the events around
+        /// each fault.
         #[arg(long)]
         trace: bool,
-        /// How many of these events to print.
+        /// How many of the last events to print.
         #[arg(long, default_value_t = 200)]
         lines: usize,
         /// Print only the events of this node.
         #[arg(long)]
         node: Option<usize>,
+        /// Print only these events, as in "node=1,2 from=10s to=12s kind=change,fault text=NodeDown".
+        ///
+        /// The kinds are call, reply, message, library, ping, timer, note, change and fault, or all. Without
+        /// that term, pings and timers are left out. With `from`, the first events are printed, and not the
+        /// last. This implies `--trace`.
+        #[arg(long)]
+        filter: Option<Filter>,
         /// Leave out all faults and work that the failure does not need.
         #[arg(long)]
         shrink: bool,
@@ -169,7 +179,7 @@ impl Command {
         match self {
             Self::Run { cluster, .. }
             | Self::Replay { cluster, .. }
-            | Self::Report { cluster, .. } => cluster.manager.0.len() > 1,
+            | Self::Report { cluster, .. } => cluster.managers().len() > 1,
             Self::Sweep { .. }
             | Self::Explore(_)
             | Self::Costs(_)
@@ -230,9 +240,14 @@ fn numbers(text: &str) -> Result<Range<usize>, String> {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Cluster {
-    /// The membership manager; `all` runs the sweep with each of them.
-    #[arg(long, default_value = "pluggable", value_parser = managers)]
-    manager: Managers,
+    /// The membership manager; `all` runs the sweep with each of them. By default that of the settings
+    /// file, or else `pluggable`.
+    #[arg(long, value_parser = managers)]
+    manager: Option<Managers>,
+    /// The settings file of your service. The nodes use its `[config]` tables, except for the secrets,
+    /// channels, broadcast handlers and causal labels, which the workloads bring.
+    #[arg(long, value_name = "FILE", value_parser = settings)]
+    settings: Option<SettingsFile>,
     /// The number of nodes: a number, or a range such as `3..8` to draw from, 8 included.
     #[arg(long, value_parser = sizes)]
     nodes: Option<Range<usize>>,
@@ -393,6 +408,16 @@ fn faults(text: &str) -> Result<Faults, String> {
     }
 }
 
+fn settings(path: &str) -> Result<SettingsFile, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| match error.kind() {
+        std::io::ErrorKind::InvalidData => {
+            "the file is not in UTF-8; save it in that encoding".into()
+        }
+        _ => format!("cannot read the file: {error}"),
+    })?;
+    text.parse::<SettingsFile>().map_err(|error| error.to_string())
+}
+
 fn span(text: &str) -> Result<Duration, String> {
     duration_text::parse(text).ok_or_else(|| "write a whole number and a unit, as in 60s".into())
 }
@@ -431,17 +456,27 @@ fn sizes(text: &str) -> Result<Range<usize>, String> {
 }
 
 impl Cluster {
-    /// The manager, or the first one if there are several.
+    /// The managers that the command line names.
+    fn managers(&self) -> &[Manager] {
+        self.manager.as_ref().map_or(&[], |managers| &managers.0)
+    }
+
+    /// The manager of the settings file, unless the command line names one.
+    fn manager_of_file(&self) -> Option<&ManagerConfig> {
+        self.settings.as_ref()?.manager().filter(|_| self.manager.is_none())
+    }
+
+    /// The manager of the command line, or the first one if there are several.
     fn manager(&self) -> Manager {
-        self.manager.0.first().copied().unwrap_or(Manager::Pluggable)
+        self.managers().first().copied().unwrap_or(Manager::Pluggable)
     }
 
     /// A copy for each of the managers, with the manager's name.
     pub(crate) fn each_manager(&self) -> Vec<(String, Self)> {
         let alone = |manager: &Manager| {
-            (manager.to_string(), Self { manager: Managers(vec![*manager]), ..self.clone() })
+            (manager.to_string(), Self { manager: Some(Managers(vec![*manager])), ..self.clone() })
         };
-        self.manager.0.iter().map(alone).collect()
+        self.managers().iter().map(alone).collect()
     }
 
     /// The scenario of one seed.
@@ -456,7 +491,8 @@ impl Cluster {
         Scenario {
             seed,
             nodes,
-            manager: self.manager().config(),
+            manager: self.manager_of_file().cloned().unwrap_or_else(|| self.manager().config()),
+            settings: self.settings.clone(),
             span: self.span,
             faults: self.faults.0.clone(),
             load: self.load.unwrap_or(load),
@@ -472,10 +508,22 @@ impl Cluster {
     /// The arguments for a command that repeats a seed, besides the seed and the number of nodes.
     /// They are as given, except that the manager is the one in use.
     pub(crate) fn as_given(&self) -> String {
-        let mut out = format!(" --manager {}", self.manager());
+        let mut out = match self.manager_of_file() {
+            Some(_) => String::new(),
+            None => format!(" --manager {}", self.manager()),
+        };
         let mut arguments = std::env::args().skip(2);
-        let mine =
-            ["for", "faults", "load", "workload", "scenario", "bootstrap", "latency", "wire"];
+        let mine = [
+            "for",
+            "faults",
+            "load",
+            "workload",
+            "scenario",
+            "bootstrap",
+            "latency",
+            "wire",
+            "settings",
+        ];
         while let Some(argument) = arguments.next() {
             let Some(name) = argument.strip_prefix("--") else {
                 continue;
@@ -486,6 +534,7 @@ impl Cluster {
             };
             if mine.contains(&name) {
                 let value = value.or_else(|| arguments.next()).unwrap_or_default();
+                let value = if name == "settings" { quoted(&value) } else { value };
                 out += &format!(" --{name} {value}");
             }
         }

@@ -42,9 +42,11 @@ fn main() -> ExitCode {
     let (code, object) = match command {
         Command::Run { seed, cluster } => run(seed, &cluster),
         Command::Sweep { seeds, cluster, jobs, twice } => sweeps(seeds, &cluster, jobs, twice),
-        Command::Replay { seed, cluster, selection, trace, lines, node, shrink } => {
-            let trace = trace.then_some((lines, node));
-            let scenario = selection.apply(Scenario { trace, ..cluster.scenario(seed, &(5..6)) });
+        Command::Replay { seed, cluster, selection, trace, lines, node, filter, shrink } => {
+            let trace = (trace || filter.is_some()).then_some((lines, node));
+            let filter = filter.unwrap_or_default();
+            let scenario =
+                selection.apply(Scenario { trace, filter, ..cluster.scenario(seed, &(5..6)) });
             let given = cluster.as_given();
             if shrink { shrunk(&scenario, &given) } else { replay(&scenario, &given) }
         }
@@ -187,7 +189,6 @@ fn to_json(scenario: &Scenario, report: &Report) -> Value {
     })
 }
 
-/// Runs one seed of a sweep. Every `twice`th seed is run twice.
 /// Runs a sweep with each of the managers.
 fn sweeps(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) -> (u8, Value) {
     let mut each = cluster.each_manager();
@@ -256,7 +257,8 @@ fn shrunk(scenario: &Scenario, given: &str) -> (u8, Value) {
     } else {
         ProgressBar::hidden()
     };
-    let found = shrink::shrink(scenario, || bar.inc(1));
+    // Only the last run is traced.
+    let found = shrink::shrink(&Scenario { trace: None, ..scenario.clone() }, || bar.inc(1));
     bar.finish_and_clear();
     let Some((small, kind)) = found else {
         println!("seed {} does not fail", scenario.seed);
@@ -272,5 +274,5 @@ fn shrunk(scenario: &Scenario, given: &str) -> (u8, Value) {
             println!("  {at} {work:?}");
         }
     }
-    replay(&small, given)
+    replay(&Scenario { trace: scenario.trace, ..small }, given)
 }

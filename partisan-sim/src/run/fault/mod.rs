@@ -212,7 +212,7 @@ impl Fault {
     pub fn strike(self, world: &mut World) {
         let now = world.now();
         if let Some(trace) = &mut world.trace {
-            trace.note(now, None, &format!("{self:?}"));
+            trace.fault(now, &format!("{self:?}"));
         }
         match self {
             Self::Crash { node, death, restart } => {

@@ -66,7 +66,7 @@ impl OpenCalls {
             Ok(reply) => return server.contents(Payload::Reply { request: &request, reply }),
             Err(Failure::Thrown(error)) => Content::refusal(error.as_bytes(), &server.name),
             Err(failure) => {
-                Content::words(Tone::Fault, format!("call {} fails: {failure}", server.name))
+                Content::words(Tone::Error, format!("call {} fails: {failure}", server.name))
             }
         };
         vec![content.of_library_if(is_library)]
@@ -108,7 +108,7 @@ impl Recording {
                     ),
                 };
                 vec![
-                    Content::words(Tone::Fault, format!("{call} fails: {error}"))
+                    Content::words(Tone::Error, format!("{call} fails: {error}"))
                         .of_library_if(is_library),
                 ]
             }

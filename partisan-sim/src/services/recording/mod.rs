@@ -36,11 +36,13 @@ use crate::picture::sequence::{Condition, Tone};
 /// The most frames that are kept to compare two runs: the first ones.
 const MAX_COMPARED: usize = 1 << 19;
 
+/// The most events that are kept, and the most bytes of their values: the last ones.
+const MAX_EVENTS: usize = 1 << 18;
+const MAX_BYTES: usize = 256 << 20;
+
 /// What a recording keeps.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scope {
-    /// How many events: the last ones.
-    pub(super) events: usize,
     /// Whether it keeps the messages of the library.
     pub(super) has_library: bool,
     /// Whether it keeps every frame, for [`Recording::first_difference`].
@@ -60,6 +62,8 @@ pub(super) struct Recording {
     pub(super) events: VecDeque<Event>,
     /// How many older events were dropped.
     pub(super) dropped: usize,
+    /// The bytes of the values in `events`.
+    bytes: usize,
     pub(super) types: Types,
     /// How many messages have arrived since the last event.
     arrivals: usize,
@@ -108,6 +112,12 @@ pub(super) struct SentFrame {
     hash: u64,
 }
 
+impl What {
+    fn kept_bytes(&self) -> usize {
+        if let Self::Sent { content, .. } = self { content.kept_bytes() } else { 0 }
+    }
+}
+
 impl Recorder {
     /// Begins to record.
     pub(super) fn begin(&self, network: &SimulatedNetwork, scope: Scope) {
@@ -137,6 +147,7 @@ impl Recording {
             nodes: Vec::new(),
             events: VecDeque::new(),
             dropped: 0,
+            bytes: 0,
             types: Types::default(),
             arrivals: 0,
             processes: Processes::default(),
@@ -288,10 +299,11 @@ impl Recording {
 
     /// Returns the number of the event.
     fn add(&mut self, at: Duration, what: What) -> usize {
+        self.bytes += what.kept_bytes();
         self.events.push_back(Event { at, what, conditions: self.troubles.conditions() });
         self.arrivals = 0;
-        if self.events.len() > self.scope.events {
-            self.events.pop_front();
+        while self.events.len() > MAX_EVENTS || self.bytes > MAX_BYTES {
+            self.bytes -= self.events.pop_front().map_or(0, |event| event.what.kept_bytes());
             self.dropped += 1;
         }
         self.dropped + self.events.len() - 1

@@ -113,7 +113,7 @@ impl Processes {
         match reason.is_orderly() {
             true => description.start().map(|_| (Tone::Change, format!("{name} ends"))),
             false if description.is_library() => None,
-            false => Some((Tone::Fault, format!("{name} ends: {reason}"))),
+            false => Some((Tone::Error, format!("{name} ends: {reason}"))),
         }
     }
 

@@ -76,6 +76,15 @@ impl Content {
         Self { remark, ..self }
     }
 
+    pub(in crate::services) fn is_ping(&self) -> bool {
+        self.tone == Tone::Library && matches!(&*self.words, "Ping" | "Pong")
+    }
+
+    /// How many bytes of its value it keeps.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, |value| value.bytes.len())
+    }
+
     /// Whether both are the same message of the application, and no call or reply.
     pub(super) fn is_same_message(&self, other: &Self) -> bool {
         let [own, others] = [self, other].map(|it| {
