@@ -82,8 +82,8 @@ pub(super) fn session(world: &World, node: usize, peer: usize) -> Result<(), Str
 /// Returns a connection that no session uses.
 pub(super) fn surplus(world: &World, node: usize) -> Option<String> {
     let here = live(world, node).ok()?;
-    let used: BTreeSet<ConnectionId> =
-        here.routes().peers().flat_map(|routes| routes.connections()).collect();
+    let sessions = here.routes().peers().chain(here.routes().on_demand());
+    let used: BTreeSet<ConnectionId> = sessions.flat_map(|routes| routes.connections()).collect();
     let known: BTreeSet<ConnectionId> = world.network().links(node).map(|link| link.id).collect();
     // From time to time, a node dials addresses at which nobody may listen: those of a join that
     // has not succeeded, and those of members that were down for too long.

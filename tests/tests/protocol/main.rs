@@ -20,7 +20,7 @@ mod keyed;
 mod membership;
 mod old_children;
 mod on_demand;
-mod on_demand_stray;
+mod on_demand_leftovers;
 mod planted;
 mod planted_processes;
 mod planted_protocol;

@@ -1,10 +1,10 @@
-//! A stray message about a session on demand leaves no link of the overlay one-sided.
+//! Sessions on demand leave nothing behind: no one-sided link after a stray message, and no value for a dead node.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use partisan_proto::wire::{ControlMessage, Frame, OnDemandMessage};
-use partisan_proto::{Duration, Refusal};
+use partisan_proto::{ChannelId, ChannelOptions, Channels, Config, Duration, Refusal};
 use partisan_sim::{Verdict, World};
 
 use crate::on_demand::{config, id, row};
@@ -44,8 +44,24 @@ fn neighbors_are_neighbors_again_after_any_stray_message() {
     ];
     for message in messages {
         let mut world = row(0, vec![config(); 2]);
-        forge(&mut world, message.clone());
+        forge(&mut world, message);
         world.run_for(Duration::from_secs(120));
         assert!(world.is_connected(0, 1) && world.is_connected(1, 0), "after {message:?}");
     }
+}
+
+#[test]
+fn a_monotonic_value_for_a_dead_node_is_dropped_and_its_dials_end() {
+    let monotonic = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
+    let channels = Channels::new([("default".parse().unwrap(), monotonic)]).unwrap();
+    let config = Config { channels, ..config() };
+    let expire_after = config.delivery.expire_after;
+    let mut world = row(0, vec![config; 3]);
+    world.crash(2);
+    world.send(0, 2, ChannelId::DEFAULT, None, "value");
+    let waiting = |world: &World| world.hosts()[0].node().unwrap().deliveries().0;
+    world.run_for(expire_after / 2);
+    assert_eq!(waiting(&world), 1);
+    world.run_for(expire_after);
+    assert_eq!(waiting(&world), 0);
 }

@@ -286,7 +286,9 @@ impl Connections {
         let Some(demand) = demand.filter(|it| it.reason != ReachError::NotEnabled) else {
             return cx.on_demand(Step::Poll(node));
         };
-        let pause = RETRY * (1 << (2 * demand.failures).min(7));
+        // A node that has left its cluster does not change its mind within milliseconds.
+        let has_left = error == DialError::Closed(CloseReason::Refused(Refusal::NotWanted));
+        let pause = RETRY * (1 << (2 * demand.failures + 6 * u32::from(has_left)).min(7));
         demand.next_dial = cx.now + pause / 2 + self.random.up_to(pause / 2);
         demand.failures += 1;
         demand.reason = reason_of(error);

@@ -245,7 +245,12 @@ impl Deliveries {
         // as it is known, and this is checked from time to time.
         let kept = outgoing.filter(|outgoing| outgoing.newest.len() > 0);
         let kept = kept.filter(|_| cx.routes.session(to).is_none());
-        let look = kept.map(|_| cx.now + config.expire_after);
+        let look = kept.map(|outgoing| {
+            // Each attempt to open a session on demand comes here, and must not put that check off.
+            let planned =
+                cx.timers.due(Timer::Retransmit(to)).filter(|_| outgoing.unreachable.is_some());
+            planned.unwrap_or(cx.now + config.expire_after)
+        });
         let due = outgoing.and_then(|outgoing| outgoing.due(config));
         match due.into_iter().chain(look).min() {
             Some(due) => cx.timers.set(Timer::Retransmit(to), due),

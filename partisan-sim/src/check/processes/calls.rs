@@ -94,7 +94,11 @@ impl Outcomes {
             (Err(CallError::NoConnection), server) => {
                 remote && known.broke_since(step.node, server.node(), asked.step)
             }
-            (Err(CallError::NotSent(_)), _) => remote && asked.step == known.step(),
+            (Err(CallError::NotSent(_)), _) => {
+                // A call may wait for a session on demand before it is sent.
+                let may_wait = world.hosts()[step.node].rest.config.on_demand.enabled;
+                remote && (may_wait || asked.step == known.step())
+            }
             (Err(CallError::CallingItself), Server::Process(target)) => match target {
                 Target::Process(process) => *process == local(world, step.node, request.owner),
                 Target::Name(..) => !remote,

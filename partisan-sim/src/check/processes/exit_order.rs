@@ -23,6 +23,8 @@ pub struct ExitOrder {
     series: SignalSeries,
     /// The number of the last message that each process sent.
     noted: OrderedMap<ProcessId, u64>,
+    /// The number of the last message that has left for a node on the default channel, by sender.
+    left: OrderedMap<(ProcessId, usize), u64>,
     /// The exit signals on their way, by sender and receiving node, in the order of sending.
     exits: OrderedMap<(ProcessId, usize), Vec<Exit>>,
     /// The last time that a process linked or unlinked another, and whether it linked it.
@@ -67,7 +69,7 @@ impl ExitOrder {
     pub fn new(truth: Truth) -> Self {
         let (noted, exits, links) = (OrderedMap::new(), OrderedMap::new(), OrderedMap::new());
         let (series, passed) = (SignalSeries::default(), OrderedMap::new());
-        Self { truth, series, noted, exits, links, passed }
+        Self { truth, series, noted, left: OrderedMap::new(), exits, links, passed }
     }
 
     /// Notes a signal that a node sends.
@@ -78,18 +80,18 @@ impl ExitOrder {
         connection: ConnectionId,
         message: &ProcessMessage,
     ) {
-        let mut links = world.network().links(from);
-        let Some(to) = links.find(|link| link.id == connection).map(|link| link.peer) else {
-            return;
-        };
+        let Some(to) = peer_of(world, from, connection) else { return };
         if !self.series.is_new((from, to), connection, message) {
             return;
         }
         let step = self.truth.known().step();
-        let noted = &self.noted;
+        // A signal may have waited for a session on demand, while its sender has sent further messages.
+        let may_have_waited = world.hosts()[from].rest.config.on_demand.enabled;
+        let (noted, left) = (&self.noted, &self.left);
         let sender = |by: &ProcessAt| {
             let by = ProcessId { node: id(world, from), birth: by.birth, serial: by.serial };
-            (by, Sent { after: noted.get(&by).copied().unwrap_or(0), step })
+            let after = if may_have_waited { left.get(&(by, to)) } else { noted.get(&by) };
+            (by, Sent { after: after.copied().unwrap_or(0), step })
         };
         match message {
             ProcessMessage::Exit { from, to: target, reason, linked } => {
@@ -161,6 +163,10 @@ impl ExitOrder {
     }
 }
 
+fn peer_of(world: &World, node: usize, connection: ConnectionId) -> Option<usize> {
+    world.network().links(node).find(|link| link.id == connection).map(|link| link.peer)
+}
+
 /// Whether the session of the processes' nodes was lost since a signal was sent.
 fn lost(world: &World, known: &Known, (from, to): (ProcessId, ProcessId), sent: Sent) -> bool {
     let lost =
@@ -182,6 +188,14 @@ impl Checker for ExitOrder {
                     connection,
                     frame: Frame::Control(ControlMessage::Process(message)),
                 } => self.signaled(world, step.node, *connection, message),
+                Action::Send { connection, frame: Frame::App { payload, .. } } => {
+                    if let Some(Said::Note(note)) = Said::read(payload)
+                        && note.road.channel == ChannelId::DEFAULT.0
+                        && let Some(to) = peer_of(world, step.node, *connection)
+                    {
+                        self.left.insert((note.from, to), note.number);
+                    }
+                }
                 Action::Signal { process, signal: Signal::Exit { from, reason } } => {
                     let process = local(world, step.node, *process);
                     self.exited(step.node, process, *from, reason);

@@ -37,8 +37,8 @@ use std::rc::Rc;
 
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{
-    Action, Command, Event, ExitReason, Incarnation, NodeId, Notification, ProcessAct, ProcessId,
-    Serial, Signal, Target, Ticket,
+    Action, Command, ConnectionId, Event, ExitReason, Incarnation, Node, NodeId, Notification,
+    ProcessAct, ProcessId, Serial, Signal, Target, Ticket,
 };
 
 use self::lanes::Lanes;
@@ -75,6 +75,8 @@ pub(super) struct Known {
     spawning: OrderedMap<(usize, Ticket), ProcessId>,
     /// The step in which a node was last told that its session with another ended.
     lost: OrderedMap<(usize, NodeId), u64>,
+    /// Each node's sessions on demand, and how many of its sessions have ended as idle.
+    on_demand: OrderedMap<usize, (Vec<(NodeId, ConnectionId)>, u64)>,
     names: Names,
     lanes: Lanes,
     /// The step in which a node last served its maximum number of requests.
@@ -150,7 +152,7 @@ impl Known {
     /// closed does not count.
     pub(super) fn is_up(&self, world: &World, node: usize, peer: NodeId) -> bool {
         let here = world.hosts()[node].node();
-        id(world, node) == peer || here.is_some_and(|node| node.routes().peer(peer).is_some())
+        id(world, node) == peer || here.is_some_and(|node| node.routes().session(peer).is_some())
     }
 
     /// Whether a node was told since this step that its session with another one ended.
@@ -166,6 +168,20 @@ impl Known {
     /// Whether a node served its maximum number of requests at some time since this step.
     pub(super) fn was_full_since(&self, node: NodeId, step: u64) -> bool {
         self.full.get(&node).is_some_and(|full| *full >= step)
+    }
+
+    /// Records the sessions on demand that a node has lost in this step. No notification tells of them.
+    fn note_sessions_on_demand(&mut self, number: usize, node: &Node) {
+        let routes = node.routes();
+        let sessions = routes.on_demand().map(|it| (it.instance.node, it.anchor)).collect();
+        let idle = node.counters().on_demand.idle;
+        let (before, idle_before) =
+            self.on_demand.insert(number, (sessions, idle)).unwrap_or_default();
+        for (peer, anchor) in before {
+            if idle == idle_before && routes.session(peer).is_none_or(|it| it.anchor != anchor) {
+                self.lost.insert((number, peer), self.step);
+            }
+        }
     }
 
     fn end(&mut self, process: ProcessId, state: State) {
@@ -202,6 +218,11 @@ impl Checker for Truth {
             && node.calls().1 >= node.config().calls.max_served
         {
             known.full.insert(id(world, step.node), now);
+        }
+        if let Some(node) = world.hosts()[step.node].node()
+            && node.config().on_demand.enabled
+        {
+            known.note_sessions_on_demand(step.node, node);
         }
         for action in step.actions {
             match action {
