@@ -485,6 +485,8 @@ fn name_nodes(scenario: &Scenario, report: &mut Report, world: &World) {
     if let Some((trace, (count, _))) = world.trace.as_ref().zip(scenario.trace) {
         let lines = trace.report(count, scenario.faults_left().len() <= FEW_FAULTS, &names);
         report.trace.retain(|help| !lines.contains(help));
+        let nodes: Vec<_> = (0..world.hosts().len()).map(|number| number.to_string()).collect();
+        report.trace.extend(scenario.filter.unknown_node(&nodes));
         report.trace.extend(lines);
     }
     for violation in &mut report.violations {

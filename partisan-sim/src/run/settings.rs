@@ -7,19 +7,23 @@ use partisan_proto::config::ManagerConfig;
 use toml::{Table, Value};
 
 /// The keys that a scenario needs for itself, by their tables.
-const OF_SCENARIO: [(Option<&str>, &str); 6] = [
+const OF_SCENARIO: [(Option<&str>, &str); 7] = [
     (None, "manager"),
     (None, "channels"),
     (None, "secret"),
     (None, "previous_secret"),
     (Some("broadcast"), "handlers"),
+    (Some("broadcast"), "cache"),
     (Some("delivery"), "labels"),
 ];
+/// The tables that a settings file can have.
+const TABLES: [&str; 6] = ["app", "config", "discovery", "driver", "leases", "tls"];
 
 /// The `[config]` table of a settings file, for [`Scenario::settings`](super::Scenario::settings).
 ///
 /// Each key that the file writes replaces the scenario's choice. The exceptions are the secrets, channels,
-/// broadcast handlers and causal labels, because the workloads bring their own. As in a `Service`, sessions
+/// broadcast handlers and cache, causal labels and the static manager's list, because the workloads bring their own.
+/// As in a `Service`, sessions
 /// on demand are on where the overlay needs them, unless the file says otherwise. All other tables concern
 /// machines and services, and are ignored.
 ///
@@ -36,6 +40,8 @@ const OF_SCENARIO: [(Option<&str>, &str); 6] = [
 #[derive(Clone, Debug)]
 pub struct SettingsFile {
     written: Table,
+    /// The written tables with their defaults.
+    complete: Table,
     manager: Option<ManagerConfig>,
 }
 
@@ -56,8 +62,13 @@ impl SettingsFile {
         // No file can name a custom manager.
         let manager = std::mem::take(&mut config.manager);
         let mut table = Table::try_from(config).expect("every configuration can be written");
-        merge(&mut table, &self.written);
-        Config { manager, ..table.try_into().expect("each written key has been read before") }
+        let mut with = |keys| -> Config {
+            merge(&mut table, keys);
+            table.clone().try_into().expect("each key has been read before")
+        };
+        // A written key may conflict with another that the scenario has changed. Then its defaults apply too.
+        let config = Some(with(&self.written)).filter(|it| it.validate().is_ok());
+        Config { manager, ..config.unwrap_or_else(|| with(&self.complete)) }
     }
 }
 
@@ -66,30 +77,55 @@ impl FromStr for SettingsFile {
 
     fn from_str(text: &str) -> Result<Self, SettingsError> {
         #[derive(serde::Deserialize)]
-        struct File<T> {
-            config: Option<T>,
+        struct File {
+            #[serde(default)]
+            config: Config,
         }
-        // The error would quote the line, which may hold a secret.
-        let explain = |error: toml::de::Error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            SettingsError(format!("line {}: {}", before.matches('\n').count() + 1, error.message()))
-        };
-        let config =
-            toml::from_str::<File<Config>>(text).map_err(explain)?.config.unwrap_or_default();
+        let explain = |error| explain(text, &error);
+        let mut tables = toml::from_str::<Table>(text).map_err(explain)?;
+        let is_unknown =
+            |(key, value): &(&String, &Value)| value.is_table() && !TABLES.contains(&key.as_str());
+        if let Some((name, _)) = tables.iter().find(is_unknown) {
+            let known = TABLES.join(", ");
+            return Err(SettingsError(format!(
+                "unknown table {name:?}; a settings file has {known}"
+            )));
+        }
+        let config = toml::from_str::<File>(text).map_err(explain)?.config;
         // The secrets may come from elsewhere.
-        let config = Config { secret: None, previous_secret: None, ..config };
+        let mut config = Config { secret: None, previous_secret: None, ..config };
         config.validate().map_err(|error| SettingsError(error.to_string()))?;
-        let mut written =
-            toml::from_str::<File<Table>>(text).map_err(explain)?.config.unwrap_or_default();
-        let manager = written.contains_key("manager").then_some(config.manager);
-        for (table, key) in OF_SCENARIO {
-            let table = match table {
-                Some(name) => written.get_mut(name).and_then(Value::as_table_mut),
-                None => Some(&mut written),
-            };
-            table.map(|table| table.remove(key));
+        let mut written = match tables.remove("config") {
+            Some(Value::Table(written)) => written,
+            _ => Table::new(),
+        };
+        let mut complete = Table::try_from(&config).expect("every configuration can be written");
+        complete.retain(|key, _| written.contains_key(key));
+        if let ManagerConfig::Static(fixed) = &mut config.manager {
+            // The lists of the simulated nodes do not agree.
+            fixed.refuse_unlisted = false;
         }
-        Ok(Self { written, manager })
+        let manager = written.contains_key("manager").then_some(config.manager);
+        [&mut written, &mut complete].into_iter().for_each(remove_keys_of_scenario);
+        Ok(Self { written, complete, manager })
+    }
+}
+
+/// Names the line of an error without quoting it, because it may hold a secret.
+fn explain(text: &str, error: &toml::de::Error) -> SettingsError {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let is_secret = before.rsplit('\n').next().is_some_and(|line| line.contains("secret"));
+    let cause = if is_secret { "write a secret as text in quotes" } else { error.message() };
+    SettingsError(format!("line {}: {cause}", before.matches('\n').count() + 1))
+}
+
+fn remove_keys_of_scenario(config: &mut Table) {
+    for (table, key) in OF_SCENARIO {
+        let table = match table {
+            Some(name) => config.get_mut(name).and_then(Value::as_table_mut),
+            None => Some(&mut *config),
+        };
+        table.map(|table| table.remove(key));
     }
 }
 
@@ -142,5 +178,15 @@ mod tests {
         assert!(error("[config]\n\nrelais = 1").starts_with("line 3: unknown field `relais`"));
         assert!(error("config.connections.max_frame = 1").contains("connections.max_frame"));
         assert!(!error("[config]\nsecret = 'hunter2").contains("hunter2"));
+        assert!(!error("[config]\nsecret = 1234567890123456").contains("1234"));
+        assert!(error("[confg.manager.hyparview]").starts_with("unknown table \"confg\""));
+    }
+
+    #[test]
+    fn a_key_that_conflicts_with_the_scenario_brings_the_defaults_of_its_table() {
+        let scenario = Scenario { load: Load::Processes, ..Scenario::default() };
+        let config = with("config.delivery.expire_after = '50s'", &scenario);
+        assert_eq!((config.validate(), config.delivery.expire_after.as_secs()), (Ok(()), 50));
+        assert_eq!(config.delivery.labels, scenario.config().delivery.labels);
     }
 }

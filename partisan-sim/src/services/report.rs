@@ -109,7 +109,9 @@ impl<'a> Narrator<'a> {
         let heading = format!("seed {seed} fails after {at:?}: {explanation}");
         let mut heading: Vec<_> = heading.lines().map(|line| self.clean(line)).collect();
         heading.extend(faults.iter().map(|fault| self.clean(&format!("fault at {fault}"))));
-        let Recording { events, dropped, .. } = self.recording;
+        let Recording { events, dropped, nodes, .. } = self.recording;
+        let nodes: Vec<_> = nodes.iter().map(|name| printable(name.as_str())).collect();
+        heading.extend(filter.unknown_node(&nodes));
         let all = dropped + events.len();
         let shown = self.select(count, filter);
         let mut report = heading.join("\n") + "\n";

@@ -196,7 +196,7 @@ impl Sweep {
         if let Some(lines) = number_in(LINES) {
             sweep = sweep.lines(lines);
         }
-        if let Ok(filter) = std::env::var(FILTER) {
+        if let Some(filter) = std::env::var(FILTER).ok().filter(|it| !it.is_empty()) {
             sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER}: {error}"));
         }
         sweep.has_library |= number_in::<u8>(LIBRARY).is_some_and(|flag| flag > 0);

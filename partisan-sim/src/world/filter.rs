@@ -18,8 +18,8 @@ const LATER: usize = 6;
 ///
 /// | Term | Selects |
 /// |---|---|
-/// | `node=3,4`, `node=a@one` | the events of any of these nodes, and those of no node |
-/// | `from=12s`, `to=1500ms` | a span of simulated time. With `from`, a report shows the first events that match, and not the last. |
+/// | `node=3,4`, `node=a@one`, `node=a` | the events of any of these nodes, and those of no node |
+/// | `from=1.5s`, `to=1800ms` | a span of simulated time. With `from`, a report shows the first events that match, and not the last. |
 /// | `kind=call,fault` | any of `call`, `reply`, `message`, `library`, `ping`, `timer`, `note`, `change` and `fault`, or `all`. The default is all but `ping` and `timer`. |
 /// | `text=rooms/lobby` | events that contain the rest of the filter, so this term comes last |
 ///
@@ -100,7 +100,18 @@ impl Filter {
         let mut nodes = nodes.into_iter().peekable();
         self.nodes.is_empty()
             || nodes.peek().is_none()
-            || nodes.any(|node| self.nodes.contains(&node.to_string()))
+            || nodes.any(|node| self.nodes.iter().any(|name| is_called(&node.to_string(), name)))
+    }
+
+    /// A line for the report, if the filter names a node that is not among these.
+    pub(crate) fn unknown_node(&self, nodes: &[String]) -> Option<String> {
+        let unknown = self.nodes.iter().find(|name| !nodes.iter().any(|it| is_called(it, name)))?;
+        Some(format!("the filter names {unknown:?}, but the nodes are {}", nodes.join(", ")))
+    }
+
+    /// Whether a report shows the first events that match, and not the last.
+    pub(crate) const fn shows_first(&self) -> bool {
+        self.from.is_some()
     }
 
     pub(crate) fn has_text(&self, text: impl FnOnce() -> String) -> bool {
@@ -142,6 +153,19 @@ impl Filter {
     }
 }
 
+fn is_called(node: &str, name: &str) -> bool {
+    node.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'))
+}
+
+/// Also reads seconds with decimals, as reports print them.
+fn parse_time(text: &str) -> Option<Duration> {
+    let Some((whole, decimals)) = text.strip_suffix('s').and_then(|it| it.split_once('.')) else {
+        return duration_text::parse(text);
+    };
+    let nanos = format!("{decimals:0<9}").parse().ok().filter(|_| decimals.len() <= 9)?;
+    Some(Duration::new(whole.parse().ok()?, nanos))
+}
+
 impl Row {
     /// The text of a gap.
     pub(crate) fn gap(count: usize) -> String {
@@ -158,8 +182,7 @@ impl FromStr for Filter {
         for term in terms.split_whitespace() {
             let error = |advice| FilterError { term: term.into(), advice };
             let time = |text| {
-                duration_text::parse(text)
-                    .ok_or_else(|| error("write a whole number and a unit, as in 12s"))
+                parse_time(text).ok_or_else(|| error("write a number and a unit, as in 1.5s"))
             };
             match term.split_once('=') {
                 Some(("node", names)) => filter.nodes.extend(names.split(',').map(str::to_owned)),
@@ -202,6 +225,10 @@ mod tests {
         assert!(filter.has_node([0; 0]), "a partition concerns no single node");
         assert!(filter.has_text(|| "in two words".into()) && !filter.has_text(|| "two".into()));
         assert!(!Filter::new().has_time_and_kind(at(0), Kind::Ping));
+        assert_eq!(self::filter("from=28.161s"), self::filter("from=28161ms"));
+        let names = ["ann@two".to_owned(), "1".to_owned()];
+        assert_eq!(self::filter("node=ann,1").unknown_node(&names), None);
+        assert!(self::filter("node=an").unknown_node(&names).unwrap().ends_with("ann@two, 1"));
         for bad in ["nodes=1", "from=3", "kind=pong", "3"] {
             assert!(bad.parse::<Filter>().unwrap_err().to_string().contains(bad));
         }

@@ -27,6 +27,8 @@ pub struct Trace {
     node: Option<usize>,
     /// `None` records every line.
     filter: Option<Filter>,
+    /// How many lines have found no room.
+    dropped: usize,
     pub(crate) show_message: Option<ShowMessage>,
 }
 
@@ -34,7 +36,7 @@ impl Trace {
     /// Keeps the last `most` lines, of one node or of all.
     #[must_use]
     pub const fn new(most: usize, node: Option<usize>) -> Self {
-        Self { lines: VecDeque::new(), most, node, filter: None, show_message: None }
+        Self { lines: VecDeque::new(), most, node, filter: None, dropped: 0, show_message: None }
     }
 
     /// Keeps the lines from which [`Trace::report`] chooses `count`.
@@ -61,7 +63,13 @@ impl Trace {
             Row::Event(at) => names.apply(lines[at]),
             Row::Gap(count) => Row::gap(count),
         };
-        filter.select(&kinds, count, has_excerpts).into_iter().map(show).collect()
+        let when = if filter.shows_first() { "later" } else { "earlier" };
+        let notice = (self.dropped > 0)
+            .then(|| format!("{} {when} events are not searched; narrow the filter", self.dropped));
+        notice
+            .into_iter()
+            .chain(filter.select(&kinds, count, has_excerpts).into_iter().map(show))
+            .collect()
     }
 
     fn add(
@@ -79,6 +87,10 @@ impl Trace {
             return;
         }
         if self.lines.len() >= self.most {
+            self.dropped += 1;
+            if self.filter.as_ref().is_some_and(Filter::shows_first) {
+                return;
+            }
             self.lines.pop_front();
         }
         let mut line = format!("{now} ");

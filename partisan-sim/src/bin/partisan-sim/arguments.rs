@@ -240,12 +240,12 @@ fn numbers(text: &str) -> Result<Range<usize>, String> {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Cluster {
-    /// The membership manager; `all` runs the sweep with each of them. By default that of the settings
-    /// file, or else `pluggable`.
+    /// The membership manager; `all` runs the sweep with each of them. It replaces the manager of the
+    /// settings file, with all its options. The default is `pluggable`.
     #[arg(long, value_parser = managers)]
     manager: Option<Managers>,
     /// The settings file of your service. The nodes use its `[config]` tables, except for the secrets,
-    /// channels, broadcast handlers and causal labels, which the workloads bring.
+    /// channels, broadcast handlers and cache, causal labels and static peers, which the workloads bring.
     #[arg(long, value_name = "FILE", value_parser = settings)]
     settings: Option<SettingsFile>,
     /// The number of nodes: a number, or a range such as `3..8` to draw from, 8 included.
