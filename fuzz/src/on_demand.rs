@@ -13,6 +13,8 @@ use partisan_proto::{ChannelId, Command, Config, Duration, Event, NodeId, Send, 
 use crate::arena::{Arena, Outcome};
 use crate::watch::{Watched, config, manager, tags};
 
+/// The nodes must agree for so many ticks in a row, so that a link which flaps does not pass.
+const MIN_STREAK: u32 = 8;
 const MAX_MOVES: usize = 100;
 const TICK: Duration = Duration::from_millis(250);
 /// Longer than a goodbye, the end of an idle session, and the failure detector take.
@@ -57,10 +59,12 @@ pub(crate) fn run(script: &Script) -> Outcome {
     arena.join(false);
     arena.settle();
     script.moves.iter().take(MAX_MOVES).for_each(|next| play(&mut arena, next));
+    let mut streak = 0;
     let agrees = |_| {
         arena.wait(TICK);
         arena.settle();
-        standing(&arena, 0) == standing(&arena, 1)
+        streak = if standing(&arena, 0) == standing(&arena, 1) { streak + 1 } else { 0 };
+        streak == MIN_STREAK
     };
     assert!((0..AGREEMENT.div_duration_f64(TICK) as u32).any(agrees), "the session is one-sided");
     arena.end()

@@ -14,7 +14,7 @@ use crate::watch::{config, manager, tags};
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const MAX_MOVES: usize = 150;
 /// The bytes of a message before its frame.
-const HEADER: usize = 6;
+const HEADER: usize = 9;
 
 #[derive(Debug, Arbitrary)]
 pub(crate) struct Script {
@@ -105,7 +105,7 @@ impl Run {
     fn play(&mut self, next: &Move) {
         match *next {
             Move::Wait(span) => {
-                self.now = self.now + Duration::from_millis(50) * span.into();
+                self.now += Duration::from_millis(50) * span.into();
                 (0..NAMES.len()).for_each(|node| self.call(node, Overlay::on_wake));
             }
             Move::Run(count) => (0..count).for_each(|_| self.deliver()),

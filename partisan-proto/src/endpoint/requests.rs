@@ -30,6 +30,8 @@ pub(super) struct Requests {
     pub(super) has_news: bool,
     /// The requests that wait for an answer, by the number of their call.
     open: OrderedMap<u64, OpenRequest>,
+    /// The calls to keys that wait for earlier ones, in their order.
+    held: Vec<OpenRequest>,
     /// The calls to keyed servers, by the router of their kind.
     pub(super) keyed: OrderedMap<ProcessId, DirectCalls>,
     pub(super) handles: Handles,
@@ -188,7 +190,7 @@ impl Endpoint {
     /// Adds the calls of a kind of keyed servers, and forgets those of routers that have ended.
     pub(super) fn add_router(&mut self, router: ProcessId, calls: DirectCalls) {
         let is_used = |router| {
-            let mut open = self.requests.open.values();
+            let mut open = self.requests.open.values().chain(&self.requests.held);
             open.any(|open| open.keyed.as_ref().is_some_and(|(of, _)| *of == router))
         };
         let routers = self.requests.keyed.keys().copied();
@@ -222,10 +224,13 @@ impl Endpoint {
                     self.on_answer(number, result);
                 }
             }
+            self.resume_held();
             if self.is_down(caller) {
-                while let Some((&number, _)) = self.requests.open.first_key_value() {
-                    let ended = Failure::Exited(ExitReason::Shutdown);
-                    self.on_answer(number, Err(CallError::Failed(ended)));
+                let open = mem::take(&mut self.requests.open).into_values();
+                for open in open.chain(mem::take(&mut self.requests.held)) {
+                    self.end_attempt(&open);
+                    let ended = CallError::Failed(Failure::Exited(ExitReason::Shutdown));
+                    self.continue_request(open.ticket, open.request, Err(ended));
                 }
                 self.requests.caller = None;
             }
@@ -275,9 +280,35 @@ impl Endpoint {
         router: ProcessId,
         attempt: Attempt,
     ) {
-        let (server, payload, timeout) = attempt.write(router);
+        let call = attempt.write(router);
         let open = OpenRequest { ticket, request, keyed: Some((router, attempt)) };
-        self.send_call(open, server.into(), payload, timeout);
+        match call {
+            Some((server, payload, timeout)) => {
+                self.send_call(open, server.into(), payload, timeout)
+            }
+            None => self.requests.held.push(open),
+        }
+    }
+
+    fn resume_held(&mut self) {
+        for OpenRequest { ticket, request, keyed } in mem::take(&mut self.requests.held) {
+            if let Some((router, mut attempt)) = keyed
+                && let Some(calls) = self.requests.keyed.get_mut(&router)
+            {
+                if calls.can_resume(&attempt) {
+                    attempt = calls.resume(self.now, attempt);
+                }
+                self.call_key(ticket, request, router, attempt);
+            }
+        }
+    }
+
+    fn end_attempt(&mut self, open: &OpenRequest) {
+        if let Some((router, attempt)) = &open.keyed
+            && let Some(calls) = self.requests.keyed.get_mut(router)
+        {
+            calls.end(attempt);
+        }
     }
 
     fn send_call(&mut self, open: OpenRequest, server: Target, payload: Bytes, timeout: Duration) {
@@ -288,18 +319,14 @@ impl Endpoint {
         match number {
             Ok(number) => _ = self.requests.open.insert(number, open),
             Err(error) => {
-                if let Some((router, attempt)) = open.keyed
-                    && let Some(calls) = self.requests.keyed.get_mut(&router)
-                {
-                    calls.end(&attempt);
-                }
+                self.end_attempt(&open);
                 self.on_outcome(open.ticket, Err(error));
             }
         }
     }
 
     fn on_answer(&mut self, number: u64, mut answer: Result<Bytes, CallError>) {
-        let Some(OpenRequest { ticket, mut request, keyed }) = self.requests.open.remove(&number)
+        let Some(OpenRequest { ticket, request, keyed }) = self.requests.open.remove(&number)
         else {
             return;
         };
@@ -311,6 +338,15 @@ impl Endpoint {
                 Verdict::Retry(attempt) => return self.call_key(ticket, request, router, attempt),
             };
         }
+        self.continue_request(ticket, request, answer);
+    }
+
+    fn continue_request(
+        &mut self,
+        ticket: Ticket,
+        mut request: Box<dyn AnyRequest>,
+        answer: Result<Bytes, CallError>,
+    ) {
         match request.on_answer(answer, self) {
             Some(outcome) => self.on_outcome(ticket, outcome),
             None => self.call(ticket, request),

@@ -393,7 +393,7 @@ impl<M: Manager> Mesh<M> {
         let mut left = span;
         while !left.is_zero() {
             let span = left.min(step);
-            self.machines.iter_mut().for_each(|machine| machine.now = machine.now + span);
+            self.machines.iter_mut().for_each(|machine| machine.now += span);
             (0..self.machines.len()).for_each(|node| self.drive(node, |_, _| {}));
             self.settle();
             left -= span;

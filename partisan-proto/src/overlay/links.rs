@@ -4,7 +4,7 @@
 //! another. So each message names its connection:
 //!
 //! ```text
-//! message = role:u8  number:u32  sequence:u8  frame      big-endian
+//! message = role:u8  number:u32  sequence:u32  frame      big-endian
 //! ```
 //!
 //! `role` is 0 if the sender has dialed the connection, and 1 if it has accepted it. The dialer
@@ -22,7 +22,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, DecodeError, NodeId, NodeName, Random, Seed};
 use crate::wire::{Decoded, Frame, decode, encode};
 
-const HEADER_LENGTH: usize = 6;
+const HEADER_LENGTH: usize = 9;
 
 /// The links of a node, and the connections on them.
 #[derive(Debug)]
@@ -47,8 +47,8 @@ struct Link {
 struct Stream {
     connection: ConnectionId,
     number: u32,
-    sent: u8,
-    received: u8,
+    sent: u32,
+    received: u32,
 }
 
 /// A decoded message.
@@ -56,7 +56,7 @@ struct Stream {
 pub(crate) struct Message {
     is_from_dialer: bool,
     number: u32,
-    sequence: u8,
+    sequence: u32,
     /// `None` closes the connection.
     pub(crate) frame: Option<Frame>,
 }
@@ -76,13 +76,14 @@ pub(super) enum Arrival {
 
 impl Message {
     pub(crate) fn decode(bytes: &[u8], max_frame: u32) -> Result<Self, DecodeError> {
-        let (&[role, a, b, c, d, sequence], frame) =
+        let (&[role, a, b, c, d, sequence @ ..], frame) =
             bytes.split_first_chunk::<HEADER_LENGTH>().ok_or(DecodeError::Truncated)?;
         if role > 1 {
             return Err(DecodeError::NotPartisan);
         }
         let frame = (!frame.is_empty()).then(|| decode_whole(frame, max_frame)).transpose()?;
         let number = u32::from_be_bytes([a, b, c, d]);
+        let sequence = u32::from_be_bytes(sequence);
         Ok(Self { is_from_dialer: role == 0, number, sequence, frame })
     }
 
@@ -90,7 +91,7 @@ impl Message {
         let mut bytes = Vec::new();
         bytes.push(u8::from(!self.is_from_dialer));
         bytes.extend(self.number.to_be_bytes());
-        bytes.push(self.sequence);
+        bytes.extend(self.sequence.to_be_bytes());
         self.frame.iter().for_each(|frame| encode(frame, &mut bytes));
         bytes
     }
@@ -224,7 +225,7 @@ impl Links {
         let new = || Link { peer: peer.clone(), is_up: false, streams: Vec::new() };
         let link = self.links.entry(peer.id()).or_insert_with(new);
         // An accepted connection begins with the hello that has just arrived.
-        let received = u8::from(!connection.is_dialled());
+        let received = u32::from(!connection.is_dialled());
         link.streams.push(Stream { connection, number, sent: 0, received });
         link
     }

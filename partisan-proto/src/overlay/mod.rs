@@ -145,7 +145,8 @@ pub enum Output {
     Send(NodeName, Vec<u8>),
     /// The overlay does not need the link any longer. You may close it, once its messages are sent.
     Disconnect(NodeName),
-    /// A broadcast, which each node gets once. That includes its sender.
+    /// A broadcast, which no node gets twice. Its sender gets it too. A node that is cut off or congested for
+    /// longer than `broadcast.cache.age` misses it.
     Deliver(Arc<BroadcastMessage>),
     /// News of the cluster, such as [`Notification::NeighborUp`] and [`Notification::MemberJoined`].
     Notify(Notification),
@@ -225,7 +226,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
     /// Joins the cluster of a peer, in the background: see [`Command::Join`].
     ///
     /// # Errors
-    /// The peer is this node, its name is too long to be an address, or too many joins are in progress.
+    /// The peer is this node, or too many joins are in progress. [`CommandError::NoAddress`] means that the
+    /// name is longer than [`OverlayOptions::name`] allows.
     pub fn join(&mut self, now: Instant, peer: NodeName) -> Result<(), CommandError> {
         self.execute(now, Command::Join(Contact { name: Some(peer), addresses: Vec::new() }))
     }
@@ -312,7 +314,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
     }
 
     /// Applies backpressure until it is lifted, or the session with the peer ends. Meanwhile, Plumtree only
-    /// announces its broadcasts to that peer, which requests them later or from another neighbor.
+    /// announces its broadcasts to that peer, which requests them later or from another neighbor. They are
+    /// kept for `broadcast.cache.age`, two minutes by default.
     pub fn set_congested(&mut self, peer: &NodeName, is_congested: bool) {
         if let Some(connection) = self.environment.routes.membership_connection(peer.id()) {
             self.broadcast.set_room(connection, if is_congested { Room::NONE } else { Room::ALL });

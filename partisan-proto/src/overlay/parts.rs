@@ -101,7 +101,8 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
                 self.connections.on_flow(cx, peer.node, message);
             }
             Frame::Control(message) => {
-                if self.manager.receive(cx, peer, message).is_err() {
+                let outcome = self.manager.receive(cx, peer, message);
+                if outcome.is_err() {
                     self.connections.has_other_manager(cx, peer.node);
                 }
             }

@@ -75,3 +75,31 @@ fn the_kinds_of_an_endpoint_share_the_limit_of_their_pool() {
     });
     assert_eq!(answered, [1, 1]);
 }
+
+#[test]
+fn no_call_overtakes_those_that_return_from_a_stopped_server() {
+    let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
+    call_thrice(&mut net, counters);
+    net.run_for(2 * IDLE);
+    let now = net.now();
+    let requests = [(); 8].map(|()| {
+        let request = net[0].request(now, counters.call("a", &0));
+        net.step();
+        request
+    });
+    net.run_for(SECOND);
+    let replies = requests.map(|request| net[0].take_outcome(&request).unwrap().unwrap());
+    assert_eq!(replies, [1, 2, 3, 4, 5, 6, 7, 8]);
+}
+
+#[test]
+fn a_direct_call_fails_like_a_routed_one_when_its_endpoint_stops() {
+    let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap()]);
+    call_thrice(&mut net, counters);
+    let now = net.now();
+    let requests = ["a", "b"].map(|key| net[0].request(now, counters.call(key, &60_000)));
+    net[0].stop(now);
+    net.run_for(4 * SECOND);
+    let [direct, routed] = requests.map(|request| net[0].take_outcome(&request).unwrap());
+    assert!(direct.is_err() && direct == routed, "{direct:?} {routed:?}");
+}

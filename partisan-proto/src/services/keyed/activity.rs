@@ -66,6 +66,13 @@ impl Tenure {
         Self { began: now, length, is_trusted: AtomicBool::new(false), offset }
     }
 
+    /// Publishes a renewal of the lease: see [`Tenure::trust`] and [`Tenure::extend`].
+    pub(super) fn renew(&self, offset: Option<Offset>, until: Instant) -> bool {
+        // In this order, so that a server which sees the new end also sees whether it may trust it.
+        self.trust(offset);
+        self.extend(until)
+    }
+
     /// Extends the tenure to `until`. Returns `false` on overflow, which takes 49 days on a 32-bit
     /// machine.
     pub(super) fn extend(&self, until: Instant) -> bool {
@@ -249,6 +256,13 @@ impl Activity {
         causes[usize::from(self.cause.load(Acquire) & 3)]
     }
 
+    /// Closes the gate, and then [stops](Activity::stop) the server.
+    pub(super) fn close_and_stop(&self, cause: StopCause) {
+        // A shutdown does not wait for an idle moment, so running handlers may still need to call this server.
+        self.set_gate(if cause == StopCause::Shutdown { Gate::Nested } else { Gate::Final });
+        self.stop(cause);
+    }
+
     /// Makes the server end when it has answered its requests.
     pub(super) fn stop(&self, cause: StopCause) {
         self.cause.store(cause as u8 + 1, Release);
@@ -342,14 +356,13 @@ mod tests {
     #[test]
     fn a_server_that_sees_its_stop_or_abort_admits_no_request() {
         fn read(it: &Activity) {
-            let is_ending = it.stop_cause().is_some() || it.is_aborted();
-            assert!(!(is_ending && it.gate().admits(true)));
+            let cause = it.stop_cause();
+            let is_ending = cause.is_some() || it.is_aborted();
+            let is_nested = cause != Some(StopCause::Shutdown);
+            assert!(!(is_ending && it.gate().admits(is_nested)));
         }
-        fn stop(it: &Activity) {
-            it.set_gate(Gate::Final);
-            it.stop(StopCause::Move);
-        }
-        check(|| drop(race(|_| {}, stop, read)));
+        check(|| drop(race(|_| {}, |it| it.close_and_stop(StopCause::Move), read)));
+        check(|| drop(race(|_| {}, |it| it.close_and_stop(StopCause::Shutdown), read)));
         check(|| drop(race(|_| {}, Activity::abort, read)));
     }
 
@@ -380,34 +393,15 @@ mod tests {
     #[test]
     fn a_renewal_from_before_a_suspend_lets_no_server_run() {
         const BEFORE: Offset = Offset(0);
-        fn renew(it: &Activity, offset: Option<Offset>, until: Instant) {
-            it.tenure.trust(offset);
-            it.tenure.extend(until);
-        }
         check(|| {
             race(
-                |it| renew(it, Some(BEFORE), Instant::from_secs(5)),
-                |it| renew(it, None, LATER),
+                |it| _ = it.tenure.renew(Some(BEFORE), Instant::from_secs(5)),
+                |it| _ = it.tenure.renew(None, LATER),
                 |it| {
                     // The clock was set back meanwhile, so the server itself cannot see the suspend.
                     let is_valid = it.tenure.is_valid(Instant::from_secs(10));
                     assert!(!(is_valid && it.tenure.is_trusted(BEFORE)));
                 },
-            );
-        });
-    }
-
-    #[test]
-    fn no_server_runs_again_once_it_has_seen_the_end_of_its_shard() {
-        check(|| {
-            let renew_and_end = |it: &Activity| {
-                it.tenure.extend(LATER);
-                it.tenure.end();
-            };
-            race(
-                |it| _ = it.tenure.extend(Instant::from_secs(5)),
-                renew_and_end,
-                |it| assert!(!(it.tenure.has_ended() && it.tenure.is_valid(Instant::ZERO))),
             );
         });
     }

@@ -235,17 +235,18 @@ impl Shard {
             self.resumed_at = Some(now);
         }
         let mut delay = (until.since(now) / 2).max(MIN_POLL_INTERVAL);
+        let mut offset = None;
         if let Some((clocks, reading)) = self.clocks.as_mut().zip(self.kind.options.clocks.read()) {
             // Votes from before a suspend may have expired. The servers wait for a renewal that began after it.
             let last_suspend = clocks.compare(reading, now);
             let is_trusted = until >= last_suspend + self.working_time;
-            self.tenure.trust(is_trusted.then(|| clocks.offset()));
+            offset = is_trusted.then(|| clocks.offset());
             if !is_trusted {
                 delay = delay.min(SLOW_POLL_INTERVAL);
             }
         }
         self.set_lease_timer(now + delay);
-        if !self.tenure.extend(until) {
+        if !self.tenure.renew(offset, until) {
             // The shared deadline has overflowed, which takes 49 days on a 32-bit target. Start afresh.
             self.drain(cx);
         } else if self.phase == Phase::Acquiring {

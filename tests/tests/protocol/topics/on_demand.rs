@@ -82,10 +82,12 @@ fn publications_are_relayed_while_their_node_cannot_be_dialed() {
 #[ignore = "long tier"]
 fn the_server_relays_publications_whose_session_has_no_room() {
     let (mut world, trial, far) = bounded_cluster(1);
+    let opened = |world: &World| world.hosts()[far].node().unwrap().counters().on_demand.opened;
+    let before = opened(&world);
     let relayed = count_frames(&mut world, is_relayed_publication);
     publish(&mut world, &trial, far, 6);
     world.run_for(5 * SECOND);
     assert_eq!(events(&trial), [0, 1, 2, 3, 4, 5].map(Message));
     assert!(relayed.get() >= 6);
-    assert_eq!(world.hosts()[far].node().unwrap().counters().on_demand.opened, 0);
+    assert_eq!(opened(&world), before);
 }

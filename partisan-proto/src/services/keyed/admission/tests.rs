@@ -384,7 +384,8 @@ fn a_queue_that_rises_to_the_timeout_of_its_pool_sets_the_limit() {
 
 #[test]
 fn successes_that_are_almost_late_set_no_limit_without_a_queue() {
-    let workloads: [fn(u64, u64) -> (u64, u64); 6] = [
+    type Workload = fn(u64, u64) -> (u64, u64);
+    let workloads: [Workload; 6] = [
         // An outage, and one caller in ten is so impatient that every success is almost late for it.
         |id, second| {
             let latency = if id == 0 { 20 } else { 950 };

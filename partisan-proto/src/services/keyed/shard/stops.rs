@@ -159,10 +159,7 @@ impl Shard {
     fn stop(&mut self, cx: &mut ActorContext<'_>, serial: Serial, cause: StopCause) {
         let Some(slot) = self.servers.get_mut(&serial) else { return };
         slot.state = State::Stopping;
-        // A shutdown does not wait for an idle moment, so running handlers may still need to call this server.
-        let is_shutdown = cause == StopCause::Shutdown;
-        slot.activity.set_gate(if is_shutdown { Gate::Nested } else { Gate::Final });
-        slot.activity.stop(cause);
+        slot.activity.close_and_stop(cause);
         cx.send(&ProcessId { serial, ..cx.me() }.into(), STOP.write(&()));
         self.set_server_timer(serial, cx.now() + self.kind.options.grace);
     }
