@@ -426,7 +426,9 @@ impl Engine {
 /// Removes closed connections: no event will report that their queues have drained.
 pub(super) fn forget_closed(cx: &Context<'_>, congested: &mut Vec<(ConnectionId, Room)>) {
     let is_open = |(connection, _): &(ConnectionId, Room)| {
-        cx.routes.peers().any(|peer| peer.connections().any(|other| other == *connection))
+        // A session on demand may enter the overlay while it is congested.
+        let mut sessions = cx.routes.peers().chain(cx.routes.on_demand());
+        sessions.any(|peer| peer.connections().any(|other| other == *connection))
     };
     if !congested.is_empty() {
         congested.retain(is_open);

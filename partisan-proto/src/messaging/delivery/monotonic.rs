@@ -41,6 +41,7 @@ impl Deliveries {
         let put = outgoing.newest.put(lane, destination, payload, room);
         self.places += outgoing.newest.len() - before;
         let (place, superseded) = put.ok_or(CommandError::TooManyPlaces { limit })?;
+        outgoing.newest_at = cx.now;
         self.counters.superseded += u64::from(superseded);
         want_session(cx, to);
         self.flush_newest(cx, transport, to, &[place], &mut OrderedSet::new());
@@ -105,11 +106,14 @@ impl Deliveries {
         self.acknowledge_soon(cx, from.node);
     }
 
-    /// Drops the messages for a node that has left or was removed.
+    /// Drops the messages for a node that has left, was removed, or has been unreachable for too long.
     pub(super) fn forget_newest(&mut self, cx: &Context<'_>, to: NodeId) {
         if let Err(CommandError::UnknownNode(_)) = cx.routes.reachable(to)
             && let Some(outgoing) = self.outgoing.get_mut(&to)
-            && (outgoing.unreachable.is_some() || !cx.routes.awaits_session(to))
+            && match outgoing.unreachable {
+                Some(_) => outgoing.newest_at + cx.config.delivery.expire_after <= cx.now,
+                None => !cx.routes.awaits_session(to),
+            }
         {
             let forgotten = outgoing.newest.forget();
             self.places -= forgotten;

@@ -90,6 +90,8 @@ pub(super) struct Outgoing {
     /// Whether all messages got new numbers in this session.
     renumbered: bool,
     pub(super) newest: Newest,
+    /// When the last of those was accepted.
+    pub(super) newest_at: Instant,
 }
 
 impl Outgoing {

@@ -247,9 +247,10 @@ impl Deliveries {
         let kept = kept.filter(|_| cx.routes.session(to).is_none());
         let look = kept.map(|outgoing| {
             // Each attempt to open a session on demand comes here, and must not put that check off.
-            let planned =
-                cx.timers.due(Timer::Retransmit(to)).filter(|_| outgoing.unreachable.is_some());
-            planned.unwrap_or(cx.now + config.expire_after)
+            let age =
+                outgoing.unreachable.map_or(0, |_| cx.now.since(outgoing.newest_at).as_nanos());
+            let elapsed = age.checked_rem(config.expire_after.as_nanos()).unwrap_or(0);
+            cx.now + config.expire_after.saturating_sub(Duration::from_nanos(elapsed as u64))
         });
         let due = outgoing.and_then(|outgoing| outgoing.due(config));
         match due.into_iter().chain(look).min() {

@@ -32,6 +32,8 @@ struct Asked {
     at: Instant,
     timeout: Option<Duration>,
     step: u64,
+    /// Whether it may wait for a session on demand before it is sent.
+    may_wait: bool,
 }
 
 impl Outcomes {
@@ -52,7 +54,12 @@ impl Outcomes {
                 if !known.lives(local(world, step.node, owner)) {
                     return;
                 }
+                let may_wait = world.hosts()[step.node].node().is_some_and(|node| {
+                    node.config().on_demand.enabled
+                        && !node.routes().peer(server.node()).is_some_and(|it| it.is_full())
+                });
                 let asked = Asked {
+                    may_wait,
                     server: server.clone(),
                     payload: payload.clone(),
                     at: step.now,
@@ -95,9 +102,7 @@ impl Outcomes {
                 remote && known.broke_since(step.node, server.node(), asked.step)
             }
             (Err(CallError::NotSent(_)), _) => {
-                // A call may wait for a session on demand before it is sent.
-                let may_wait = world.hosts()[step.node].rest.config.on_demand.enabled;
-                remote && (may_wait || asked.step == known.step())
+                remote && (asked.may_wait || asked.step == known.step())
             }
             (Err(CallError::CallingItself), Server::Process(target)) => match target {
                 Target::Process(process) => *process == local(world, step.node, request.owner),

@@ -76,17 +76,19 @@ impl ExitOrder {
     fn signaled(
         &mut self,
         world: &World,
-        from: usize,
+        cause: &Step<'_>,
         connection: ConnectionId,
         message: &ProcessMessage,
     ) {
+        let from = cause.node;
         let Some(to) = peer_of(world, from, connection) else { return };
         if !self.series.is_new((from, to), connection, message) {
             return;
         }
         let step = self.truth.known().step();
         // A signal may have waited for a session on demand, while its sender has sent further messages.
-        let may_have_waited = world.hosts()[from].rest.config.on_demand.enabled;
+        let may_have_waited = world.hosts()[from].rest.config.on_demand.enabled
+            && !matches!(cause.told, Some(Event::Process { .. }));
         let (noted, left) = (&self.noted, &self.left);
         let sender = |by: &ProcessAt| {
             let by = ProcessId { node: id(world, from), birth: by.birth, serial: by.serial };
@@ -187,7 +189,7 @@ impl Checker for ExitOrder {
                 | Action::Send {
                     connection,
                     frame: Frame::Control(ControlMessage::Process(message)),
-                } => self.signaled(world, step.node, *connection, message),
+                } => self.signaled(world, step, *connection, message),
                 Action::Send { connection, frame: Frame::App { payload, .. } } => {
                     if let Some(Said::Note(note)) = Said::read(payload)
                         && note.road.channel == ChannelId::DEFAULT.0
