@@ -296,6 +296,7 @@ impl Endpoint {
             self.discoveries.wake_at(),
             self.senders.wake_at,
             self.group_sends.wake_at(),
+            self.requests.wake_at(),
         ];
         let patience = self.blocked.iter().map(|id| self.connections.get(id)?.patient_until);
         timers.into_iter().chain(patience).flatten().min()

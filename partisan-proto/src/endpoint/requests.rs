@@ -47,6 +47,11 @@ struct OpenRequest {
 }
 
 impl Requests {
+    /// The first deadline of a held call.
+    pub(super) fn wake_at(&self) -> Option<Instant> {
+        self.held.iter().filter_map(|open| open.keyed.as_ref()?.1.held_until()).min()
+    }
+
     /// Ignores the answer to a request.
     pub(super) fn forget(&mut self, ticket: Ticket) {
         self.open.retain(|_, open| open.ticket != ticket);
@@ -290,12 +295,12 @@ impl Endpoint {
         }
     }
 
-    fn resume_held(&mut self) {
+    pub(super) fn resume_held(&mut self) {
         for OpenRequest { ticket, request, keyed } in mem::take(&mut self.requests.held) {
             if let Some((router, mut attempt)) = keyed
                 && let Some(calls) = self.requests.keyed.get_mut(&router)
             {
-                if calls.can_resume(&attempt) {
+                if calls.can_resume(self.now, &attempt) {
                     attempt = calls.resume(self.now, attempt);
                 }
                 self.call_key(ticket, request, router, attempt);

@@ -126,6 +126,7 @@ impl Endpoint {
         self.has_made_room = false;
         // These are the application's, and so take turns with the actors at a lane that has room again.
         self.continue_sends();
+        self.resume_held();
         self.continue_actors();
         self.feedback.extend(self.store.confirmations());
         self.end_dropped();

@@ -303,14 +303,14 @@ fn a_peer_cannot_claim_another_name_than_that_of_its_link() {
     let hello = hello();
     let mut overlay = alone(1);
     overlay.on_message(Instant::ZERO, &name(2), &hello).unwrap();
-    let reset = [&[1], &hello[1..5], &[0]].concat();
+    let reset = [&[1], &hello[1..5], &[0; 4]].concat();
     assert_eq!(outputs(&mut overlay), [Output::Send(name(2), reset)]);
 }
 
 #[test]
 fn messages_keep_their_format_and_damaged_ones_are_errors() {
     let hello = hello();
-    assert_eq!(hex(&hello[..19]), "003c0a0569000000006900504152544953414e");
+    assert_eq!(hex(&hello[..22]), "003c0a0569000000000000006900504152544953414e");
     let mut overlay = alone(1);
     let damaged = [&hello[..5], &hello[..20], &[&hello[..], &[0]].concat(), b"GET / HTTP/1.1"];
     for message in damaged {

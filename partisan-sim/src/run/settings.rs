@@ -114,7 +114,8 @@ impl FromStr for SettingsFile {
 /// Names the line of an error without quoting it, because it may hold a secret.
 fn explain(text: &str, error: &toml::de::Error) -> SettingsError {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    let is_secret = before.rsplit('\n').next().is_some_and(|line| line.contains("secret"));
+    let is_secret = before.rsplit('\n').next().is_some_and(|line| line.contains("secret"))
+        && !error.message().starts_with("unknown field");
     let cause = if is_secret { "write a secret as text in quotes" } else { error.message() };
     SettingsError(format!("line {}: {cause}", before.matches('\n').count() + 1))
 }

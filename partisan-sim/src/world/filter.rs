@@ -182,7 +182,8 @@ impl FromStr for Filter {
         for term in terms.split_whitespace() {
             let error = |advice| FilterError { term: term.into(), advice };
             let time = |text| {
-                parse_time(text).ok_or_else(|| error("write a number and a unit, as in 1.5s"))
+                parse_time(text)
+                    .ok_or_else(|| error("write seconds, as in 1.5s, or a whole number and a unit"))
             };
             match term.split_once('=') {
                 Some(("node", names)) => filter.nodes.extend(names.split(',').map(str::to_owned)),

@@ -132,9 +132,10 @@ impl DirectCalls {
         Verdict::Answer(Ok(write_outcome(outcome)))
     }
 
-    /// Whether the calls that a held one must not overtake have all returned.
-    pub(crate) fn can_resume(&self, held: &Attempt) -> bool {
-        !self.keys.get(&held.call.key).is_some_and(|open| open.is_returning)
+    /// Whether the calls that a held one must not overtake have all returned, or it has no time left to run.
+    pub(crate) fn can_resume(&self, now: Instant, held: &Attempt) -> bool {
+        held.held_until().is_some_and(|deadline| deadline <= now)
+            || !self.keys.get(&held.call.key).is_some_and(|open| open.is_returning)
     }
 
     /// Passes a held call to the router, with the time that it has left.
@@ -173,6 +174,12 @@ impl DirectCalls {
 }
 
 impl Attempt {
+    /// The deadline of a held call.
+    pub(crate) fn held_until(&self) -> Option<Instant> {
+        let Path::Held { since } = self.path else { return None };
+        Some(since + self.call.timeout)
+    }
+
     /// Returns the process to call, the request and the timeout. `None` if the call is held.
     pub(crate) fn write(&self, router: ProcessId) -> Option<(ProcessId, Bytes, Duration)> {
         let KeyedCall { timeout, call: payload, .. } = &self.call;
