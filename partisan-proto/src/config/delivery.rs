@@ -55,8 +55,8 @@ pub struct DeliveryConfig {
     /// The greatest number of destinations and keys with unacknowledged messages on monotonic
     /// channels, 1 to 1,048,576. The node refuses messages for further ones. The same limit applies
     /// to the destinations and keys that the node remembers of each sender. A message to a node
-    /// that left or was removed is dropped after [`expire_after`](Self::expire_after). Default
-    /// 4,096.
+    /// that left, was removed, or that no session on demand reaches, is dropped after
+    /// [`expire_after`](Self::expire_after). Default 4,096.
     pub max_places: usize,
     /// The greatest number of senders that the node remembers to detect duplicates, 1 to 1,048,576.
     /// It forgets the sender that has been silent for the longest time, and connected senders last.

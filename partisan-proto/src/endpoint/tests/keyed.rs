@@ -3,7 +3,7 @@
 use super::*;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, Never};
 use crate::services::client::Keyed;
-use crate::services::keyed::KeyedOptions;
+use crate::services::keyed::{KeyedError, KeyedOptions};
 use crate::services::leases::LeaseOptions;
 
 const IDLE: Duration = Duration::from_secs(10);
@@ -102,4 +102,24 @@ fn a_direct_call_fails_like_a_routed_one_when_its_endpoint_stops() {
     net.run_for(4 * SECOND);
     let [direct, routed] = requests.map(|request| net[0].take_outcome(&request).unwrap());
     assert!(direct.is_err() && direct == routed, "{direct:?} {routed:?}");
+}
+
+#[test]
+fn a_call_that_waits_for_earlier_ones_to_return_ends_at_its_own_timeout() {
+    let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
+    call_thrice(&mut net, counters);
+    net.run_for(2 * IDLE);
+    let now = net.now();
+    // The first call returns from the stopped server. The bytes of the second are never written.
+    let _first = net[0].request(now, counters.call("a", &0));
+    net.step();
+    let _second = net[0].request(now, counters.call("a", &0));
+    while net[0].poll_io(now).is_some() {}
+    (0..2).for_each(|_| _ = net.step());
+
+    let held = net[0].request(now, counters.call_with("a", &0, SECOND / 10));
+    assert!(net[0].requests.wake_at().is_some());
+    while net[0].poll_io(now + SECOND / 10).is_some() {}
+    while net[0].poll_io(now + SECOND / 5).is_some() {}
+    assert_eq!(net[0].take_outcome(&held), Some(Err(KeyedError::NotRunning.into())));
 }

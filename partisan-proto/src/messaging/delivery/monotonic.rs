@@ -91,8 +91,8 @@ impl Deliveries {
         let is_awaited =
             !is_missing_for_good(&header.destination) && !cx.has_receiver(&header.destination);
         let Some(incoming) = self.incoming_of(cx, from) else { return };
-        // These messages never expire, so their sender is made to repeat them only while a node
-        // that has just started may still register the name.
+        // These messages do not expire within a session, so their sender is made to repeat them only while
+        // a node that has just started may still register the name.
         if is_awaited && incoming.began_since(cx.now, cx.config.delivery.expire_after) {
             return self.counters.refused += 1;
         }

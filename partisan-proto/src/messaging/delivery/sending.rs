@@ -241,8 +241,8 @@ impl Deliveries {
     pub(super) fn set_timer(&self, cx: &mut Context<'_>, to: NodeId) {
         let config = &cx.config.delivery;
         let outgoing = self.outgoing.get(&to);
-        // Messages of monotonic channels do not expire. They wait for a disconnected node as long
-        // as it is known, and this is checked from time to time.
+        // Monotonic messages wait for a disconnected node as long as it is known, which is checked from time
+        // to time. If no session on demand opens, they are dropped `expire_after` after the last was accepted.
         let kept = outgoing.filter(|outgoing| outgoing.newest.len() > 0);
         let kept = kept.filter(|_| cx.routes.session(to).is_none());
         let look = kept.map(|outgoing| {
@@ -250,7 +250,10 @@ impl Deliveries {
             let age =
                 outgoing.unreachable.map_or(0, |_| cx.now.since(outgoing.newest_at).as_nanos());
             let elapsed = age.checked_rem(config.expire_after.as_nanos()).unwrap_or(0);
-            cx.now + config.expire_after.saturating_sub(Duration::from_nanos(elapsed as u64))
+            let next =
+                cx.now + config.expire_after.saturating_sub(Duration::from_nanos(elapsed as u64));
+            let planned = outgoing.unreachable.and_then(|_| cx.timers.due(Timer::Retransmit(to)));
+            planned.map_or(next, |planned| planned.min(next))
         });
         let due = outgoing.and_then(|outgoing| outgoing.due(config));
         match due.into_iter().chain(look).min() {
