@@ -59,17 +59,17 @@ fn a_monotonic_value_for_a_dead_node_is_dropped_and_its_dials_end() {
     let mut world = row(0, vec![config; 3]);
     world.crash(2);
     let waiting = |world: &World| world.hosts()[0].node().unwrap().deliveries().0;
-    for value in ["old", "new"] {
-        let is_accepted = |world: &mut World| {
-            world.run_for(Duration::from_millis(10));
-            let ticket = world.send(0, 2, ChannelId::DEFAULT, None, value);
-            world.reply(0, ticket).unwrap().is_ok()
-        };
-        // After a failed attempt, senders fail at once for a few seconds.
-        assert!((0..1_000).any(|_| is_accepted(&mut world)));
-        world.run_for(expire_after * 3 / 4);
-        assert_eq!(waiting(&world), 1, "the {value} value has its own time");
-    }
+    let is_accepted = |world: &mut World| {
+        world.run_for(expire_after / 6_000);
+        let ticket = world.send(0, 2, ChannelId::DEFAULT, None, "value");
+        world.reply(0, ticket).unwrap().is_ok()
+    };
+    assert!(is_accepted(&mut world));
+    world.run_for(expire_after / 2);
+    // After a failure, a value is accepted only during the next attempt to open a session.
+    assert!((0..2_900).any(|_| is_accepted(&mut world)));
+    world.run_for(expire_after * 3 / 4);
+    assert_eq!(waiting(&world), 1, "the time counts from the last value");
     world.run_for(expire_after / 2);
     assert_eq!(waiting(&world), 0);
 }
