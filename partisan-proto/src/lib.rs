@@ -77,8 +77,6 @@ pub use interface::{
     Action, Answer, Broadcast, Command, Contact, Event, Notification, Outbox, Send, SendReliable,
     Signal,
 };
-#[doc(hidden)]
-pub use node::readiness;
 pub use node::{Node, NodeOptions};
 #[cfg(feature = "cbor")]
 #[doc(inline)]

@@ -6,6 +6,9 @@
 #[deprecated(note = "it is called `NodeOptions`")]
 #[doc(hidden)]
 pub use crate::node::NodeOptions as Birth;
+#[deprecated(note = "it is in `driver`")]
+#[doc(hidden)]
+pub use crate::node::readiness;
 #[deprecated(note = "it is in the module of its subject")]
 #[doc(hidden)]
 pub use crate::{

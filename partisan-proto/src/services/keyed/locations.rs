@@ -116,7 +116,6 @@ impl Locations {
 
     /// Returns the process to call for a key, and the driver's handle of it. `create` makes the handle, once
     /// for each location. Without a location, the call goes to the router.
-    #[doc(hidden)]
     #[inline]
     pub fn handle<H: Any + Send + Sync>(
         &mut self,
@@ -131,7 +130,6 @@ impl Locations {
     /// Whether the server of a key understands [`nested_request`](super::nested_request). If so, mark each direct
     /// call from a keyed server's handler with it. An unmarked call could wait for the concurrency slot that its
     /// own caller occupies.
-    #[doc(hidden)]
     #[must_use]
     pub fn takes_nested(&self, key: &str) -> bool {
         self.servers.get(key).is_some_and(|location| location.takes_nested)
@@ -142,7 +140,6 @@ impl Locations {
     ///
     /// # Errors
     /// The outcome for the caller, if the request must not be repeated.
-    #[doc(hidden)]
     pub fn on_failure(
         &mut self,
         key: &str,
