@@ -1,7 +1,7 @@
 //! The automatic concurrency limit of one method, which needs evidence that it would help.
 //!
 //! Latency alone cannot tell jobs that queue from jobs that are slow, or broken. So there is no limit
-//! until nothing succeeds any more, and a limit has nothing left to harm:
+//! until calls fail anyway, and a limit has little left to harm:
 //!
 //! - **Harm:** jobs end after their callers have gone, and none ends in time.
 //! - **Sharing:** no job that began later has *overtaken* them, as it could not in a shared queue. A
@@ -10,6 +10,9 @@
 //! - **Queueing:** late jobs end in the order in which they began, while behind a service that is just
 //!   slow they end in any order. Also, successes have risen gradually from quick to almost late, or the
 //!   latency of the late jobs drifts, as after a stall. In an outage they all hang equally long.
+//!
+//! A queue stops growing once each key has a job in it, and calls that find their key idle then still
+//! succeed. [`BusyKeys`] is the evidence for that case.
 //!
 //! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
 //! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
@@ -41,6 +44,7 @@ pub(super) struct AutomaticLimit {
     /// The least latency of such a success since the last one that took twice as long as the one before it.
     min_latency: Option<Duration>,
     misses: Option<Misses>,
+    busy_keys: Option<BusyKeys>,
     limit: Option<Limit>,
 }
 
@@ -61,6 +65,17 @@ struct Misses {
     max_declared: Duration,
 }
 
+/// Jobs that were late only because they had waited for their keys, and the successes among them.
+/// They set the limit if a third are late for a whole timeout.
+#[derive(Clone, Copy, Debug)]
+struct BusyKeys {
+    since: Instant,
+    /// The least time within which the caller of a late job had gone.
+    timeout: Duration,
+    late: usize,
+    in_time: usize,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Limit {
     jobs: usize,
@@ -74,6 +89,17 @@ struct Limit {
     is_confirmed: bool,
     /// An old job that the first success has overtaken, and when that lifts the limit unless it has ended.
     hanging: Option<(u64, Instant)>,
+}
+
+impl BusyKeys {
+    /// Counts a success. Returns `None` if that refutes the evidence: latency has not risen gradually from
+    /// `min_latency`, this caller was more patient than the others, or too few jobs are late.
+    fn with_success(self, job: &Job, latency: Duration, min_latency: Duration) -> Option<Self> {
+        let has_risen = min_latency < self.timeout / 6 && latency > self.timeout / 3;
+        let is_more_patient = job.waited + latency > self.timeout + self.timeout / 16;
+        let is_evidence = has_risen && !is_more_patient && self.in_time < 2 * self.late;
+        is_evidence.then_some(Self { in_time: self.in_time + 1, ..self })
+    }
 }
 
 impl AutomaticLimit {
@@ -114,6 +140,7 @@ impl AutomaticLimit {
             Outcome::InTime => self.on_success(now, job),
             Outcome::Late { timeout } if is_counted && (latency >= timeout || !was_delayed) => {
                 self.on_miss(now, job, timeout);
+                self.on_miss_at_busy_key(now, job, timeout);
             }
             Outcome::Late { .. } => {}
             Outcome::Unknown => return,
@@ -168,6 +195,8 @@ impl AutomaticLimit {
             self.successes.rotate_left(1);
             self.successes[MIN_MISSES - 1] = latency;
         }
+        let evidence = self.busy_keys.zip(self.min_latency);
+        self.busy_keys = evidence.and_then(|(busy, min)| busy.with_success(job, latency, min));
         // The connections of one pool finish slightly out of order, so overtaking needs a margin.
         let margin = latency / 4;
         let before = self.counted.len();
@@ -224,16 +253,33 @@ impl AutomaticLimit {
         misses.latency = latency;
         let min_outage = if may_be_sick { MIN_OUTAGE.max(timeout / 4) } else { MIN_OUTAGE };
         if misses.count >= MIN_MISSES && now.since(misses.counted_since) >= min_outage {
-            let jobs = self.limit.map_or(job.concurrency, |limit| limit.jobs);
-            let timeout = self.limit.map_or(timeout, |limit| limit.timeout.min(timeout));
-            self.limit = Some(Limit {
-                jobs,
-                timeout,
-                cut_at: now,
-                needed_at: now,
-                is_confirmed: false,
-                hanging: None,
-            });
+            self.set_limit(now, job, timeout);
         }
+    }
+
+    fn on_miss_at_busy_key(&mut self, now: Instant, job: &Job, declared: Duration) {
+        let latency = now.since(job.began);
+        let timeout = self.busy_keys.map_or(declared, |busy| busy.timeout.min(declared));
+        let timeout = timeout.min(job.waited + latency);
+        let new = BusyKeys { since: now, timeout, late: 0, in_time: 0 };
+        let busy = self.busy_keys.get_or_insert(new);
+        busy.timeout = timeout;
+        busy.late += usize::from(latency < timeout);
+        let has_lasted = now.since(busy.since) >= timeout.max(MIN_OUTAGE);
+        // Only a success checks that latency has risen.
+        if busy.late >= MIN_MISSES && busy.in_time > 0 && has_lasted {
+            self.set_limit(now, job, timeout);
+        }
+    }
+
+    fn set_limit(&mut self, now: Instant, job: &Job, timeout: Duration) {
+        self.limit = Some(Limit {
+            jobs: self.limit.map_or(job.concurrency, |limit| limit.jobs),
+            timeout: self.limit.map_or(timeout, |limit| limit.timeout.min(timeout)),
+            cut_at: now,
+            needed_at: now,
+            is_confirmed: false,
+            hanging: None,
+        });
     }
 }

@@ -323,6 +323,44 @@ fn the_automatic_limit_follows_a_database_that_gets_slower() {
     assert!(mean(&succeeded[50..]) >= 20, "{succeeded:?}");
 }
 
+/// Whether 200 jobs a second set the automatic limit within 20 s. `job` gets the millisecond at which one
+/// begins, and returns for how long it has waited for its key, its latency, and when its caller cancels.
+fn is_limit_set_by(job: impl Fn(u64) -> [u64; 3]) -> bool {
+    let mut pool = pool(None, true);
+    let mut ends = BTreeSet::new();
+    (0..20_000).step_by(5).any(|millis| {
+        let now = Instant::ZERO + TIMEOUT + ms(millis);
+        let [waited, latency, cancel_after] = job(millis);
+        let since = Instant::ZERO + (TIMEOUT + ms(millis) - ms(waited));
+        let place = Place { priority: Priority::Normal, since, id: millis };
+        pool.begin(now, STARTS, place, false);
+        ends.insert((now + ms(latency), place, waited + latency >= cancel_after));
+        while let Some(&(end, place, is_late)) = ends.first().filter(|(end, ..)| *end <= now) {
+            ends.pop_first();
+            let outcome =
+                if is_late { Outcome::Late { timeout: TIMEOUT } } else { Outcome::InTime };
+            pool.end(STARTS, place, Some((end, outcome)));
+        }
+        pool.has_automatic_limit()
+    })
+}
+
+#[test]
+fn successes_hide_no_queue_in_front_of_busy_keys() {
+    let rising = |millis: u64| (20 + millis).min(1_900);
+    let wait = |millis, max| mix(millis) % max;
+    assert!(is_limit_set_by(|at| [wait(at, 400), rising(at), 2_000]));
+
+    // Few jobs are late.
+    assert!(!is_limit_set_by(|at| [wait(at, 115), rising(at), 2_000]));
+    // The service has always been this slow.
+    assert!(!is_limit_set_by(|at| [wait(at, 400), 1_900, 2_000]));
+    // Other callers are more patient.
+    assert!(!is_limit_set_by(|at| [wait(at, 400), rising(at), 2_000 + at % 2 * 3_000]));
+    // The jobs are late without having waited for their keys.
+    assert!(!is_limit_set_by(|at| [0, rising(at) + wait(at, 200), 2_000]));
+}
+
 #[test]
 fn jobs_that_are_slow_or_sick_are_not_limited_while_any_succeed() {
     let workloads: [fn(u64, u64) -> u64; 8] = [

@@ -81,6 +81,22 @@ fn the_automatic_limit_stays_in_front_of_a_large_pool_with_uneven_queries() {
     }
 }
 
+/// The queue stops growing below the time that callers wait, because each key has one query in it.
+#[test]
+#[ignore = "long tier"]
+fn the_automatic_limit_begins_although_calls_to_idle_keys_succeed() {
+    for keys in [375, 500] {
+        run(&Shape::new(keys, Store::pooled(5, ms(20))), async |service| {
+            deposit(service).await?;
+            let callers = Callers { cancel_after: 2 * SECOND, ..CALLERS };
+            let query = |random| (random % keys, Request::Query(random));
+            let goodput =
+                callers.offer(service, 750, query, pass(45 * SECOND)).await.goodput(30..45);
+            demand(goodput >= 0.7 * 250.0, format!("{keys} keys: {goodput} of 250 a second"))
+        });
+    }
+}
+
 #[test]
 #[ignore = "long tier"]
 fn chains_of_keys_survive_a_load_spike_and_recover() {
