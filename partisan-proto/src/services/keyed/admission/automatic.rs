@@ -93,11 +93,11 @@ struct Limit {
 
 impl BusyKeys {
     /// Counts a success. Returns `None` if that refutes the evidence: latency has not risen gradually from
-    /// `min_latency`, this caller was more patient than the others, or too few jobs are late.
+    /// `min_latency` to half the timeout, this caller has a longer timeout, or too few jobs are late.
     fn with_success(self, job: &Job, latency: Duration, min_latency: Duration) -> Option<Self> {
-        let has_risen = min_latency < self.timeout / 6 && latency > self.timeout / 3;
-        let is_more_patient = job.waited + latency > self.timeout + self.timeout / 16;
-        let is_evidence = has_risen && !is_more_patient && self.in_time < 2 * self.late;
+        let has_risen = min_latency < self.timeout / 6 && latency > self.timeout / 2;
+        let has_longer_timeout = job.waited + latency > self.timeout + self.timeout / 16;
+        let is_evidence = has_risen && !has_longer_timeout && self.in_time < 2 * self.late;
         is_evidence.then_some(Self { in_time: self.in_time + 1, ..self })
     }
 }
@@ -175,6 +175,9 @@ impl AutomaticLimit {
         }
         let has_outage_ended = limit.hanging.is_some_and(|(_, until)| until <= now);
         if has_outage_ended || now.since(limit.needed_at) > limit.timeout.saturating_mul(2) {
+            // A service that has only become slower must not get the same limit again and again.
+            self.min_latency = self.min_latency.filter(|_| limit.is_confirmed);
+            self.busy_keys = None;
             self.limit = None;
         }
     }
@@ -267,7 +270,7 @@ impl AutomaticLimit {
         busy.late += usize::from(latency < timeout);
         let has_lasted = now.since(busy.since) >= timeout.max(MIN_OUTAGE);
         // Only a success checks that latency has risen.
-        if busy.late >= MIN_MISSES && busy.in_time > 0 && has_lasted {
+        if busy.late >= MIN_MISSES && busy.in_time > 0 && has_lasted && self.limit.is_none() {
             self.set_limit(now, job, timeout);
         }
     }

@@ -323,12 +323,13 @@ fn the_automatic_limit_follows_a_database_that_gets_slower() {
     assert!(mean(&succeeded[50..]) >= 20, "{succeeded:?}");
 }
 
-/// Whether 200 jobs a second set the automatic limit within 20 s. `job` gets the millisecond at which one
+/// How often 200 jobs a second set the automatic limit in a minute. `job` gets the millisecond at which one
 /// begins, and returns for how long it has waited for its key, its latency, and when its caller cancels.
-fn is_limit_set_by(job: impl Fn(u64) -> [u64; 3]) -> bool {
+fn count_limits(job: impl Fn(u64) -> [u64; 3]) -> usize {
     let mut pool = pool(None, true);
     let mut ends = BTreeSet::new();
-    (0..20_000).step_by(5).any(|millis| {
+    let begins_limit = |&millis: &u64| {
+        let had_limit = pool.has_automatic_limit();
         let now = Instant::ZERO + TIMEOUT + ms(millis);
         let [waited, latency, cancel_after] = job(millis);
         let since = Instant::ZERO + (TIMEOUT + ms(millis) - ms(waited));
@@ -341,24 +342,29 @@ fn is_limit_set_by(job: impl Fn(u64) -> [u64; 3]) -> bool {
                 if is_late { Outcome::Late { timeout: TIMEOUT } } else { Outcome::InTime };
             pool.end(STARTS, place, Some((end, outcome)));
         }
-        pool.has_automatic_limit()
-    })
+        pool.poll(now);
+        pool.has_automatic_limit() && !had_limit
+    };
+    (0..60_000).step_by(5).filter(begins_limit).count()
 }
 
 #[test]
 fn successes_hide_no_queue_in_front_of_busy_keys() {
     let rising = |millis: u64| (20 + millis).min(1_900);
     let wait = |millis, max| mix(millis) % max;
-    assert!(is_limit_set_by(|at| [wait(at, 400), rising(at), 2_000]));
+    // The jobs ignore the limit here, so it does not help, and must not return.
+    assert_eq!(count_limits(|at| [wait(at, 400), rising(at), 2_000]), 1);
 
     // Few jobs are late.
-    assert!(!is_limit_set_by(|at| [wait(at, 115), rising(at), 2_000]));
+    assert_eq!(count_limits(|at| [wait(at, 115), rising(at), 2_000]), 0);
     // The service has always been this slow.
-    assert!(!is_limit_set_by(|at| [wait(at, 400), 1_900, 2_000]));
-    // Other callers are more patient.
-    assert!(!is_limit_set_by(|at| [wait(at, 400), rising(at), 2_000 + at % 2 * 3_000]));
+    assert_eq!(count_limits(|at| [wait(at, 400), 1_900, 2_000]), 0);
+    // Other callers have a longer timeout.
+    assert_eq!(count_limits(|at| [wait(at, 400), rising(at), 2_000 + at % 2 * 3_000]), 0);
+    // Some calls take less than half their timeout.
+    assert_eq!(count_limits(|at| [wait(at, 2_000), rising(at).min(900), 2_000]), 0);
     // The jobs are late without having waited for their keys.
-    assert!(!is_limit_set_by(|at| [0, rising(at) + wait(at, 200), 2_000]));
+    assert_eq!(count_limits(|at| [0, rising(at) + wait(at, 200), 2_000]), 0);
 }
 
 #[test]
