@@ -13,46 +13,29 @@ use serde::de::{
 
 use super::depth::{Depth, TOO_DEEP};
 
-/// The name of the newtype struct around a type of `self_describing!`.
-pub(super) const DECLARED: &str = "partisan::SelfDescribing";
-
 /// Wraps a deserializer, and in turn each visitor, access and seed that can reach a nested value.
 pub(crate) struct Limited<T> {
     inner: T,
     depth: Depth,
-    format: Format,
-}
-
-/// What the reader changes about a format, besides the bound.
-#[derive(Clone, Copy, PartialEq, Eq)]
-#[cfg_attr(not(feature = "cbor"), allow(dead_code))]
-pub(crate) enum Format {
-    /// Nothing.
-    Unchanged,
-    /// CBOR. As in JSON, null is also `()`, and a flattened map can have keys that are no texts.
-    /// serde needs both for `tag`, `untagged` and `flatten`.
-    Cbor,
-    /// The same, and types that have a compact and a human-readable form read the latter.
-    ReadableCbor,
 }
 
 impl<T> Limited<T> {
     #[inline]
-    pub(crate) fn new(inner: T, format: Format) -> Self {
-        Self { inner, depth: Depth::default(), format }
+    pub(crate) fn new(inner: T) -> Self {
+        Self { inner, depth: Depth::default() }
     }
 
     /// Wraps something else at the same level.
     #[inline]
     fn beside<U>(&self, inner: U) -> Limited<U> {
-        Limited { inner, depth: self.depth, format: self.format }
+        Limited { inner, depth: self.depth }
     }
 
     /// Wraps something else one level further down.
     #[inline]
     fn below<U, E: Error>(&self, inner: U) -> Result<Limited<U>, E> {
         match self.depth.descend() {
-            Some(depth) => Ok(Limited { inner, depth, format: self.format }),
+            Some(depth) => Ok(Limited { inner, depth }),
             None => Err(E::custom(TOO_DEEP)),
         }
     }
@@ -76,7 +59,7 @@ macro_rules! containers {
             $($name: $type,)*
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
-            let visitor = self.beside(Visit::<V, false>(visitor));
+            let visitor = self.beside(Visit(visitor));
             self.inner.$method($($name,)* visitor)
         })*
     };
@@ -90,53 +73,30 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<D> {
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
         deserialize_str deserialize_string deserialize_bytes deserialize_byte_buf
-        deserialize_unit deserialize_ignored_any
+        deserialize_unit deserialize_identifier deserialize_ignored_any
     }
 
     containers! {
+        deserialize_any()
         deserialize_option()
         deserialize_seq()
         deserialize_map()
         deserialize_tuple(len: usize)
         deserialize_unit_struct(name: &'static str)
+        deserialize_newtype_struct(name: &'static str)
         deserialize_tuple_struct(name: &'static str, len: usize)
         deserialize_struct(name: &'static str, fields: &'static [&'static str])
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
     }
 
     #[inline]
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, D::Error> {
-        if self.format != Format::Unchanged && name == DECLARED {
-            return visitor.visit_some(self);
-        }
-        let visitor = self.beside(Visit::<V, false>(visitor));
-        self.inner.deserialize_newtype_struct(name, visitor)
-    }
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        let visitor = self.beside(Visit::<V, true>(visitor));
-        self.inner.deserialize_any(visitor)
-    }
-
-    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        match self.format {
-            Format::Unchanged => self.inner.deserialize_identifier(visitor),
-            Format::Cbor | Format::ReadableCbor => self.inner.deserialize_any(visitor),
-        }
-    }
-
-    #[inline]
     fn is_human_readable(&self) -> bool {
-        self.format == Format::ReadableCbor || self.inner.is_human_readable()
+        self.inner.is_human_readable()
     }
 }
 
-/// A visitor. With `ANY`, it asked the data for its type.
-struct Visit<V, const ANY: bool>(V);
+/// Tells a visitor from the other things that [`Limited`] wraps.
+struct Visit<V>(V);
 
 macro_rules! visits {
     ($($method:ident: $type:ty),* $(,)?) => {
@@ -147,7 +107,7 @@ macro_rules! visits {
     };
 }
 
-impl<'de, V: Visitor<'de>, const ANY: bool> Visitor<'de> for Limited<Visit<V, ANY>> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for Limited<Visit<V>> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -169,9 +129,6 @@ impl<'de, V: Visitor<'de>, const ANY: bool> Visitor<'de> for Limited<Visit<V, AN
 
     #[inline]
     fn visit_none<E: Error>(self) -> Result<V::Value, E> {
-        if ANY && self.format != Format::Unchanged {
-            return self.inner.0.visit_unit();
-        }
         self.inner.0.visit_none()
     }
 
@@ -267,9 +224,9 @@ impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Limited<A> {
         self,
         seed: S,
     ) -> Result<(S::Value, Self::Variant), A::Error> {
-        let Self { inner, depth, format } = self;
+        let Self { inner, depth } = self;
         let (name, inner) = inner.variant_seed(seed)?;
-        Ok((name, Limited { inner, depth, format }))
+        Ok((name, Limited { inner, depth }))
     }
 }
 

@@ -47,12 +47,12 @@ pub use process::{MonitorId, ProcessId, ReplyTo, RequestId, Serial, Target, Time
 pub use random::{Nonces, Random, Seed};
 pub use reference::{ParseReferenceError, Reference, ReferenceError};
 #[cfg(feature = "cbor")]
-pub(crate) use self_describing::Mismatch;
-#[cfg(feature = "cbor")]
-pub use self_describing::{SelfDescribing, SelfDescribingError};
+pub(crate) use self_describing::Explanation;
 #[cfg(feature = "cbor")]
 #[doc(hidden)]
-pub use self_describing::{read_declared, read_or_explain, write_declared};
+pub use self_describing::{Binary, read_declared, read_or_explain, write_declared};
+#[cfg(feature = "cbor")]
+pub use self_describing::{SelfDescribing, SelfDescribingError};
 pub(crate) use serialized::append_flat;
 pub use serialized::{NotWritten, append, write_behind, write_stored, write_whole};
 pub use spec::{

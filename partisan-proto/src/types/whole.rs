@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::limited::{Format, Limited};
+use super::limited::Limited;
 
 /// Decodes a value in the postcard format that takes all of the bytes.
 ///
@@ -14,7 +14,7 @@ use super::limited::{Format, Limited};
 /// or one that would take more than 1 MiB of stack, is [`postcard::Error::SerdeDeCustom`].
 pub fn read_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     let mut from = postcard::Deserializer::from_bytes(bytes);
-    let value = T::deserialize(Limited::new(&mut from, Format::Unchanged))?;
+    let value = T::deserialize(Limited::new(&mut from))?;
     match from.finalize()? {
         [] => Ok(value),
         _ => Err(postcard::Error::DeserializeBadEncoding),

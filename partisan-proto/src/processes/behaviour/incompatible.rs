@@ -17,10 +17,10 @@ const PREFIX: &str = "partisan: incompatible call: ";
 #[cold]
 pub(super) fn explain<T: Term>(call: &[u8]) -> (String, Option<Failure>) {
     #[cfg(feature = "cbor")]
-    if let Some(mismatch) = crate::types::Mismatch::of_payload::<T>(call) {
-        let reason = super::report::cut(&mismatch.reason);
+    if let Some(explanation) = crate::types::Explanation::of_payload::<T>(call) {
+        let reason = super::report::cut(&explanation.reason);
         let refusal = crate::types::ReasonBytes::new(format!("{PREFIX}{reason}").as_bytes());
-        return (reason, refusal.filter(|_| mismatch.is_of_interface).map(Failure::Thrown));
+        return (reason, refusal.filter(|_| explanation.is_of_interface).map(Failure::Thrown));
     }
     (
         format!(

@@ -10,8 +10,7 @@ use core::marker::PhantomData;
 use serde::de::{DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::SelfDescribing;
-use crate::types::limited::DECLARED;
+use super::{DECLARED, SelfDescribing};
 
 /// Declares structs and enums that travel as [`SelfDescribing`] does, without a
 /// wrapper: they can gain and lose fields between the releases of your application.

@@ -1,8 +1,9 @@
-//! Finds the field at which a message does not fit a type.
+//! Why a message does not fit a type.
 //!
-//! The errors of the CBOR reader quote values, which must not reach a log, and do not name the field. So a
-//! message that has failed is read once more, by a slow deserializer whose errors hold only names.
+//! The usual errors of serde quote values, which must not reach a log or another node, and do not name the
+//! field. A [`Mismatch`] has such a text for the program that reads, and a reason that holds only names.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -10,54 +11,60 @@ use core::any::type_name;
 use core::fmt;
 use core::marker::PhantomData;
 
-use serde::de::{
-    self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Expected, MapAccess,
-    SeqAccess, Unexpected, VariantAccess, Visitor,
-};
+use serde::de::value::Error as Usual;
+use serde::de::{self, DeserializeOwned, Deserializer, Expected, Unexpected, Visitor};
 
-use super::nesting::{head, split_item};
-use super::{MARK, forms};
-use crate::types::depth::Depth;
+use super::forms::Form;
+use super::nesting::Stop;
+use super::reader::Input;
+use super::{MARK, SelfDescribingError};
 use crate::types::read_flat;
 
 /// Precedes the name in the messages of a typed interface. No struct or enum has such a name.
 const INTERFACE: &str = "dyn ";
 /// How many characters of a name from the peer are shown.
 const MAX_NAME: usize = 64;
-const NULL: &[u8] = &[0xF6];
 
-/// Why a self-describing message does not fit a type.
-pub(crate) struct Mismatch {
+/// The error of the reader.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.error)]
+pub(super) struct Mismatch(Box<Details>);
+
+#[derive(Debug)]
+struct Details {
+    error: SelfDescribingError,
+    /// Fields and variants, the innermost first. They come from the type, so no key of a map is among them.
+    path: Vec<&'static str>,
+    /// Completes a sentence that begins with the path.
+    problem: String,
+}
+
+/// Why a self-describing message does not fit a type, in words that may be logged.
+pub(crate) struct Explanation {
     /// Names the type and the field, and quotes no value.
     pub(crate) reason: String,
     /// Whether the message belongs to a typed interface.
     pub(crate) is_of_interface: bool,
 }
 
-impl Mismatch {
+impl Explanation {
     /// Explains a payload that has failed to decode as `T`. `None` if it is not self-describing.
     pub(crate) fn of_payload<T: DeserializeOwned>(payload: &[u8]) -> Option<Self> {
-        Self::of_message::<T>(read_flat(payload).ok()?)
+        let message = read_flat(payload).ok()?;
+        let mismatch = super::read::<T>(message, true).err();
+        let expected = type_name::<T>();
+        let is_plain = || Mismatch::new("", format!("is not encoded as `{expected}` is"));
+        Self::new(message, expected, mismatch.unwrap_or_else(is_plain))
     }
 
-    fn of_message<T: DeserializeOwned>(message: &[u8]) -> Option<Self> {
-        Self::find(message, type_name::<T>(), |root| T::deserialize(root).err())
-    }
-
-    fn find(message: &[u8], expected: &str, read: fn(Item<'_>) -> Option<Problem>) -> Option<Self> {
-        let compact = message.strip_prefix(&MARK)?;
-        let readable = forms::readable(compact);
-        let bytes = readable.as_deref().unwrap_or(compact);
-        let mut parts = Item { bytes, depth: Depth::default(), sent_as: None }.parts(&[]).ok()?;
-        let sent_as = parts.next()?.text();
-        let problem = read(Item { sent_as, ..parts.next()? });
-        let Problem { mut path, text } =
-            problem.unwrap_or_else(|| Problem::new(format!("is not encoded as `{expected}` is")));
+    fn new(message: &[u8], expected: &str, mismatch: Mismatch) -> Option<Self> {
+        let (form, _) = Form::split(message.strip_prefix(&MARK)?);
+        let sent_as = Input::new(&form, false).ok()?.sent_as();
         let interface = sent_as.and_then(|name| name.strip_prefix(INTERFACE));
-        let root = interface.or(sent_as).map_or_else(|| expected.into(), shown);
-        path.reverse();
-        let path = [&[root.as_str()], &path[..]].concat().join(".");
-        Some(Self { reason: format!("`{path}` {text}"), is_of_interface: interface.is_some() })
+        let mut path = interface.or(sent_as).map_or_else(|| expected.into(), shown);
+        path.extend(mismatch.0.path.iter().rev().flat_map(|name| [".", name]));
+        let reason = format!("`{path}` {}", mismatch.0.problem);
+        Some(Self { reason, is_of_interface: interface.is_some() })
     }
 }
 
@@ -75,9 +82,11 @@ pub fn read_or_explain<'de, T: DeserializeOwned, D: Deserializer<'de>>(
         }
 
         fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Self::Value, E> {
-            super::read(bytes).map(Ok).or_else(|error| {
-                let mismatch = Mismatch::of_message::<T>(bytes).ok_or_else(|| E::custom(error))?;
-                Ok(Err(mismatch.reason))
+            super::read(bytes, false).map(Ok).or_else(|mismatch| {
+                let explanation = Explanation::new(bytes, type_name::<T>(), mismatch);
+                explanation
+                    .map(|it| Err(it.reason))
+                    .ok_or_else(|| E::custom("no self-describing message"))
             })
         }
     }
@@ -88,328 +97,112 @@ pub fn read_or_explain<'de, T: DeserializeOwned, D: Deserializer<'de>>(
     from.deserialize_bytes(Message(PhantomData))
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("{text}")]
-struct Problem {
-    /// Fields and variants, the innermost first. They come from the type, so no key of a map is among them.
-    path: Vec<&'static str>,
-    text: String,
-}
-
-impl Problem {
-    fn new(text: impl Into<String>) -> Self {
-        Self { path: Vec::new(), text: text.into() }
+impl Mismatch {
+    #[cold]
+    fn of(error: SelfDescribingError, problem: impl Into<String>) -> Self {
+        Self(Box::new(Details { error, path: Vec::new(), problem: problem.into() }))
     }
 
-    fn malformed() -> Self {
-        Self::new("is malformed, or nested too deeply")
+    fn new(text: impl fmt::Display, problem: impl Into<String>) -> Self {
+        Self::of(SelfDescribingError::Content(text.to_string()), problem)
     }
 
-    fn within(mut self, name: Option<&'static str>) -> Self {
-        self.path.extend(name);
+    pub(super) fn unmarked() -> Self {
+        Self::of(SelfDescribingError::NotSelfDescribing, "is not self-describing")
+    }
+
+    pub(super) fn damaged() -> Self {
+        Self::new("it is cut or damaged", "is cut or damaged")
+    }
+
+    pub(super) fn too_deep() -> Self {
+        Self::of(SelfDescribingError::TooDeep, "is nested too deeply")
+    }
+
+    pub(super) fn too_long() -> Self {
+        Self::new("a tuple or an array is too long", "has more elements than its type")
+    }
+
+    pub(super) fn trailing_bytes() -> Self {
+        Self::new("bytes follow it", "is followed by other bytes")
+    }
+
+    pub(super) fn other_name(found: &str, expected: &str) -> Self {
+        let problem = match expected.strip_prefix(INTERFACE) {
+            Some(interface) => format!("is not the interface `{interface}`"),
+            None => format!("is not the type `{expected}`"),
+        };
+        Self::new(format_args!("it is of type `{found}`, not `{expected}`"), problem)
+    }
+
+    /// Adds a field or a variant to the path, if the type has one of this name.
+    #[cold]
+    pub(super) fn within(mut self, names: &[&'static str], name: &str) -> Self {
+        self.0.path.extend(names.iter().find(|it| **it == name));
         self
     }
+
+    /// Names the unknown variant of a whole message, where it cannot be a value.
+    #[cold]
+    pub(super) fn of_variant(mut self, sent_as: Option<&str>, name: &str) -> Self {
+        if let Some(sent_as) = sent_as {
+            let kind = if sent_as.starts_with(INTERFACE) { "method" } else { "variant" };
+            self.0.problem = format!("has no {kind} `{}`", shown(name));
+        }
+        self
+    }
+
+    pub(super) fn into_error(self) -> SelfDescribingError {
+        self.0.error
+    }
 }
 
-impl de::Error for Problem {
+impl From<Stop> for Mismatch {
+    fn from(stop: Stop) -> Self {
+        match stop {
+            Stop::Damaged => Self::damaged(),
+            Stop::TooDeep => Self::too_deep(),
+        }
+    }
+}
+
+impl de::Error for Mismatch {
     /// The text comes from the application, and may quote the value.
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self::new("has a value that its type rejects")
+    fn custom<T: fmt::Display>(text: T) -> Self {
+        Self::new(text, "has a value that its type rejects")
     }
 
-    fn invalid_type(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::new(format!("has another type; expected {expected}"))
+    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        let problem = format!("has another type; expected {expected}");
+        Self::new(Usual::invalid_type(found, expected), problem)
     }
 
-    fn invalid_value(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self::new(format!("has an invalid value; expected {expected}"))
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        let problem = format!("has an invalid value; expected {expected}");
+        Self::new(Usual::invalid_value(found, expected), problem)
     }
 
-    fn invalid_length(_: usize, expected: &dyn Expected) -> Self {
-        Self::new(format!("has another length; expected {expected}"))
+    fn invalid_length(length: usize, expected: &dyn Expected) -> Self {
+        let problem = format!("has another length; expected {expected}");
+        Self::new(Usual::invalid_length(length, expected), problem)
     }
 
-    /// The name is left out, because it is a value if the sender's field is a string.
-    fn unknown_variant(_: &str, _: &[&str]) -> Self {
-        Self::new("has an unknown variant")
+    /// The reason leaves the name out, because it is a value if the sender's field is a string.
+    fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
+        Self::new(Usual::unknown_variant(variant, expected), "has an unknown variant")
     }
 
-    fn unknown_field(field: &str, _: &[&str]) -> Self {
-        Self::new(format!("has the unknown field `{}`", shown(field)))
+    fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
+        let problem = format!("has the unknown field `{}`", shown(field));
+        Self::new(Usual::unknown_field(field, expected), problem)
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self::new("is missing").within(Some(field))
-    }
-}
-
-/// Exactly one item of CBOR.
-#[derive(Clone, Copy)]
-struct Item<'a> {
-    bytes: &'a [u8],
-    depth: Depth,
-    /// The name of the sender's type. Only the root has one.
-    sent_as: Option<&'a str>,
-}
-
-impl<'a> Item<'a> {
-    /// The major type (RFC 8949, section 3.1), and the bytes behind the head.
-    fn split(mut self) -> Result<(u8, &'a [u8]), Problem> {
-        let (major, _) = head(&mut self.bytes).map_err(|_| Problem::malformed())?;
-        Ok((major, self.bytes))
+        Self::new(Usual::missing_field(field), "is missing").within(&[field], field)
     }
 
-    fn text(self) -> Option<&'a str> {
-        let Ok((3, text)) = self.split() else { return None };
-        str::from_utf8(text).ok()
-    }
-
-    fn below(self) -> Result<Self, Problem> {
-        let depth = self.depth.descend().ok_or_else(Problem::malformed)?;
-        Ok(Self { depth, sent_as: None, ..self })
-    }
-
-    fn parts(self, names: &'static [&'static str]) -> Result<Parts<'a>, Problem> {
-        Ok(Parts { rest: self.split()?.1, depth: self.below()?.depth, names, current: None })
-    }
-
-    fn check_name(self, expected: &str) -> Result<(), Problem> {
-        if self.sent_as.is_none_or(|name| name == expected) {
-            return Ok(());
-        }
-        Err(Problem::new(match expected.strip_prefix(INTERFACE) {
-            Some(interface) => format!("is not the interface `{interface}`"),
-            None => format!("is not the type `{expected}`"),
-        }))
-    }
-
-    fn shape(self, fields: &'static [&'static str]) -> Result<Shape<'a>, Problem> {
-        fn read<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-            ciborium::from_reader(bytes).ok()
-        }
-        let shape = match self.split()? {
-            (2, bytes) => Some(Shape::Bytes(bytes)),
-            (3, _) => self.text().map(Shape::Text),
-            (4, _) => Some(Shape::Array(self.parts(&[])?)),
-            (5, _) => Some(Shape::Map(self.parts(fields)?)),
-            (7, _) if self.bytes == NULL => Some(Shape::Null),
-            (7, _) if self.bytes.len() == 1 => read(self.bytes).map(Shape::Bool),
-            (7, _) => read(self.bytes).map(Shape::Float),
-            // The narrowest type, because most visitors take no 128-bit numbers.
-            _ => (read(self.bytes).map(Shape::U64))
-                .or_else(|| read(self.bytes).map(Shape::I64))
-                .or_else(|| read(self.bytes).map(Shape::I128))
-                .or_else(|| read(self.bytes).map(Shape::U128)),
-        };
-        shape.ok_or_else(Problem::malformed)
-    }
-
-    /// The name and the content of a variant. One without content is only its name.
-    fn variant(self, name: &str, variants: &'static [&'static str]) -> Result<Parts<'a>, Problem> {
-        self.check_name(name)?;
-        match self.shape(variants)? {
-            Shape::Map(parts) => Ok(parts),
-            Shape::Text(_) => Ok(Parts { rest: self.bytes, ..self.parts(variants)? }),
-            _ => Err(Problem::new(format!("has another type; expected enum {name}"))),
-        }
-    }
-
-    /// Names the variant of a whole message, where it cannot be a value.
-    fn name_unknown_variant(self, mut variant: Parts<'_>, problem: Problem) -> Problem {
-        match self.sent_as.zip(variant.next_name().and_then(Item::text)) {
-            Some((sent_as, name)) if variant.current.is_none() => {
-                let kind = if sent_as.starts_with(INTERFACE) { "method" } else { "variant" };
-                Problem::new(format!("has no {kind} `{}`", shown(name)))
-            }
-            _ => problem,
-        }
-    }
-}
-
-impl<'de> Deserializer<'de> for Item<'de> {
-    type Error = Problem;
-
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Problem> {
-        self.shape(&[])?.visit(visitor)
-    }
-
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Problem> {
-        if self.bytes == NULL { visitor.visit_none() } else { visitor.visit_some(self.below()?) }
-    }
-
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, Problem> {
-        self.check_name(name)?;
-        visitor.visit_newtype_struct(self.below()?)
-    }
-
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Problem> {
-        self.check_name(name)?;
-        match self.shape(fields)? {
-            Shape::Map(parts) => visitor.visit_map(parts),
-            _ => Err(de::Error::invalid_type(Unexpected::Unit, &visitor)),
-        }
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        variants: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Problem> {
-        let variant = self.variant(name, variants)?;
-        visitor.visit_enum(variant).map_err(|problem| self.name_unknown_variant(variant, problem))
-    }
-
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Problem> {
-        visitor.visit_unit()
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit
-        unit_struct seq tuple tuple_struct map identifier
-    }
-
-    /// So a self-describing type reads its fields from here, and starts no reader of its own.
-    fn is_human_readable(&self) -> bool {
-        true
-    }
-}
-
-enum Shape<'a> {
-    Null,
-    Bool(bool),
-    U64(u64),
-    I64(i64),
-    U128(u128),
-    I128(i128),
-    Float(f64),
-    Bytes(&'a [u8]),
-    Text(&'a str),
-    Array(Parts<'a>),
-    Map(Parts<'a>),
-}
-
-impl<'de> Shape<'de> {
-    fn visit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Problem> {
-        match self {
-            Self::Null => visitor.visit_unit(),
-            Self::Bool(value) => visitor.visit_bool(value),
-            Self::U64(value) => visitor.visit_u64(value),
-            Self::I64(value) => visitor.visit_i64(value),
-            Self::U128(value) => visitor.visit_u128(value),
-            Self::I128(value) => visitor.visit_i128(value),
-            Self::Float(value) => visitor.visit_f64(value),
-            Self::Bytes(value) => visitor.visit_bytes(value),
-            Self::Text(value) => visitor.visit_str(value),
-            Self::Array(parts) => visitor.visit_seq(parts),
-            Self::Map(parts) => visitor.visit_map(parts),
-        }
-    }
-}
-
-/// The items of an array, a map or a variant.
-#[derive(Clone, Copy)]
-struct Parts<'a> {
-    rest: &'a [u8],
-    depth: Depth,
-    /// The fields or variants of the expected type.
-    names: &'static [&'static str],
-    /// The one of them whose value comes next.
-    current: Option<&'static str>,
-}
-
-impl<'a> Parts<'a> {
-    fn next(&mut self) -> Option<Item<'a>> {
-        split_item(&mut self.rest).map(|bytes| Item { bytes, depth: self.depth, sent_as: None })
-    }
-
-    fn next_name(&mut self) -> Option<Item<'a>> {
-        let item = self.next()?;
-        let text = item.text();
-        self.current = self.names.iter().copied().find(|name| Some(*name) == text);
-        Some(item)
-    }
-
-    fn value<T>(
-        &mut self,
-        read: impl FnOnce(Item<'a>) -> Result<T, Problem>,
-    ) -> Result<T, Problem> {
-        let item = self.next().unwrap_or(Item { bytes: NULL, depth: self.depth, sent_as: None });
-        read(item).map_err(|problem| problem.within(self.current))
-    }
-}
-
-impl<'de> SeqAccess<'de> for Parts<'de> {
-    type Error = Problem;
-
-    fn next_element_seed<S: DeserializeSeed<'de>>(
-        &mut self,
-        seed: S,
-    ) -> Result<Option<S::Value>, Problem> {
-        self.next().map(|item| seed.deserialize(item)).transpose()
-    }
-}
-
-impl<'de> MapAccess<'de> for Parts<'de> {
-    type Error = Problem;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(
-        &mut self,
-        seed: S,
-    ) -> Result<Option<S::Value>, Problem> {
-        self.next_name().map(|item| seed.deserialize(item)).transpose()
-    }
-
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Problem> {
-        self.value(|item| seed.deserialize(item))
-    }
-}
-
-impl<'de> EnumAccess<'de> for Parts<'de> {
-    type Error = Problem;
-    type Variant = Self;
-
-    fn variant_seed<S: DeserializeSeed<'de>>(
-        mut self,
-        seed: S,
-    ) -> Result<(S::Value, Self), Problem> {
-        Ok((self.next_key_seed(seed)?.ok_or_else(Problem::malformed)?, self))
-    }
-}
-
-impl<'de> VariantAccess<'de> for Parts<'de> {
-    type Error = Problem;
-
-    fn unit_variant(mut self) -> Result<(), Problem> {
-        self.next_value()
-    }
-
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(
-        mut self,
-        seed: S,
-    ) -> Result<S::Value, Problem> {
-        self.next_value_seed(seed)
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(mut self, _: usize, visitor: V) -> Result<V::Value, Problem> {
-        self.value(|item| item.deserialize_any(visitor))
-    }
-
-    fn struct_variant<V: Visitor<'de>>(
-        mut self,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, Problem> {
-        self.value(|item| item.deserialize_struct("", fields, visitor))
+    fn duplicate_field(field: &'static str) -> Self {
+        Self::new(Usual::duplicate_field(field), "is given twice").within(&[field], field)
     }
 }
 
@@ -420,7 +213,6 @@ fn shown(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use alloc::boxed::Box;
     use alloc::collections::BTreeMap;
     use core::net::IpAddr;
 
@@ -455,7 +247,7 @@ mod tests {
     fn reason<T: DeserializeOwned>(item: impl Serialize) -> String {
         let payload = order(item);
         assert!(read_whole::<SelfDescribing<Order<T>>>(&payload).is_err());
-        Mismatch::of_payload::<SelfDescribing<Order<T>>>(&payload).unwrap().reason
+        Explanation::of_payload::<SelfDescribing<Order<T>>>(&payload).unwrap().reason
     }
 
     #[test]
@@ -469,12 +261,37 @@ mod tests {
         assert_eq!(reason::<IpAddr>("secret"), "`Order.item` has a value that its type rejects");
         let gray = BTreeMap::from([("Gray", map)]);
         assert_eq!(reason::<Color>(gray), "`Order.item.Gray.level` is missing");
-        assert_eq!(reason::<Endless>(1), "`Order.item` is malformed, or nested too deeply");
+        assert_eq!(reason::<Endless>(1), "`Order.item` is nested too deeply");
+    }
+
+    #[test]
+    fn every_change_of_a_type_that_is_refused_names_its_field() {
+        #[derive(Serialize, Deserialize)]
+        enum Other {
+            Red(u8),
+            Gray,
+        }
+        let reasons = [
+            reason::<f64>(1),
+            reason::<u8>(1.0),
+            reason::<char>("ab"),
+            reason::<String>(bytes::Bytes::from("a")),
+            reason::<bytes::Bytes>("a"),
+            reason::<(u8, u8)>((1, 2, 3)),
+            reason::<(u8, u8)>([1]),
+            reason::<[u8; 2]>(bytes::Bytes::from("abc")),
+            reason::<Other>(Color::Red),
+            reason::<Other>(Color::Gray { level: 1 }),
+            reason::<Order<u8>>((1, 2)),
+            reason::<Option<u8>>(Some(())),
+            reason::<u64>(u128::MAX),
+        ];
+        assert!(reasons.iter().all(|it| it.starts_with("`Order.item")), "{reasons:#?}");
     }
 
     #[test]
     fn another_type_is_named() {
-        let mismatch = Mismatch::of_payload::<SelfDescribing<Color>>(&order(1)).unwrap();
+        let mismatch = Explanation::of_payload::<SelfDescribing<Color>>(&order(1)).unwrap();
         assert_eq!(mismatch.reason, "`Order` is not the type `Color`");
         assert!(!mismatch.is_of_interface);
     }
@@ -487,7 +304,7 @@ mod tests {
                 let place = place % payload.len();
                 payload[place] = byte;
             }
-            let mismatch = Mismatch::of_payload::<SelfDescribing<Order<Vec<Color>>>>(&payload);
+            let mismatch = Explanation::of_payload::<SelfDescribing<Order<Vec<Color>>>>(&payload);
             prop_assert!(mismatch.is_none_or(|it| !it.reason.contains(char::is_control)));
         }
     }

@@ -1,30 +1,36 @@
 //! Messages that say themselves what they contain, so that their types may change.
 
+mod binary;
 mod declared;
 mod forms;
 mod mismatch;
 mod name;
 mod nesting;
+mod reader;
+mod tagged;
 #[cfg(test)]
 mod tests;
+mod token;
+mod writer;
 
+pub use binary::Binary;
 pub use declared::{read_declared, write_declared};
-pub(crate) use mismatch::Mismatch;
+pub(crate) use mismatch::Explanation;
 pub use mismatch::read_or_explain;
 
-use alloc::string::{String, ToString};
-use alloc::vec;
+use alloc::string::String;
 use core::fmt;
 use core::marker::PhantomData;
 
-use serde::de::{DeserializeOwned, Error as _, Visitor};
+use serde::de::{DeserializeOwned, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::depth::TOO_DEEP;
-use super::limited::{Format, Limited};
-use name::{name_of_type, name_of_value};
-use nesting::{check_nesting, head};
+use forms::Form;
+use mismatch::Mismatch;
+use name::name_of_value;
+use nesting::check_nesting;
+use reader::Input;
 
 /// The mark that begins self-described CBOR (RFC 8949, section 3.4.6). No UTF-8 text begins with it.
 const MARK: [u8; 3] = [0xD9, 0xD9, 0xF7];
@@ -33,9 +39,10 @@ const MARK: [u8; 3] = [0xD9, 0xD9, 0xF7];
 /// value. A peer could otherwise overflow the stack of the reader.
 const MAX_DEPTH: usize = 128;
 
-/// A message of up to this many bytes is written without growing its buffer, and read with a buffer on
-/// the stack.
-const SHORT: usize = 256;
+/// The name of the newtype struct around a type of `self_describing!`.
+const DECLARED: &str = "partisan::SelfDescribing";
+/// The name of the newtype struct around a `Vec<u8>` that travels as a byte string.
+const BYTES: &str = "partisan::Bytes";
 
 /// A message that travels with the names of its fields, as CBOR.
 ///
@@ -70,9 +77,9 @@ const SHORT: usize = 256;
 /// # Ok::<(), postcard::Error>(())
 /// ```
 ///
-/// `Some(())` and `Some(None)` are read as `None`, as in other formats with names. serde cannot read
-/// `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with more than 127
-/// levels of structs, sequences, maps and variants is not sent.
+/// `Some(())` and `Some(None)` arrive as they were sent, but nodes before 0.1.5 read them as `None`.
+/// serde cannot read `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with
+/// more than 127 levels of structs, sequences, maps and variants is not sent.
 ///
 /// A message also holds the name of its struct or enum. It is not read as another one, even if all
 /// fields of that one are optional. If you rename the type, keep the name for serde:
@@ -103,7 +110,8 @@ impl<T: DeserializeOwned> SelfDescribing<T> {
     /// The payload is of another kind, or does not fit the type.
     pub fn read(payload: &[u8]) -> Result<Self, SelfDescribingError> {
         let content = super::read_whole::<Content<'_>>(payload);
-        read(content.map_err(|_| SelfDescribingError::NotSelfDescribing)?.0).map(Self)
+        let Content(message) = content.map_err(|_| SelfDescribingError::NotSelfDescribing)?;
+        read(message, false).map(Self).map_err(Mismatch::into_error)
     }
 }
 
@@ -118,11 +126,12 @@ impl<T: Serialize> Serialize for SelfDescribing<T> {
             return self.0.serialize(serializer); // Text formats hold the names themselves.
         }
         let bytes =
-            forms::write(&(name_of_value(&self.0), &self.0)).map_err(|error| match error {
+            writer::write(&(name_of_value(&self.0), &self.0)).map_err(|error| match error {
                 ciborium::ser::Error::Value(text) => S::Error::custom(text),
                 ciborium::ser::Error::Io(never) => match never {},
             })?;
-        check_nesting(&bytes[MARK.len()..]).map_err(S::Error::custom)?;
+        check_nesting(&bytes[MARK.len()..])
+            .map_err(|stop| S::Error::custom(Mismatch::from(stop)))?;
         serializer.serialize_bytes(&bytes)
     }
 }
@@ -139,7 +148,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for SelfDescribing<T> {
             }
 
             fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<T, E> {
-                read(bytes).map_err(E::custom)
+                read(bytes, false).map_err(E::custom)
             }
         }
 
@@ -150,81 +159,19 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for SelfDescribing<T> {
     }
 }
 
-/// Reads the bytes that follow the length of a message.
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, SelfDescribingError> {
-    let bytes = bytes.strip_prefix(&MARK).ok_or(SelfDescribingError::NotSelfDescribing)?;
-    let Some(readable) = forms::readable(bytes) else { return read_cbor::<T, false>(bytes) };
-    // Some types can read only their compact form from CBOR.
-    read_cbor::<T, true>(&readable).or_else(|error| read_cbor::<T, false>(bytes).map_err(|_| error))
-}
-
-fn read_cbor<T: DeserializeOwned, const READABLE: bool>(
-    mut rest: &[u8],
-) -> Result<T, SelfDescribingError> {
-    use ciborium::de::{Error, from_reader_with_buffer};
-
-    check_nesting(rest)?;
-    // The reader refuses texts and bytes that are longer than its buffer.
-    let mut short = [0; SHORT];
-    let mut long;
-    let buffer = if let Some(buffer) = short.get_mut(..rest.len()) {
-        buffer
-    } else {
-        long = vec![0; rest.len()];
-        &mut long[..]
+/// Reads the bytes that follow the length of a message. With `is_in_wrapper`, `T` is itself self-describing.
+fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, Mismatch> {
+    let read = |form: &Form<'_>| {
+        check_nesting(&form.cbor)?;
+        let mut input = Input::new(form, is_in_wrapper)?;
+        let value = T::deserialize(input.root())?;
+        if input.is_at_end() { Ok(value) } else { Err(Mismatch::trailing_bytes()) }
     };
-    let read = if let Some(value) = name_of_type::<T>().and_then(|name| strip_name(rest, name)) {
-        rest = value;
-        from_reader_with_buffer(&mut rest, buffer)
-    } else {
-        from_reader_with_buffer(&mut rest, buffer).map(|(_, root): (NameOf<T>, _)| root)
-    };
-    let Root::<T, READABLE>(value) = read.map_err(|error| match error {
-        Error::Semantic(_, text) if text != TOO_DEEP => SelfDescribingError::Content(text),
-        Error::Semantic(..) | Error::RecursionLimitExceeded => SelfDescribingError::TooDeep,
-        Error::Io(_) | Error::Syntax(_) => damaged(),
-    })?;
-    match rest {
-        [] => Ok(value),
-        _ => Err(SelfDescribingError::Content("bytes follow it".to_string())),
-    }
-}
-
-/// Returns what follows the name, if the CBOR is a pair that begins with this name. That is the usual case,
-/// and decoding the name would take as long as decoding a small value.
-fn strip_name<'a>(cbor: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    const PAIR: u8 = 0x82;
-    const TEXT: u8 = 3;
-    let mut rest = cbor.strip_prefix(&[PAIR])?;
-    head(&mut rest).ok().filter(|head| *head == (TEXT, Some(name.len() as u64)))?;
-    rest.strip_prefix(name.as_bytes())
-}
-
-fn damaged() -> SelfDescribingError {
-    SelfDescribingError::Content("it is cut or damaged".into())
-}
-
-/// The value of a message, in its compact or its human-readable form.
-struct Root<T, const READABLE: bool>(T);
-
-impl<'de, T: Deserialize<'de>, const READABLE: bool> Deserialize<'de> for Root<T, READABLE> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let format = if READABLE { Format::ReadableCbor } else { Format::Cbor };
-        T::deserialize(Limited::new(deserializer, format)).map(Self)
-    }
-}
-
-/// The name of a type, which is read before the value. Another name is an error.
-struct NameOf<T>(PhantomData<T>);
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for NameOf<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let found = Option::<String>::deserialize(deserializer)?;
-        match (found, name_of_type::<T>()) {
-            (Some(found), Some(expected)) if found != expected => {
-                Err(D::Error::custom(format_args!("it is of type `{found}`, not `{expected}`")))
-            }
-            _ => Ok(Self(PhantomData)),
+    match Form::split(message.strip_prefix(&MARK).ok_or_else(Mismatch::unmarked)?) {
+        (compact, None) => read(&compact),
+        // Some types can read only their compact form from CBOR.
+        (compact, Some(readable)) => {
+            read(&readable).or_else(|mismatch| read(&compact).map_err(|_| mismatch))
         }
     }
 }

@@ -1,23 +1,17 @@
 //! Finds the name under which serde knows a struct or an enum.
 //!
-//! serde passes the name to serializers and deserializers, and to nobody else. The ones here take
-//! the name from the first call, and end it with an error.
+//! serde passes the name of a value only to a serializer. The one here takes the name from the first
+//! call, and ends it with an error.
 
 use core::fmt;
 
-use serde::de::{self, Deserialize, Deserializer, Visitor};
 use serde::ser::{self, Impossible, Serialize, Serializer};
 
-use crate::types::limited::DECLARED;
+use super::DECLARED;
 
 /// The name of the struct or enum as which this value is written, if it is one.
 pub(super) fn name_of_value(value: &(impl Serialize + ?Sized)) -> Option<&'static str> {
     value.serialize(NameProbe::default()).err().and_then(|Name(name)| name)
-}
-
-/// The name of the struct or enum as which this type is read, if it is one.
-pub(super) fn name_of_type<'de, T: Deserialize<'de>>() -> Option<&'static str> {
-    T::deserialize(NameProbe::default()).err().and_then(|Name(name)| name)
 }
 
 #[derive(Default)]
@@ -39,12 +33,6 @@ impl fmt::Display for Name {
 impl core::error::Error for Name {}
 
 impl ser::Error for Name {
-    fn custom<T: fmt::Display>(_: T) -> Self {
-        Self(None)
-    }
-}
-
-impl de::Error for Name {
     fn custom<T: fmt::Display>(_: T) -> Self {
         Self(None)
     }
@@ -164,65 +152,5 @@ impl Serializer for NameProbe {
 
     fn is_human_readable(&self) -> bool {
         self.is_declared
-    }
-}
-
-impl<'de> Deserializer<'de> for NameProbe {
-    type Error = Name;
-
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Name> {
-        Err(Name(None))
-    }
-
-    fn deserialize_unit_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        _: V,
-    ) -> Result<V::Value, Name> {
-        Err(Name(Some(name)))
-    }
-
-    fn deserialize_newtype_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        visitor: V,
-    ) -> Result<V::Value, Name> {
-        if name == DECLARED { visitor.visit_some(self) } else { Err(Name(Some(name))) }
-    }
-
-    fn deserialize_tuple_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        _: usize,
-        _: V,
-    ) -> Result<V::Value, Name> {
-        Err(Name(Some(name)))
-    }
-
-    fn deserialize_struct<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        _: &'static [&'static str],
-        _: V,
-    ) -> Result<V::Value, Name> {
-        Err(Name(Some(name)))
-    }
-
-    fn deserialize_enum<V: Visitor<'de>>(
-        self,
-        name: &'static str,
-        _: &'static [&'static str],
-        _: V,
-    ) -> Result<V::Value, Name> {
-        Err(Name(Some(name)))
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
-        unit seq tuple map identifier ignored_any
-    }
-
-    fn is_human_readable(&self) -> bool {
-        false
     }
 }

@@ -3,27 +3,27 @@
 //! A message inside a message is a byte string for which serde starts a new reader. So only the
 //! bytes show the whole depth.
 
-use super::{MARK, MAX_DEPTH, SelfDescribingError, damaged};
-
-/// The byte that ends an array or a map of unknown length.
-const BREAK: u8 = 0xFF;
+use super::token::{self, BREAK, head};
+use super::{MARK, MAX_DEPTH};
 
 /// Checks that the first item of `bytes` has at most [`MAX_DEPTH`] levels of arrays and maps.
-pub(super) fn check_nesting(mut bytes: &[u8]) -> Result<(), SelfDescribingError> {
+pub(super) fn check_nesting(mut bytes: &[u8]) -> Result<(), Stop> {
     if bytes.len() <= MAX_DEPTH {
         return Ok(()); // Each level takes a byte.
     }
-    skip(&mut bytes, MAX_DEPTH).map_err(|stop| match stop {
-        Stop::Damaged => damaged(),
-        Stop::TooDeep => SelfDescribingError::TooDeep,
-    })
+    skip(&mut bytes, MAX_DEPTH)
 }
 
 /// Removes the first item of `rest`. `None` at the end, and if the item is damaged.
-pub(super) fn split_item<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let mut behind = *rest;
-    skip(&mut behind, MAX_DEPTH).ok()?;
-    rest.split_off(..rest.len() - behind.len())
+pub(super) fn skip_item(rest: &mut &[u8]) -> Option<()> {
+    skip(rest, MAX_DEPTH).ok()
+}
+
+/// Whether these bytes, as a byte string, may count as a message that makes the one around it too deep.
+pub(super) fn is_deep_message(bytes: &[u8]) -> bool {
+    bytes
+        .strip_prefix(&MARK)
+        .is_some_and(|mut it| skip(&mut it, MAX_DEPTH / 2) == Err(Stop::TooDeep))
 }
 
 #[derive(PartialEq)]
@@ -35,7 +35,7 @@ pub(super) enum Stop {
 /// Skips one item (RFC 8949, section 3), which may have `levels` levels.
 fn skip(rest: &mut &[u8], levels: usize) -> Result<(), Stop> {
     loop {
-        return match head(rest)? {
+        return match head(rest).ok_or(Stop::Damaged)? {
             (6, Some(_)) => continue, // A tag belongs to the next item.
             (0 | 1 | 7, Some(_)) => Ok(()),
             (2, Some(len)) => {
@@ -69,21 +69,6 @@ fn below(levels: usize) -> Result<usize, Stop> {
     levels.checked_sub(1).ok_or(Stop::TooDeep)
 }
 
-/// Reads the major type of an item and its argument. An unknown length is `None`.
-pub(super) fn head(rest: &mut &[u8]) -> Result<(u8, Option<u64>), Stop> {
-    let first = take(rest, 1)?[0];
-    let argument = match first & 0x1F {
-        small @ 0..24 => Some(u64::from(small)),
-        size @ 24..28 => {
-            let bytes = take(rest, 1 << (size - 24))?;
-            Some(bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte)))
-        }
-        31 => None,
-        _ => return Err(Stop::Damaged),
-    };
-    Ok((first >> 5, argument))
-}
-
 fn take<'a>(rest: &mut &'a [u8], len: u64) -> Result<&'a [u8], Stop> {
-    usize::try_from(len).ok().and_then(|len| rest.split_off(..len)).ok_or(Stop::Damaged)
+    token::take(rest, len).ok_or(Stop::Damaged)
 }

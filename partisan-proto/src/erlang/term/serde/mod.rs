@@ -29,7 +29,7 @@ use ::serde::ser::{self, Serializer};
 use ::serde::{Deserialize, Serialize};
 
 use super::{Atom, Term};
-use crate::types::limited::{Format, Limited};
+use crate::types::limited::Limited;
 
 /// The name by which a [`Term`] tells the (de)serializers of this module what it is.
 const TERM: &str = "$partisan::Term";
@@ -47,7 +47,7 @@ pub fn to_term<T: Serialize + ?Sized>(value: &T) -> Result<Term, ConvertError> {
 /// # Errors
 /// [`ConvertError`] if the term is of another type, or the value would have more than 512 levels.
 pub fn from_term<T: DeserializeOwned>(term: Term) -> Result<T, ConvertError> {
-    T::deserialize(Limited::new(read::FromTerm(term), Format::Unchanged))
+    T::deserialize(Limited::new(read::FromTerm(term)))
 }
 
 /// Why a term and a type do not fit.

@@ -1,8 +1,10 @@
 //! Messages of two releases, features of serde, the bytes of the format, and bad payloads.
 
+mod data_model;
+
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt::Debug;
@@ -392,7 +394,7 @@ fn a_name_matches_only_as_a_whole_in_messages_of_every_length() {
     #[serde(rename = "Not")]
     struct Prefix(serde::de::IgnoredAny);
 
-    for length in 0..2 * SHORT {
+    for length in 0..512 {
         let note = SelfDescribing(Note("x".repeat(length)));
         let payload = write_whole(&note).unwrap();
         assert_eq!(SelfDescribing::read(&payload), Ok(note));

@@ -1,0 +1,160 @@
+//! Properties over every shape of serde's data model.
+
+use alloc::format;
+use core::net::IpAddr;
+
+use arbitrary::{Arbitrary, Unstructured};
+use proptest::prelude::*;
+
+use super::*;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Arbitrary, Serialize, Deserialize)]
+struct UnitStruct;
+
+/// Any number of `Some`s around a null.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Arbitrary, Serialize, Deserialize)]
+struct Chain(Option<Box<Self>>);
+
+#[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
+struct TupleStruct(Option<()>, Box<Data>);
+
+/// A message within a message. It has two forms, and one of them may be a null.
+#[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
+#[serde(from = "SelfDescribing<Option<()>>", into = "SelfDescribing<Option<()>>")]
+struct Inner(Option<()>);
+
+impl From<SelfDescribing<Option<()>>> for Inner {
+    fn from(SelfDescribing(value): SelfDescribing<Option<()>>) -> Self {
+        Self(value)
+    }
+}
+
+impl From<Inner> for SelfDescribing<Option<()>> {
+    fn from(Inner(value): Inner) -> Self {
+        Self(value)
+    }
+}
+
+#[derive(Clone, Debug, Arbitrary, Serialize, Deserialize)]
+enum Data {
+    Unit,
+    Signed(i8, i16, i32, i64),
+    Unsigned(u8, u16, u32, u64),
+    Scalars(bool, f32, f64, char),
+    Text(String),
+    Units((), UnitStruct, Option<UnitStruct>),
+    Patch { nickname: Option<Option<String>>, chain: Chain },
+    Address(Option<IpAddr>),
+    Inner(Option<Option<Inner>>),
+    Option(Option<Option<Box<Self>>>),
+    Tuple(Box<(Self, Chain, Self)>),
+    TupleStruct(TupleStruct),
+    List(Vec<Self>),
+    Map(BTreeMap<Chain, Self>),
+}
+
+fn data() -> impl Strategy<Value = [Data; 3]> {
+    any::<[u8; 96]>()
+        .prop_filter_map("too deep", |bytes| Unstructured::new(&bytes).arbitrary().ok())
+}
+
+/// Compares as text, because `NaN` is not equal to itself.
+#[derive(Clone, Serialize, Deserialize, Debug)]
+struct ByText<T>(T);
+
+impl<T: Debug> PartialEq for ByText<T> {
+    fn eq(&self, other: &Self) -> bool {
+        format!("{self:?}") == format!("{other:?}")
+    }
+}
+
+/// Reads as nodes before 0.1.5 read the compact form.
+fn read_by_ciborium<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
+    let mut rest = read_whole::<&[u8]>(payload).unwrap();
+    let (_, value): (Option<String>, T) = ciborium::from_reader(&mut rest).ok()?;
+    rest.is_empty().then_some(value)
+}
+
+fn small_value() -> impl Strategy<Value = Value> {
+    let leaf = prop_oneof![
+        Just(Value::Null),
+        any::<bool>().prop_map(Value::Bool),
+        prop_oneof![-2..3_i128, any::<i128>()].prop_map(Value::from),
+        prop_oneof![Just(1.0), any::<f64>()].prop_map(Value::Float),
+        "[ab]{0,2}".prop_map(Value::Text),
+        prop::collection::vec(any::<u8>(), 0..3).prop_map(Value::Bytes),
+    ];
+    leaf.prop_recursive(2, 6, 2, |item| {
+        let entry = ("[ab]".prop_map(Value::Text), item.clone());
+        prop_oneof![
+            prop::collection::vec(item.clone(), 0..3).prop_map(Value::Array),
+            prop::collection::vec(entry, 0..3).prop_map(Value::Map),
+            item.prop_map(|item| Value::Tag(9, item.into())),
+        ]
+    })
+}
+
+fn has_large_number(value: &Value) -> bool {
+    value.as_tag().is_some_and(|(tag, value)| tag < 4 || has_large_number(value))
+}
+
+proptest! {
+    #[test]
+    fn every_value_arrives_as_it_was_sent(data in data(), wide: (Option<u128>, i128)) {
+        is_read_everywhere(ByText(data));
+        prop_assert_eq!(pass(wide), Ok(wide));
+    }
+
+    #[test]
+    fn older_nodes_read_what_plain_cbor_says(data in data()) {
+        let payload = write_whole(&SelfDescribing(&data)).unwrap();
+        let mut plain = Vec::from(MARK);
+        ciborium::into_writer(&((), &data), &mut plain).unwrap();
+        let plain = write_whole(&plain).unwrap();
+        let read = |payload| ByText(read_by_ciborium::<[Data; 3]>(payload).unwrap());
+        prop_assert_eq!(read(&payload), read(&plain));
+        prop_assert_eq!(ByText(SelfDescribing::read(&plain).unwrap().0), read(&plain));
+    }
+
+    #[test]
+    fn old_and_new_nodes_accept_the_same_values_for_a_type(value in small_value()) {
+        #[derive(Debug, Deserialize)]
+        #[serde(rename_all = "lowercase")]
+        #[expect(dead_code, reason = "the values are compared as text")]
+        enum Choice { A, B { a: Option<u8> } }
+        #[derive(Debug, Deserialize)]
+        #[expect(dead_code, reason = "the values are compared as text")]
+        struct Record { a: Option<i8> }
+
+        let mut message = Vec::from(MARK);
+        ciborium::into_writer(&((), &value), &mut message).unwrap();
+        let payload = write_whole(&message).unwrap();
+        macro_rules! compare {
+            ($($type:ty),*) => {$(
+                let new = SelfDescribing::<$type>::read(&payload).ok().map(|it| it.0);
+                prop_assert_eq!(ByText(new), ByText(read_by_ciborium(&payload)), "{}", stringify!($type));
+            )*};
+        }
+        compare!((), bool, u8, i64, u128, i128, f32, char, String, Option<u8>);
+        compare!(BTreeMap<String, bool>, Choice, Record, Value);
+        compare!(ciborium::tag::Captured<bool>);
+        // Older nodes take the digits of a large number for bytes.
+        if !has_large_number(&value) {
+            compare!(bytes::Bytes, Vec<u8>, Vec<Value>);
+        }
+    }
+}
+
+#[test]
+fn the_somes_around_a_null_follow_the_replacements_in_the_tags() {
+    let payload = write_whole(&SelfDescribing(Some(Some(())))).unwrap();
+    assert_eq!(payload, b"\x0f\xd9\xd9\xf7\xdbP\0\x01\x02\x02\0\0\0\x82\xf6\xf6"[..]);
+    assert_eq!(read_by_ciborium(&payload), Some(None::<Option<()>>));
+}
+
+#[test]
+fn a_list_of_somes_cannot_exceed_the_bound_on_the_depth() {
+    let message = b"\xd9\xd9\xf7\xdbP\0\x01\x02\xff\xff\x03\0\x82\xf6\xf6";
+    let read = SelfDescribing::<Chain>::read(&write_whole(&message[..]).unwrap());
+    assert_eq!(read, Err(SelfDescribingError::TooDeep));
+}
