@@ -306,6 +306,7 @@ where
         let (narrator, faults) = (Narrator::new(&run.recording), run.simulation.0.faults.struck());
         // Decoding runs code of the application, whose panics are not printed.
         panics::listen(
+            None,
             || (),
             || narrator.failure(seed, verdict, faults, (self.sweep.lines, &self.sweep.filter)),
         )
@@ -375,7 +376,8 @@ where
         if mode.records {
             simulation.0.recorder.begin(simulation.network(), scope);
         }
-        let ((outcome, at, recording), mut panics) = panics::listen(on_panic, || {
+        let id = Some(runtime.handle().id());
+        let ((outcome, at, recording), mut panics) = panics::listen(id, on_panic, || {
             let run = Box::pin(self.outcome(simulation.clone(), failed));
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
             let recording = simulation.0.recorder.end();

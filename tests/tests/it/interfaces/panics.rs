@@ -27,6 +27,19 @@ fn a_strict_sweep_fails_at_the_first_panic_and_names_the_method() {
 }
 
 #[test]
+fn a_strict_sweep_fails_at_a_panic_of_blocking_work() {
+    type Spawn = fn(fn()) -> tokio::task::JoinHandle<()>;
+    let ways: [Spawn; 2] = [partisan_tokio::behaviour::spawn_blocking, tokio::task::spawn_blocking];
+    for spawn in ways {
+        let failure = Sweep::new(0..1).fail_on_panics().first_failure(async |_| -> Result<()> {
+            _ = spawn(|| panic!("the disk is full")).await;
+            Ok(())
+        });
+        assert!(failure.unwrap().explanation.contains("the disk is full"));
+    }
+}
+
+#[test]
 fn a_sweep_that_passes_warns_despite_the_capture_of_output() {
     const IS_CHILD: &str = "IS_THE_SWEEP";
     if std::env::var_os(IS_CHILD).is_some() {
