@@ -3,7 +3,8 @@
 //!
 //! A *driver* connects a [`Node`](crate::Node) to the world. `Endpoint`, `partisan-tokio` and
 //! `partisan-sim` are drivers. Write your own only if you need frames, for example for a transport
-//! that is not a stream of bytes.
+//! that is not a stream of bytes. The parts that only a driver with several threads needs are hidden here, and
+//! documented in the source.
 //!
 //! # Driving a node
 //!
@@ -95,7 +96,7 @@
 //! | keep a send that fails with `QueueFull` or `LaneDown`, and repeat it | messages are lost | [`Command::Send`](crate::Command::Send) |
 //! | bound each mailbox, ask its senders to wait, and stop reading beyond that | memory has no bound | [`mailbox`] |
 //! | say which destinations exist | the node acknowledges messages that nobody gets | [`Node::handle_with`](crate::Node::handle_with) |
-//! | drop a message for a process of another incarnation | a new process gets the messages of an old one | [`host::Directory`] |
+//! | drop a message for a process of another incarnation | a new process gets the messages of an old one | [`process_host`] |
 //! | show frames to the interposers, if it has any | they see nothing | [`messaging::interposition`](crate::messaging::interposition) |
 //! | **Processes** | | |
 //! | run actors, let their output wait for slow receivers, and never drop a signal | messages are lost, monitors never fire | [`process_host`] |
@@ -109,10 +110,11 @@
 #[cfg(feature = "tls")]
 #[doc(inline)]
 pub use crate::connections::tls;
+#[cfg_attr(not(api_check), doc(hidden))]
+pub use crate::messaging::fast_path;
 #[doc(inline)]
 pub use crate::{
     membership::discovery,
-    messaging::fast_path,
     node::{built_in, process_host},
     processes::{call, host, mailbox},
 };
@@ -143,12 +145,18 @@ pub mod services {
     #[doc(inline)]
     pub use crate::processes::{
         behaviour::TimeOfDay,
-        client::Downs,
-        groups::{Fanout, OFFER_PATIENCE, RECHECK, Recipient},
-        keyed::{DirectCall, Locations, SharedLocations, nested_request},
+        groups::{OFFER_PATIENCE, Recipient},
         leases::Clocks,
-        offer::RunMailboxes,
-        topics::{CopyWay, Draft, WaitingCopy, record::EventRun},
     };
-    pub use crate::types::rtt::RttEstimator;
+    #[cfg_attr(not(api_check), doc(hidden))]
+    pub use crate::{
+        processes::{
+            client::Downs,
+            groups::{Fanout, RECHECK},
+            keyed::{DirectCall, Locations, SharedLocations, nested_request},
+            offer::RunMailboxes,
+            topics::{CopyWay, Draft, WaitingCopy, record::EventRun},
+        },
+        types::rtt::RttEstimator,
+    };
 }

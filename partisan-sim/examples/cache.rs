@@ -53,7 +53,7 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
         node.group("cache").await?;
         let options = StartOptions::default().name(server_name());
         let server = AsyncServerProcess::of_async(Cache::new(database.clone()));
-        caches.push(node.start_behaviour(options, server).await?);
+        caches.push(node.start_server_with(options, server).await?);
     }
     eventually("all caches know each other", || async {
         let known = caches[0].call(&CacheCall::Caches).await?;

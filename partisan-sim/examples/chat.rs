@@ -35,7 +35,7 @@ impl Guest {
     /// Starts a copy of the room and enters it.
     async fn enter(node: &Node, nick: &'static str) -> Result<Self, Failure> {
         let options = StartOptions::default().name(chat::server_name());
-        let room = node.start_behaviour(options, ServerProcess::new(Room::default())).await?;
+        let room = node.start_server_with(options, ServerProcess::new(Room::default())).await?;
         let _kept = node.keep_broadcasts_by(chat::NAME, room.clone())?;
         let ears = node.attach(SpawnOptions::default()).await?;
         match room.call(&ChatCall::Enter(ears.id())).await? {

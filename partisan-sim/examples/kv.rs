@@ -35,7 +35,7 @@ impl Store {
     async fn start(node: &Node) -> Result<Self, Failure> {
         let options = StartOptions::default().name(kv::server_name());
         let process = ServerProcess::new(Kv::new(Limits::default()));
-        let server = node.start_behaviour(options, process).await?;
+        let server = node.start_server_with(options, process).await?;
         let _kept = node.keep_broadcasts_by(kv::NAME, server.clone())?;
         Ok(Self { server, _kept })
     }

@@ -40,7 +40,7 @@ impl Place {
         let options = StartOptions::default().name(router::server_name());
         let channel = router::channel(node.config());
         let router = ServerProcess::new(Router::new(channel));
-        let router = node.start_behaviour(options, router).await?;
+        let router = node.start_server_with(options, router).await?;
         let listener = node.start_server(Listener::new(vec![topic.to_owned()])).await?;
         let mut sessions = Vec::new();
         for _ in 0..SESSIONS {

@@ -14,6 +14,10 @@ pub mod calls {
     pub use crate::api::calls::{
         MultiReply, RequestCollection, RequestError, RequestHandle, RequestKey,
     };
+
+    // The other types of its signatures.
+    #[doc(no_inline)]
+    pub use partisan_proto::types::NameError;
 }
 
 pub mod leases {
@@ -26,6 +30,15 @@ pub mod leases {
     pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions, LeaseStatus};
 
     pub use crate::api::leases::{Lease, LeaseError, Leases};
+
+    // The other types of its signatures.
+    #[doc(no_inline)]
+    pub use crate::{
+        behaviour::ServerStartError,
+        calls::{NameError, RequestError},
+    };
+    #[doc(no_inline)]
+    pub use partisan_proto::processes::keyed::CreateServer;
 }
 
 pub mod membership {
@@ -46,6 +59,17 @@ pub mod membership {
     pub use crate::api::events::{EventStream, Subscription};
     pub use crate::driver::view::View;
     pub use crate::io::files::store::Recovered;
+
+    // The other types of its signatures.
+    #[doc(no_inline)]
+    pub use crate::testing::PartitionId;
+    #[doc(no_inline)]
+    pub use partisan_proto::{
+        NodeOptions,
+        interface::Routes,
+        membership::Manager,
+        types::{SnapshotError, SpecError},
+    };
 }
 
 pub mod messaging {
@@ -66,6 +90,17 @@ pub mod messaging {
     pub use crate::api::sending::Recipient;
     pub use crate::api::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
     pub use crate::driver::reliable::DeliveryHandle;
+
+    // The other types of its signatures.
+    #[doc(no_inline)]
+    pub use crate::membership::Instance;
+    #[doc(no_inline)]
+    pub use partisan_proto::{
+        interface::{ExchangeId, ExchangeInfo, ExchangeSelector},
+        messaging::broadcast::BroadcastTree,
+        processes::{groups::ValueError, topics::TopicRefusal},
+        types::HandlerId,
+    };
 }
 
 pub mod operations {
@@ -85,6 +120,12 @@ pub mod operations {
     #[cfg(feature = "http")]
     pub use crate::telemetry::http::{HttpOptions, HttpServer};
     pub use crate::telemetry::{HealthError, ReadyGuard};
+
+    // The other types of its signatures.
+    #[doc(no_inline)]
+    pub use crate::{leases::LeaseStatus, membership::Address};
+    #[doc(no_inline)]
+    pub use partisan_proto::{connections::Counters, processes::overview::Overview};
 }
 
 pub mod settings {
@@ -100,6 +141,12 @@ pub mod settings {
     pub use crate::config::discovery::DiscoveryConfig;
     pub use crate::config::driver::DriverConfig;
     pub use crate::io::tls::{EncryptionMode, TlsConfig};
+
+    // The other types of its signatures.
+    #[doc(no_inline)]
+    pub use crate::{membership::Address, testing::SimulatedNetwork};
+    #[doc(no_inline)]
+    pub use partisan_proto::{config::Secret, types::ConfigError};
 }
 
 pub mod testing {
@@ -116,4 +163,16 @@ pub mod testing {
     pub use crate::api::cluster::{LocalCluster, LocalClusterBuilder};
     pub use crate::io::files::disk::Disk;
     pub use crate::io::simulated::{Disturbance, NetworkEvent, NodeActivity, SimulatedNetwork};
+
+    // The other types of its signatures.
+    #[doc(no_inline)]
+    pub use crate::{
+        calls::ReplyTo,
+        membership::{Address, Incarnation},
+        messaging::Destination,
+        process::Actor,
+        settings::{Config, DriverConfig},
+    };
+    #[doc(no_inline)]
+    pub use partisan_proto::{messaging::interposition::Interposer, types::Serial};
 }

@@ -154,6 +154,8 @@ async fn reports_are_logged_at_their_levels_and_counted() {
 trait Relay {
     /// Calls the last key of the path with the rest.
     async fn pass(&self, path: Vec<String>);
+    /// Calls the key `a`, and cancels that after so many milliseconds.
+    async fn cancel(&self, after: u64);
 }
 
 #[derive(Debug)]
@@ -165,6 +167,11 @@ impl Relay for Hop {
         let Some(key) = path.pop() else { return };
         let timeout = Duration::from_secs(1 + path.len() as u64);
         _ = self.0.get().unwrap().key(&key).with_timeout(timeout).pass(path).await;
+    }
+
+    async fn cancel(&self, after: u64) {
+        let call = self.0.get().unwrap().client_for("a").pass(Vec::new());
+        tokio::time::timeout(Duration::from_millis(after), call).await.unwrap_err();
     }
 }
 
@@ -188,6 +195,11 @@ async fn a_cycle_of_keyed_calls_is_logged_with_both_keys() {
     hops.key("a").pass(vec!["a".into(), "b".into()]).await.unwrap();
     assert_eq!(log.lines(), ["WARN nested_call_timed_out - -"]);
     assert!(log.messages()[0].starts_with(r#"a call from "hops/b" to "hops/a" timed out"#));
+
+    hops.key("a").cancel(20).await.unwrap();
+    assert_eq!(log.lines().len(), 1, "a quick cancellation is usual");
+    hops.key("a").cancel(500).await.unwrap();
+    assert!(log.messages()[1].starts_with(r#"a call from "hops/a" to "hops/a""#));
 }
 
 #[tokio::test]

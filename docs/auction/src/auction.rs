@@ -52,7 +52,7 @@ impl Auction for AuctionServer {
             self.unsaved_low_bids += 1;
             return Err(Refusal::TooLow);
         }
-        if !self.accounts.key(&bid.bidder).has_credit(bid.amount).await? {
+        if !self.accounts.client_for(&bid.bidder).has_credit(bid.amount).await? {
             return Err(Refusal::NoCredit);
         }
         self.change(Lot { best: Some(bid), ..lot }, cx).await
@@ -93,7 +93,7 @@ impl AuctionServer {
         let lot = self.show().await?;
         let lot = self.change(Lot { stage: Stage::Closed, ..lot }, cx).await?;
         if let Some(Bid { bidder, amount }) = &lot.best {
-            self.accounts.key(bidder).bill(self.lot.key().into(), *amount).await??;
+            self.accounts.client_for(bidder).bill(self.lot.key().into(), *amount).await??;
         }
         self.change(Lot { stage: Stage::Settled, ..lot }, cx).await
     }

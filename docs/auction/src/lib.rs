@@ -23,6 +23,9 @@ pub type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::
 /// time, so a few keep it busy. In a load spike the others wait, or are shed.
 const MAX_CONCURRENCY: usize = 8;
 
+/// Outlasts the crash of a node: up to 10 s to notice it, and the length of a lease.
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
+
 /// The servers of the cluster, as one node reaches them.
 #[derive(Clone, Debug)]
 pub struct House {
@@ -49,7 +52,7 @@ impl House {
         let auction = move |it| AuctionServer::new(it, &db, accounts.clone(), pubsub.clone());
         let auctions = Keyed::start(leases, options(auction::KIND)?, auction).await?;
 
-        let house = Self { node, auctions: auctions.clone().by_messages() };
+        let house = Self { node, auctions: auctions.with_timeout(TIMEOUT).by_messages() };
         let reminders = move |_| Reminders(store.clone(), auctions.clone().by_messages());
         Keyed::start(leases, KeyedOptions::new("reminders")?.keep("all")?, reminders).await?;
         Ok(house)

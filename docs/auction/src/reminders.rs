@@ -31,7 +31,7 @@ impl AsyncServer for Reminders {
 
     async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         match self.0.due(auction::KIND, cx.time_of_day().as_secs()).await {
-            Ok(keys) => _ = join_all(keys.iter().map(|key| self.1.key(key).show())).await,
+            Ok(keys) => _ = join_all(keys.iter().map(|key| self.1.client_for(key).show())).await,
             Err(error) => tracing::warn!(%error, "the reminders cannot be read"),
         }
         cx.set_timer(name, Duration::from_secs(1));

@@ -1,7 +1,5 @@
 //! HTTP and WebSocket. Each node answers for every lot.
 
-use std::time::Duration;
-
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
@@ -9,17 +7,13 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use partisan_tokio::behaviour::KeyRef;
 use partisan_tokio::operations::TraceParent;
 use partisan_tokio::prelude::*;
 use serde_json::json;
 use tracing::Instrument;
 
-use crate::messages::{AuctionClient, AuctionProtocol, Bid, Lot, Refusal, Stage};
+use crate::messages::{Bid, Lot, Refusal, Stage};
 use crate::{House, Result, telemetry};
-
-/// Outlasts the crash of a node: up to 10 s to notice it, and the length of a lease.
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 type Answer = Result<Json<Lot>, Refusal>;
 
@@ -38,7 +32,7 @@ pub fn routes(house: House) -> Router {
 }
 
 async fn show(State(house): State<House>, Path(name): Path<String>) -> Answer {
-    house.auction(&name).show().await?.map(Json)
+    house.auctions.client_for(&name).show().await?.map(Json)
 }
 
 async fn open(
@@ -46,11 +40,11 @@ async fn open(
     Path(name): Path<String>,
     Json(it): Json<Opening>,
 ) -> Answer {
-    house.auction(&name).open(it.seconds).await?.map(Json)
+    house.auctions.client_for(&name).open(it.seconds).await?.map(Json)
 }
 
 async fn bid(State(house): State<House>, Path(name): Path<String>, Json(bid): Json<Bid>) -> Answer {
-    house.auction(&name).bid(bid).await?.map(Json)
+    house.auctions.client_for(&name).bid(bid).await?.map(Json)
 }
 
 async fn watch(
@@ -78,15 +72,11 @@ async fn traced(request: Request, next: Next) -> Response {
 }
 
 impl House {
-    fn auction<'a>(&'a self, name: &'a str) -> AuctionClient<KeyRef<'a, AuctionProtocol>> {
-        self.auctions.key(name).with_timeout(TIMEOUT)
-    }
-
     /// Sends a lot and then its changes, until it is settled or the watcher goes.
     async fn follow(&self, name: &str, socket: &mut WebSocket) -> Result<()> {
         // The subscription comes first, so that no change falls between it and the first look.
         let mut changes = self.node.topic::<Lot>(name).await?.subscribe().await?;
-        let mut lot = self.auction(name).show().await??;
+        let mut lot = self.auctions.client_for(name).show().await??;
         loop {
             socket.send(Message::text(serde_json::to_string(&lot)?)).await?;
             if lot.stage == Stage::Settled {
@@ -100,7 +90,7 @@ impl House {
                         // watcher must reconnect, to an upgraded node.
                         TopicEvent::Unreadable => return Err("this node is outdated".into()),
                         // Changes may have been lost, for example with a node.
-                        _ => self.auction(name).show().await??,
+                        _ => self.auctions.client_for(name).show().await??,
                     },
                     message = socket.recv() => {
                         message.ok_or("the watcher has gone")??;

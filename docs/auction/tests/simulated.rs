@@ -46,7 +46,7 @@ fn bid(bidder: &str, amount: u32) -> Bid {
 fn a_deadline_fires_although_its_node_has_died_and_no_client_asks() {
     Sweep::new(0..3).fail_on_panics().run(async |simulation| -> Result<()> {
         let (_client, auctions) = start(&simulation, &Store::open(":memory:")?).await?;
-        let vase = auctions.key("vase").with_timeout(TIMEOUT);
+        let vase = auctions.client_for("vase").with_timeout(TIMEOUT);
         vase.open(15).await??;
         vase.bid(bid("ada", 900)).await??;
 
@@ -58,7 +58,7 @@ fn a_deadline_fires_although_its_node_has_died_and_no_client_asks() {
         pass(30 * SECOND).await;
 
         // A call to the vase would start its server. So another lot shows that Ada has her bill.
-        let lamp = auctions.key("lamp").with_timeout(TIMEOUT);
+        let lamp = auctions.client_for("lamp").with_timeout(TIMEOUT);
         lamp.open(60).await??;
         assert_eq!(lamp.bid(bid("ada", 101)).await?, Err(Refusal::NoCredit));
         assert_eq!(lamp.bid(bid("ada", 100)).await??.price(), 100);
@@ -70,7 +70,7 @@ fn a_deadline_fires_although_its_node_has_died_and_no_client_asks() {
 fn no_accepted_bid_is_lost_under_faults() {
     Sweep::new(0..2).fail_on_panics().run(async |simulation| -> Result<()> {
         let (_client, auctions) = start(&simulation, &Store::open(":memory:")?).await?;
-        let vase = auctions.key("vase").with_timeout(TIMEOUT);
+        let vase = auctions.client_for("vase").with_timeout(TIMEOUT);
         vase.open(25).await??;
         let mut accepted = vase.bid(bid("ada", 1)).await??.price();
 

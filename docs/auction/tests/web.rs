@@ -8,6 +8,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use futures_util::StreamExt;
+use opentelemetry::trace::SpanKind;
 use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
 use partisan_tokio::prelude::*;
 use serde_json::{Value, json};
@@ -54,7 +55,7 @@ fn field(span: &SpanData, name: &str) -> Option<String> {
 fn tree(spans: &[SpanData], parent: [u8; 8]) -> Vec<String> {
     let children = spans.iter().filter(|span| span.parent_span_id.to_bytes() == parent);
     let lines = children.flat_map(|span| {
-        let fields = ["method", "path", "key", "node"].into_iter().filter_map(|it| field(span, it));
+        let fields = ["path", "key", "node"].into_iter().filter_map(|it| field(span, it));
         let line = fields.fold(span.name.to_string(), |line, field| format!("{line} {field}"));
         let below = tree(spans, span.span_context.span_id().to_bytes());
         [line].into_iter().chain(below.into_iter().map(|line| format!("  {line}")))
@@ -78,16 +79,19 @@ async fn a_bid_over_three_nodes_is_one_trace() -> Result<()> {
 
         let mut spans = exporter.get_finished_spans()?;
         spans.retain(|span| span.span_context.trace_id() == number.into());
-        let hosts: Vec<String> = spans.iter().filter_map(|span| field(span, "node")).collect();
+        let servers = spans.iter().filter(|span| span.span_kind == SpanKind::Server);
+        let hosts: Vec<String> = servers.filter_map(|span| field(span, "node")).collect();
         let [_start, account, auction] = &hosts[..] else { panic!("{spans:#?}") };
         let trace = tree(&spans, 0xFF_u64.to_be_bytes());
         let wanted = [
-            format!("request POST {path}"),
-            format!("  auctions bid {lot} {auction}"),
-            format!("    accounts start {bidder} {account}"),
+            format!("request {path}"),
+            format!("  auctions/bid {lot} a@127.0.0.1"),
+            format!("    auctions/bid {lot} {auction}"),
+            format!("      accounts/has_credit {bidder} {auction}"),
+            format!("        accounts start {bidder} {account}"),
+            "          sqlite".into(),
+            format!("        accounts/has_credit {bidder} {account}"),
             "      sqlite".into(),
-            format!("    accounts has_credit {bidder} {account}"),
-            "    sqlite".into(),
         ];
         assert_eq!((&trace[..], spans.len()), (&wanted[..], wanted.len()));
         if BTreeSet::from(["a@127.0.0.1", auction, account]).len() == 3 {

@@ -1,13 +1,12 @@
 //! Parses the trait of an interface, and rejects what cannot be called remotely.
 
-use proc_macro2::TokenStream;
 use quote::ToTokens;
 use syn::ext::IdentExt;
-use syn::parse::Parser;
+use syn::punctuated::Punctuated;
 use syn::{
-    Attribute, Error, FnArg, GenericArgument, Ident, ItemTrait, LitStr, Pat, PatType,
-    PathArguments, PathSegment, ReceiverKind, Result, ReturnType, TraitItem, TraitItemFn, Type,
-    parse_quote,
+    Attribute, Error, FnArg, GenericArgument, Ident, ItemTrait, LitStr, Meta, Pat, PatType,
+    PathArguments, PathSegment, ReceiverKind, Result, ReturnType, Token, TraitItem, TraitItemFn,
+    Type, parse_quote,
 };
 
 use crate::HOOKS;
@@ -39,10 +38,12 @@ pub(crate) struct Argument {
     pub(crate) name: Ident,
     pub(crate) wire_name: String,
     pub(crate) ty: Box<Type>,
+    /// The options of its `#[serde(..)]` attributes.
+    pub(crate) serde: Vec<Meta>,
 }
 
 impl Interface {
-    pub(crate) fn parse(options: TokenStream, mut item: ItemTrait) -> Result<Self> {
+    pub(crate) fn parse(wire_name: Option<LitStr>, mut item: ItemTrait) -> Result<Self> {
         if !item.generics.params.is_empty() || item.generics.where_clause.is_some() {
             return reject(&item.ident, "an interface cannot be generic; use concrete types");
         }
@@ -52,7 +53,7 @@ impl Interface {
         if item.items.is_empty() {
             return reject(&item.ident, "an interface needs a method; add an `async fn`");
         }
-        let wire_name = wire_name(options, &item.ident)?;
+        let wire_name = wire_name.map_or_else(|| item.ident.unraw().to_string(), |it| it.value());
         let methods = item.items.drain(..).map(Method::parse).collect::<Result<Vec<_>>>()?;
         check_unique(methods.iter().map(|method| (&method.item.sig.ident, &method.wire_name)))?;
         let derives = item.attrs.extract_if(.., |it| it.path().is_ident("derive")).collect();
@@ -73,7 +74,7 @@ impl Method {
             return reject(item, "an interface has only methods; move this out of the trait");
         };
         check_method(&item)?;
-        let wire_name = wire_name(take_options(&mut item.attrs)?, &item.sig.ident)?;
+        let wire_name = take_wire_name(&mut item.attrs, &item.sig.ident)?;
         let parameters = item.sig.inputs.iter_mut().filter_map(|input| match input {
             FnArg::Receiver(_) => None,
             FnArg::Typed(input) => Some(Parameter::parse(input)),
@@ -103,8 +104,27 @@ impl Parameter {
         };
         check_type(&input.ty)?;
         let name = pattern.ident.clone();
-        let wire_name = wire_name(take_options(&mut input.attrs)?, &name)?;
-        Ok(Self::Argument(Argument { name, wire_name, ty: input.ty.clone() }))
+        let wire_name = take_wire_name(&mut input.attrs, &name)?;
+        let serde = take_serde_options(&mut input.attrs)?;
+        Ok(Self::Argument(Argument { name, wire_name, ty: input.ty.clone(), serde }))
+    }
+}
+
+impl Argument {
+    /// Whether it is spelled as bytes, and the user has not chosen an encoding.
+    pub(crate) fn is_binary(&self) -> bool {
+        is_binary(&self.ty) && !self.has_own_encoding()
+    }
+
+    /// Whether it must be told to be `None` if it is missing. serde does so only for the usual encoding.
+    pub(crate) fn needs_default(&self) -> bool {
+        is_named(&self.ty, "Option")
+            && (self.is_binary() || self.has_own_encoding())
+            && !self.serde.iter().any(|option| option.path().is_ident("default"))
+    }
+
+    fn has_own_encoding(&self) -> bool {
+        self.serde.iter().any(|option| !option.path().is_ident("default"))
     }
 }
 
@@ -115,6 +135,11 @@ fn check_method(item: &TraitItemFn) -> Result<()> {
     }
     if name == "with_timeout" {
         return reject(name, "every client has a method of this name; choose another");
+    }
+    if let Some(serde) = item.attrs.iter().find(|it| it.path().is_ident("serde")) {
+        let hint = "only arguments take `#[serde]`; rename a method with `#[interface(name = \"..\")]`, \
+                    and return a struct whose fields have the attribute";
+        return reject(serde, hint);
     }
     if item.sig.asyncness.is_none() {
         return reject(item.sig.fn_token, "a method of an interface is async; write `async fn`");
@@ -143,9 +168,6 @@ fn check_type(ty: &Type) -> Result<()> {
             reject(ty, "a reference cannot be sent; use an owned type, such as `String` or `Vec`")
         }
         Type::Tuple(tuple) => tuple.elems.iter().try_for_each(check_type),
-        _ if is_named(ty, "Option") && type_arguments(ty).any(can_be_null) => {
-            reject(ty, "`Some(())` and `Some(None)` would arrive as `None`; use `bool` or an enum")
-        }
         _ => type_arguments(ty).try_for_each(check_type),
     }
 }
@@ -161,33 +183,45 @@ fn check_unique<'a>(names: impl Iterator<Item = (&'a Ident, &'a String)>) -> Res
     Ok(())
 }
 
-/// Removes the attributes `#[interface(..)]`, and returns the options of the last.
-fn take_options(attributes: &mut Vec<Attribute>) -> Result<TokenStream> {
-    if let Some(serde) = attributes.iter().find(|it| it.path().is_ident("serde")) {
-        return reject(serde, "use `Option` for a default, or `#[interface(name = \"..\")]`");
-    }
-    match attributes.extract_if(.., |it| it.path().is_ident("interface")).last() {
-        Some(attribute) => Ok(attribute.meta.require_list()?.tokens.clone()),
-        None => Ok(TokenStream::new()),
-    }
-}
-
-fn wire_name(options: TokenStream, declared: &Ident) -> Result<String> {
+/// Removes the attributes `#[interface(..)]`, and returns the name that the last one gives.
+fn take_wire_name(attributes: &mut Vec<Attribute>, declared: &Ident) -> Result<String> {
     let mut name = declared.unraw().to_string();
-    let parser = syn::meta::parser(|option| {
-        if !option.path.is_ident("name") {
-            return Err(option.error("the only option is `name = \"..\"`, the name on the wire"));
-        }
-        name = option.value()?.parse::<LitStr>()?.value();
-        Ok(())
-    });
-    parser.parse2(options)?;
+    for attribute in attributes.extract_if(.., |it| it.path().is_ident("interface")) {
+        attribute.parse_nested_meta(|option| {
+            if !option.path.is_ident("name") {
+                return Err(
+                    option.error("the only option is `name = \"..\"`, the name on the wire")
+                );
+            }
+            name = option.value()?.parse::<LitStr>()?.value();
+            Ok(())
+        })?;
+    }
     Ok(name)
 }
 
-/// Whether CBOR encodes some value of this type as it encodes `None`.
-fn can_be_null(ty: &Type) -> bool {
-    is_named(ty, "Option") || matches!(ungrouped(ty), Type::Tuple(tuple) if tuple.elems.is_empty())
+/// Removes the attributes `#[serde(..)]` of an argument, and returns their options.
+fn take_serde_options(attributes: &mut Vec<Attribute>) -> Result<Vec<Meta>> {
+    const ALLOWED: [&str; 4] = ["with", "serialize_with", "deserialize_with", "default"];
+    let mut options = Vec::new();
+    for attribute in attributes.extract_if(.., |it| it.path().is_ident("serde")) {
+        options.extend(attribute.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated)?);
+    }
+    match options.iter().find(|it| !ALLOWED.iter().any(|name| it.path().is_ident(name))) {
+        Some(other) => reject(
+            other,
+            "an argument takes serde's `with`, `serialize_with`, `deserialize_with` and `default`; \
+             rename it with `#[interface(name = \"..\")]`",
+        ),
+        None => Ok(options),
+    }
+}
+
+/// Whether a type is spelled `Vec<u8>`, alone or in options, results and lists.
+fn is_binary(ty: &Type) -> bool {
+    let Some(first) = type_arguments(ty).next() else { return false };
+    (is_named(ty, "Vec") && is_named(first, "u8"))
+        || (["Option", "Result", "Vec"].iter().any(|name| is_named(ty, name)) && is_binary(first))
 }
 
 fn is_named(ty: &Type, name: &str) -> bool {

@@ -1,19 +1,21 @@
-//! Generates the trait, the messages and the client of an interface.
+//! Generates the items of an interface: here its trait, and elsewhere its messages and its clients.
 
-use proc_macro2::{Span, TokenStream};
+use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{format_ident, quote};
 use syn::ext::IdentExt;
-use syn::{Ident, ItemTrait, Signature};
+use syn::spanned::Spanned;
+use syn::{Ident, ItemTrait, Signature, Type};
 
-use crate::declaration::{Argument, Interface, Method, Parameter};
+use crate::declaration::{Interface, Method, Parameter};
+use crate::messages::codec;
 
 /// The paths and names that the generated items share.
-struct Names<'a> {
-    library: &'a TokenStream,
-    private: TokenStream,
-    call: Ident,
-    reply: Ident,
-    client: Ident,
+pub(crate) struct Names<'a> {
+    pub(crate) library: &'a TokenStream,
+    pub(crate) private: TokenStream,
+    pub(crate) call: Ident,
+    pub(crate) reply: Ident,
+    pub(crate) client: Ident,
 }
 
 impl Interface {
@@ -25,13 +27,18 @@ impl Interface {
             reply: self.suffixed("Reply"),
             client: self.suffixed("Client"),
         };
-        let parts =
-            [self.server_trait(&names), self.messages(&names), codec(&names), self.client(&names)];
+        let parts = [
+            self.server_trait(&names),
+            self.messages(&names),
+            codec(&names),
+            self.client(&names),
+            self.owned_client(&names),
+        ];
         parts.into_iter().collect()
     }
 
     /// The span is the macro's, so that a program gets no warning for generated items that it does not use.
-    fn suffixed(&self, suffix: &str) -> Ident {
+    pub(crate) fn suffixed(&self, suffix: &str) -> Ident {
         format_ident!("{}{suffix}", self.item.ident, span = Span::call_site())
     }
 
@@ -48,7 +55,7 @@ impl Interface {
             #(#attrs)*
             // A program that only calls the interface never uses the trait.
             #[allow(dead_code)]
-            #vis trait #ident: #private::Server {
+            #vis trait #ident: #private::OneInterfacePerServerType {
                 #(#signatures)*
 
                 #[doc(hidden)]
@@ -64,88 +71,6 @@ impl Interface {
 
             impl #private::Declared for dyn #ident {
                 type Call = #call;
-            }
-        }
-    }
-
-    fn messages(&self, Names { library, private, call, reply, .. }: &Names<'_>) -> TokenStream {
-        let ItemTrait { vis, ident, .. } = &self.item;
-        let protocol = self.suffixed("Protocol");
-        let serde = quote!(#private::serde).to_string();
-        // By this prefix a host knows that the caller understands a detailed refusal.
-        let wire_name = format!("dyn {}", self.wire_name);
-        let derives = quote! {
-            #[derive(::core::fmt::Debug, #private::serde::Serialize, #private::serde::Deserialize)]
-            #[serde(crate = #serde, remote = "Self", rename = #wire_name)]
-            #[allow(missing_docs, clippy::enum_variant_names, clippy::large_enum_variant)]
-        };
-        let call_derives = &self.derives;
-        let calls = self.methods.iter().map(Method::call_variant);
-        let replies = self.methods.iter().map(Method::reply_variant);
-        let call_doc = format!("A call of a method of [`{ident}`].");
-        let reply_doc = format!("What a method of [`{ident}`] has returned.");
-        let protocol_doc = format!("The protocol of every server that implements [`{ident}`].");
-        quote! {
-            #[doc = #call_doc]
-            #derives
-            #(#call_derives)*
-            #vis enum #call { #(#calls)* }
-
-            #[doc = #reply_doc]
-            #derives
-            #vis enum #reply {
-                #(#replies)*
-                #[doc(hidden)]
-                #[serde(skip)]
-                __Incompatible(#private::String),
-            }
-
-            #[doc = #protocol_doc]
-            #vis type #protocol = #library::Messages<#call, #reply>;
-        }
-    }
-
-    fn client(&self, names: &Names<'_>) -> TokenStream {
-        let Names { library, call, reply, client, .. } = names;
-        let ItemTrait { vis, ident, .. } = &self.item;
-        let doc = format!("Calls the methods of [`{ident}`] on one server.");
-        let stubs = self.methods.iter().map(|method| method.stub(names));
-        let arms = self.methods.iter().map(|method| {
-            let conditions = method.attributes(&["cfg"]);
-            let variant = method.variant();
-            let name = &method.wire_name;
-            quote!(#conditions Self::#variant { .. } => #name,)
-        });
-        quote! {
-            #[doc = #doc]
-            #[derive(::core::clone::Clone, ::core::marker::Copy, ::core::fmt::Debug)]
-            #[must_use]
-            #vis struct #client<T> {
-                transport: T,
-                timeout: ::core::option::Option<::core::time::Duration>,
-            }
-
-            #[allow(dead_code, clippy::should_implement_trait, clippy::wrong_self_convention)]
-            impl<__T: #library::methods::Transport<Call = #call>> #client<__T> {
-                /// Sets the timeout of each call of this client. The default is five seconds.
-                pub fn with_timeout(self, timeout: ::core::time::Duration) -> Self {
-                    Self { timeout: ::core::option::Option::Some(timeout), ..self }
-                }
-
-                #(#stubs)*
-            }
-
-            impl #library::methods::Interface for #call {
-                type Reply = #reply;
-                type Client<T> = #client<T>;
-
-                fn client<T>(transport: T) -> #client<T> {
-                    #client { transport, timeout: ::core::option::Option::None }
-                }
-
-                fn method(&self) -> &'static str {
-                    match *self { #(#arms)* }
-                }
             }
         }
     }
@@ -185,62 +110,8 @@ impl Method {
         }
     }
 
-    /// Always a struct variant, so that a method without arguments can gain one.
-    fn call_variant(&self) -> TokenStream {
-        let head = self.variant_head();
-        let fields = self.arguments().map(
-            |Argument { name, wire_name, ty }| quote!(#[serde(rename = #wire_name)] #name: #ty),
-        );
-        quote!(#head { #(#fields),* },)
-    }
-
-    fn reply_variant(&self) -> TokenStream {
-        let head = self.variant_head();
-        let output = &self.output;
-        quote!(#head(#output),)
-    }
-
-    fn variant_head(&self) -> TokenStream {
-        let conditions = self.attributes(&["cfg"]);
-        let variant = self.variant();
-        let wire_name = &self.wire_name;
-        quote!(#conditions #[serde(rename = #wire_name)] #variant)
-    }
-
-    fn stub(&self, Names { library, private, call, reply, .. }: &Names<'_>) -> TokenStream {
-        let attributes = self.attributes(&["cfg", "deprecated", "doc"]);
-        let name = &self.item.sig.ident;
-        let variant = self.variant();
-        let output = &self.output;
-        let fields: Vec<_> = self.arguments().map(|argument| &argument.name).collect();
-        let types = self.arguments().map(|argument| &argument.ty);
-        let other_method = format!("the reply is not that of `{}`", self.wire_name);
-        let result = quote!(::core::result::Result);
-        quote! {
-            #attributes
-            pub fn #name(self, #(#fields: #types),*) -> __T::Output<#output> {
-                enum __Method {}
-
-                impl #library::methods::Method<#call> for __Method {
-                    type Output = #output;
-
-                    fn output(reply: #reply) -> #result<#output, #private::String> {
-                        match reply {
-                            #reply::#variant(output) => #result::Ok(output),
-                            #reply::__Incompatible(reason) => #result::Err(reason),
-                            #[allow(unreachable_patterns)]
-                            _ => #result::Err(#other_method.into()),
-                        }
-                    }
-                }
-
-                self.transport.invoke::<__Method>(#call::#variant { #(#fields),* }, self.timeout)
-            }
-        }
-    }
-
     /// The name of the method in `UpperCamelCase`.
-    fn variant(&self) -> Ident {
+    pub(crate) fn variant(&self) -> Ident {
         let mut variant = String::new();
         for word in self.item.sig.ident.unraw().to_string().split('_') {
             let mut letters = word.chars();
@@ -251,58 +122,19 @@ impl Method {
         syn::parse_str(&variant).unwrap_or_else(|_| format_ident!("Method{variant}"))
     }
 
-    fn attributes(&self, names: &[&str]) -> TokenStream {
+    pub(crate) fn attributes(&self, names: &[&str]) -> TokenStream {
         let all = self.item.attrs.iter();
         let wanted = all.filter(|it| names.iter().any(|name| it.path().is_ident(name)));
         quote!(#(#wanted)*)
     }
 }
 
-/// Makes both messages self-describing. With `remote = "Self"`, serde has derived inherent functions and
-/// has left the traits to this code.
-fn codec(Names { private, call, reply, .. }: &Names<'_>) -> TokenStream {
-    let messages = [call, reply];
-    quote! {
-        const _: () = {
-            use ::core::result::Result;
-            use #private::serde::{Deserialize, Deserializer, Serialize, Serializer};
-            use #private::{SelfDescribing, read_or_explain};
-
-            struct Derived<T>(T);
-
-            #(
-                impl Serialize for Derived<&#messages> {
-                    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                        #messages::serialize(self.0, to)
-                    }
-                }
-
-                impl<'de> Deserialize<'de> for Derived<#messages> {
-                    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                        #messages::deserialize(from).map(Self)
-                    }
-                }
-
-                impl Serialize for #messages {
-                    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                        SelfDescribing(Derived(self)).serialize(to)
-                    }
-                }
-            )*
-
-            impl<'de> Deserialize<'de> for #call {
-                fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                    SelfDescribing::deserialize(from).map(|SelfDescribing(Derived(call))| call)
-                }
-            }
-
-            // postcard discards the text of an error, so the reason travels up as a value.
-            impl<'de> Deserialize<'de> for #reply {
-                fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                    let reply = read_or_explain(from)?;
-                    Result::Ok(reply.map_or_else(Self::__Incompatible, |Derived(reply)| reply))
-                }
-            }
-        };
-    }
+/// Returns a path to the library with the position of a type, so that the compiler reports a type that cannot
+/// be sent where the user has written it.
+pub(crate) fn located_at(path: &TokenStream, ty: &Type) -> TokenStream {
+    let relocate = |mut token: TokenTree| {
+        token.set_span(token.span().located_at(ty.span()));
+        token
+    };
+    path.clone().into_iter().map(relocate).collect()
 }

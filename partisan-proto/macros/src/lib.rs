@@ -3,16 +3,19 @@
 //! On tokio, use `partisan_tokio::behaviour::interface`. Depend on this crate only if you use
 //! `partisan-proto` without that driver.
 
+mod client;
 mod declaration;
 mod expansion;
+mod messages;
 mod server;
 
 use proc_macro::TokenStream;
 use proc_macro2::{Span, TokenStream as Tokens};
-use quote::quote;
-use syn::{Error, Item, Result};
+use quote::{ToTokens, quote};
+use syn::parse::Parser;
+use syn::{Error, Item, LitStr, Path, Result};
 
-use declaration::Interface;
+use declaration::{Interface, reject};
 
 /// The methods of `AsyncServer` that a server may write beside those of its interface.
 const HOOKS: [&str; 5] =
@@ -22,24 +25,49 @@ const HOOKS: [&str; 5] =
 ///
 /// The expansion needs `partisan-proto` with the features `cbor` and `std`. Its module
 /// `processes::behaviour::methods` describes what is generated.
+///
+/// If you have renamed that dependency, write `#[interface(crate = "new_name")]`.
 #[proc_macro_attribute]
 pub fn interface(options: TokenStream, item: TokenStream) -> TokenStream {
-    let library = quote!(::partisan_proto::processes::behaviour);
-    expand(&library, options.into(), item.into()).unwrap_or_else(Error::into_compile_error).into()
+    let library = Library { name: quote!(::partisan_proto), module: quote!(processes::behaviour) };
+    expand(library, options.into(), item.into()).unwrap_or_else(Error::into_compile_error).into()
 }
 
-/// The expansion refers to the crate `partisan_tokio`, so do not rename that dependency.
+/// If you have renamed the dependency `partisan-tokio`, write `#[interface(crate = "new_name")]`.
 #[proc_macro_attribute]
 pub fn tokio_interface(options: TokenStream, item: TokenStream) -> TokenStream {
-    let library = quote!(::partisan_tokio::behaviour);
-    expand(&library, options.into(), item.into()).unwrap_or_else(Error::into_compile_error).into()
+    let library = Library { name: quote!(::partisan_tokio), module: quote!(behaviour) };
+    expand(library, options.into(), item.into()).unwrap_or_else(Error::into_compile_error).into()
 }
 
-/// `library` is the path by which the user's crate reaches the module `behaviour`.
-fn expand(library: &Tokens, options: Tokens, item: Tokens) -> Result<Tokens> {
-    match syn::parse2(item)? {
-        Item::Trait(item) => Ok(Interface::parse(options, item)?.expand(library)),
-        Item::Impl(item) => server::expand(library, &options, item),
+/// The path by which the user's crate reaches the module `behaviour`.
+struct Library {
+    name: Tokens,
+    module: Tokens,
+}
+
+fn expand(Library { mut name, module }: Library, options: Tokens, item: Tokens) -> Result<Tokens> {
+    let mut wire_name: Option<LitStr> = None;
+    let parser = syn::meta::parser(|option| {
+        if option.path.is_ident("name") {
+            wire_name = Some(option.value()?.parse()?);
+        } else if option.path.is_ident("crate") {
+            name = option
+                .value()?
+                .parse::<LitStr>()?
+                .parse_with(Path::parse_mod_style)?
+                .into_token_stream();
+        } else {
+            return Err(option.error("the options are `name = \"..\"` and `crate = \"..\"`"));
+        }
+        Ok(())
+    });
+    parser.parse2(options)?;
+    let library = quote!(#name::#module);
+    match (syn::parse2(item)?, wire_name) {
+        (Item::Trait(item), wire_name) => Ok(Interface::parse(wire_name, item)?.expand(&library)),
+        (Item::Impl(_), Some(wire_name)) => reject(wire_name, "put the option `name` on the trait"),
+        (Item::Impl(item), None) => server::expand(&library, item),
         _ => Err(Error::new(
             Span::call_site(),
             "put `#[interface]` on a trait, and on each `impl` of that trait",

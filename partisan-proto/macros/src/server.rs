@@ -7,14 +7,7 @@ use syn::{ImplItem, ItemImpl, Result};
 use crate::HOOKS;
 use crate::declaration::reject;
 
-pub(crate) fn expand(
-    library: &TokenStream,
-    options: &TokenStream,
-    mut item: ItemImpl,
-) -> Result<TokenStream> {
-    if !options.is_empty() {
-        return reject(options, "an `impl` takes no options; put them on the trait");
-    }
+pub(crate) fn expand(library: &TokenStream, mut item: ItemImpl) -> Result<TokenStream> {
     let hooks: Vec<_> = item.items.extract_if(.., |item| is_hook(item)).collect();
     let server = &item.self_ty;
     let Some((interface, _)) = &item.trait_ else {
@@ -24,9 +17,9 @@ pub(crate) fn expand(
     let attributes = &item.attrs;
     let methods = quote!(#library::methods);
     Ok(quote! {
-        #item
+        impl #generics #methods::__private::OneInterfacePerServerType for #server #bounds {}
 
-        impl #generics #methods::__private::Server for #server #bounds {}
+        #item
 
         impl #generics #library::Protocol for #server #bounds {
             type Call = <dyn #interface as #methods::__private::Declared>::Call;
@@ -36,6 +29,8 @@ pub(crate) fn expand(
 
         #(#attributes)*
         impl #generics #library::AsyncServer for #server #bounds {
+            const __HAS_METHODS: bool = true;
+
             fn handle_call(
                 &mut self,
                 call: <Self as #library::Protocol>::Call,
@@ -50,6 +45,12 @@ pub(crate) fn expand(
                 call: &<Self as #library::Protocol>::Call,
             ) -> ::core::option::Option<&'static str> {
                 ::core::option::Option::Some(#methods::Interface::method(call))
+            }
+
+            fn __error(
+                reply: &<Self as #library::Protocol>::Reply,
+            ) -> ::core::option::Option<&dyn ::core::fmt::Debug> {
+                <<Self as #library::Protocol>::Call as #methods::Interface>::error(reply)
             }
 
             #(#hooks)*

@@ -97,6 +97,7 @@ use crate::wire::{ControlMessage, Frame};
 // The order of the fields in memory matters: most frames need only the table.
 #[derive(Debug)]
 #[repr(C)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Connections {
     table: Table,
     peers: Sorted<NodeId, Box<Peer>>,

@@ -78,6 +78,16 @@ pub use network::Network;
 pub use options::{EncryptionMode, EndpointOptions, Limits, StartError};
 pub use output::{EndpointEvent, Io};
 
+// The types of its signatures that are documented with those for drivers.
+#[doc(no_inline)]
+pub use crate::{
+    node::{
+        built_in::Tags,
+        readiness::{DiscoveryId, NotReady},
+    },
+    processes::{host::NameRefused, mailbox::Load},
+};
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -101,9 +111,9 @@ use crate::interface::{Action, Answer, Command, Contact, Event, Outbox, Question
 use crate::membership::Manager;
 use crate::messaging::interposition::Side;
 use crate::node::process_host::{HostEvent, ProcessHost};
-use crate::node::readiness::{NotReady, Readiness};
+use crate::node::readiness::Readiness;
 use crate::node::{Node, NodeOptions};
-use crate::processes::host::{Catch, NameRefused};
+use crate::processes::host::Catch;
 use crate::processes::mailbox::Subscription;
 use crate::services::client::Downs;
 use crate::services::keyed::SharedLimits;

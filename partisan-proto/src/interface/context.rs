@@ -62,7 +62,7 @@ pub trait Receivers: Debug + Sync {
         0
     }
 
-    /// [`CallTable::has_calls_with`](crate::processes::call::CallTable::has_calls_with), for a driver that
+    /// `CallTable::has_calls_with`, for a driver that
     /// keeps a table of its own.
     fn has_calls_with(&self, _peer: NodeId) -> bool {
         false

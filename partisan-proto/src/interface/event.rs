@@ -158,7 +158,7 @@ pub enum Event {
         node: NodeId,
     },
     /// As `SessionWanted`, for a publication that is relayed if there is no room for the session: see
-    /// [`TopicServer::prefers_session`](crate::processes::topics::TopicServer::prefers_session).
+    /// `TopicServer::prefers_session`.
     SessionPreferred {
         /// The node of the subscriber.
         node: NodeId,

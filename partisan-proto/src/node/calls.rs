@@ -61,6 +61,7 @@ impl Node {
     /// Whether a process is a server of the library, or its helper. For drivers that keep a
     /// [`CallTable`] of their own.
     #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn is_library_process(&self, process: Serial) -> bool {
         self.services.get().is_some_and(|parts| parts.processes.is_of_library(process))
     }

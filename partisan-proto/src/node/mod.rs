@@ -289,6 +289,7 @@ impl Node {
 
     /// The estimator from which the node's services derive their timeouts.
     #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn rtt_estimator(&self) -> RttEstimator {
         self.connections.rtt.clone()
     }

@@ -17,6 +17,7 @@ pub(crate) const ROOM_NUMBER: u64 = 0;
 /// [`ActorContext::offering`](super::ActorContext::offering).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Offer {
     /// The receiver.
     pub to: Serial,
@@ -41,6 +42,7 @@ impl Offer {
 
 /// The mailboxes of a node, for a driver that can keep an [`EventRun`] as one entry. It then locks a mailbox
 /// once for many publications. See [`Runner::share_mailboxes`](super::host::Runner::share_mailboxes).
+#[cfg_attr(not(api_check), doc(hidden))]
 pub trait RunMailboxes: Debug + Send + Sync + RefUnwindSafe {
     /// Whether the mailbox of a process [has room](super::mailbox::Admission::has_room_for) for a run.
     fn has_room(&self, process: Serial, load: Load) -> bool;

@@ -200,7 +200,8 @@ pub enum Report {
         /// Names the type of the call and, if it is self-describing, the field. It quotes no value.
         reason: String,
     },
-    /// A call from one keyed server to another has timed out. A node logs at most ten of these in ten seconds.
+    /// A call from one keyed server to another has timed out, or was canceled after 100 ms or more.
+    /// A node logs at most ten of these in ten seconds.
     NestedCallTimedOut {
         /// The server that has called, as `kind/key`.
         caller: String,
@@ -387,8 +388,8 @@ impl fmt::Display for Report {
             ),
             Self::NestedCallTimedOut { caller, callee } => write!(
                 f,
-                "a call from {caller:?} to {callee:?} timed out; check for a cycle of calls, \
-                 because a server that awaits a reply handles no other call"
+                "a call from {caller:?} to {callee:?} timed out or was canceled; check for a cycle \
+                 of calls, because a server that awaits a reply handles no other call"
             ),
             Self::ChildStarted { child, process: Some(_) } => write!(f, "child `{child}` started"),
             Self::ChildStarted { child, process: None } => {

@@ -160,6 +160,7 @@ impl Piece {
 /// new pages. The pool keeps the memory of as many pieces as were on their way at one time, and never
 /// much more than a window.
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct PiecePool {
     /// An empty handle to the memory of each piece, oldest first.
     handles: VecDeque<BytesMut>,

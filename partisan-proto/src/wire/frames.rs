@@ -79,6 +79,7 @@ impl Frames {
     /// The run has at most `max_frames` frames and `max_bytes` bytes, unless it is one long frame.
     /// `None` if the next frame is another one, is compressed or has no readable destination.
     #[inline]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_reliable(&mut self, max_frames: usize, max_bytes: usize) -> Option<ReliableRun> {
         if self.run.is_empty() && peek_kind(&self.bytes) == Some(RELIABLE) {
             self.take_run(max_frames, max_bytes)
@@ -106,6 +107,7 @@ impl Frames {
 
     /// As [`Frames::take_reliable`], for [`Frame::Broadcast`] and one handler.
     #[inline]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
         let (mut bytes, handler) = broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
         let mut count = 1;
@@ -175,6 +177,7 @@ impl Iterator for Frames {
 /// [`Frames::take_reliable`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct ReliableRun {
     /// The receiver of all of them.
     pub destination: Destination,
@@ -189,6 +192,7 @@ pub struct ReliableRun {
 /// Broadcasts for one handler that arrived one after the other, from [`Frames::take_broadcasts`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct BroadcastRun {
     /// The handler of all of them.
     pub handler: HandlerId,

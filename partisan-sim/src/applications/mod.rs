@@ -1,28 +1,22 @@
-//! Whole applications, written as state machines. The examples of this crate run them over
-//! TCP. Here a [`Scenario`](crate::Scenario) tests them with simulated users and faults.
+//! Applications as workloads: a [`Scenario`](crate::Scenario) tests each with simulated users and faults.
 //!
-//! | application | modeled on | what it shows |
-//! |---|---|---|
-//! | [`cache`] | | a first service: servers that wait, a group, a name for the cluster, broadcasts |
-//! | [`kv`] | PlumDB | a replicated store: broadcast, exchange with Merkle trees, siblings |
-//! | [`chat`] | | a room without a central server: causal order, history for new members |
-//! | [`actors`] | Erleans | virtual actors: one activation in the cluster, by votes and leases |
-//! | [`router`] | Bondy | publish and subscribe, in order per session by partition key |
-//! | [`groups`] | Erlang's `pg` | users of the process groups of `partisan-proto` |
-//! | [`leases`] | | users of the leases of `partisan-proto` |
-//! | [`streams`] | | users of the streams of `partisan-proto` |
+//! An [`Application`] acts as the users of some servers, and checks what those promise. Implement it to test
+//! your own. [`groups`], [`leases`] and [`streams`] are the ones that test the services of `partisan-proto`.
 //!
-//! Each application has servers, which know nothing of a [`World`], and an [`Application`] that
-//! tests them: it acts as the users and checks what the application promises to them. Both live
-//! here, since a crate for the servers would be one more with the same dependencies. The price: a
-//! program that runs them on real nodes depends on this crate.
+//! The workloads `actors`, `cache`, `chat`, `kv` and `router` test sample applications, which are documented
+//! only in their source. For what they do, use keyed servers, topics, leases and `BroadcastStore`.
 
+#[cfg_attr(not(api_check), doc(hidden))]
 pub mod actors;
+#[cfg_attr(not(api_check), doc(hidden))]
 pub mod cache;
+#[cfg_attr(not(api_check), doc(hidden))]
 pub mod chat;
 pub mod groups;
+#[cfg_attr(not(api_check), doc(hidden))]
 pub mod kv;
 pub mod leases;
+#[cfg_attr(not(api_check), doc(hidden))]
 pub mod router;
 pub mod streams;
 #[cfg(test)]

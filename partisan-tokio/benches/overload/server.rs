@@ -56,7 +56,7 @@ pub(crate) async fn run(speed: Option<u64>) -> Outcome {
     let settings = Settings::new(node_name(NAME)).listen([inner]).advertise([address.clone()]);
     let node = Node::start(settings).await?;
     let options = StartOptions::default().name(ProcessName::new("worker")?);
-    node.start_behaviour(options, AsyncServerProcess::of_async(Worker)).await?;
+    node.start_server_with(options, AsyncServerProcess::of_async(Worker)).await?;
     println!("{address}");
     loop {
         tokio::spawn(carry(link.accept().await?.0, port, speed.unwrap_or(u64::MAX)));

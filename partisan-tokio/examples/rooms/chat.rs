@@ -103,12 +103,12 @@ impl<D: Database> Chat<D> {
 
     /// Says a line in a room, on whichever node the room runs. Returns the number of the line.
     pub async fn say(&self, room: &str, user: &str, text: &str) -> Result<usize> {
-        Ok(self.rooms.key(room).say(user.into(), text.into()).await?)
+        Ok(self.rooms.client_for(room).say(user.into(), text.into()).await?)
     }
 
     /// Counts a visit to a room, and returns the number of all its visits.
     pub async fn visit(&self, room: &str) -> Result<u64> {
-        Ok(self.rooms.key(room).visit().await?)
+        Ok(self.rooms.client_for(room).visit().await?)
     }
 
     /// Enters a room. The user is present until the guest is dropped or its node ends.

@@ -43,7 +43,7 @@ impl<P: StoreProtocol> Kept<P> {
         question: StoreQuestion,
         options: CallOptions,
     ) -> Result<StoreAnswer, RequestError> {
-        let reply = server.call_with(&question.into(), options).await?;
+        let reply = server.call_untraced(&question.into(), options).await?;
         Ok(reply.try_into().unwrap_or(StoreAnswer::Failed))
     }
 }

@@ -55,7 +55,7 @@ impl Node {
         payload: Bytes,
         timeout: Duration,
     ) -> Boxed<'_, Result<Bytes, RequestError>> {
-        Boxed::new(self.call_bytes(server, payload, timeout))
+        Boxed::new(self.call_untraced(server.into(), payload, timeout.into()))
     }
 
     /// Whether a process of this node has ended, or a monitor has told that of one of another node.

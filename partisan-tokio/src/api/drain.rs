@@ -50,7 +50,7 @@ impl Node {
         options: CallOptions,
     ) -> Result<bool, RequestError> {
         let router = Target::from((host.id(), kind.router_name().clone()));
-        read_whole(&self.call_bytes(router, request.write(), options).await?)
+        read_whole(&self.call_untraced(router.into(), request.write(), options).await?)
             .map_err(RequestError::Decode)
     }
 }

@@ -12,6 +12,7 @@ pub use crate::driver::events::{EventStream, NodeEvent};
 /// Keeps a callback registered until it is dropped.
 #[derive(Debug)]
 #[must_use = "the callback is removed when this is dropped"]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Subscription(AbortHandle);
 
 impl Drop for Subscription {

@@ -139,6 +139,7 @@ impl Node {
     /// The numbers of groups and members; zero until the node uses groups. This waits for
     /// the lock of the group server, which that server holds for one input at a time.
     #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn group_counts(&self) -> GroupCounts {
         self.driver.services.groups.get().map(|server| server.read().counts()).unwrap_or_default()
     }
@@ -229,7 +230,8 @@ impl Node {
         let Target::Name(_, name) = server.target() else { return Ok(()) };
         // So that it can say goodbye when the node stops.
         let options = StartOptions::default().name(name.clone()).trap_exit();
-        match self.for_service().start_behaviour(options, ServerProcess::new(slot.server())).await {
+        match self.for_service().start_server_with(options, ServerProcess::new(slot.server())).await
+        {
             Ok(_) | Err(ServerStartError::AlreadyStarted(_)) => Ok(()),
             Err(error) => Err(error),
         }

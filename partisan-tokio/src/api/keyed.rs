@@ -12,12 +12,15 @@ use partisan_proto::processes::keyed::{
     CreateServer, KEYED_PREFIX, KeyRouter, KeyedCounts, KeyedError, KeyedOptions, Locations,
     MAX_KEY, SharedLocations,
 };
-use partisan_proto::types::{CallError, Failure, ProcessId};
+use partisan_proto::types::{CallError, Failure, NotWritten, ProcessId};
 use tokio::task::coop::consume_budget;
+use tracing::Instrument;
 
 use crate::api::Node;
+use crate::api::calls::Method;
 use crate::api::leases::Leases;
-use crate::api::process::actor::{is_in_keyed_server, report_if_nested};
+use crate::api::process::actor::{NestedCall, is_in_keyed_server};
+use crate::driver::calls::ClientSpan;
 use crate::driver::calls::keyed::KeyedStats;
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
@@ -65,6 +68,7 @@ use crate::{NodeError, RequestError, SpawnOptions};
 pub struct Keyed<P> {
     servers: Servers<P>,
     kind: Arc<str>,
+    pub(super) timeout: Duration,
     counts: KeyedCounts,
     stats: Arc<KeyedStats>,
 }
@@ -138,7 +142,21 @@ impl<P: Protocol> Keyed<P> {
     ) -> Self {
         let answer: Fake<P::Call, P::Reply> = Box::new(answer);
         let servers = Servers::Fake(Arc::new(Mutex::new(Box::new(answer))));
-        Self { servers, kind: "".into(), counts: KeyedCounts::default(), stats: Arc::default() }
+        let timeout = client::Keyed::<P>::TIMEOUT;
+        Self {
+            servers,
+            kind: "".into(),
+            timeout,
+            counts: KeyedCounts::default(),
+            stats: Arc::default(),
+        }
+    }
+
+    /// Returns a handle whose calls and clients have this timeout, unless they state their own. The default is
+    /// five seconds. A timeout above the length of a lease outlasts the crash of a node.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
     }
 
     /// Returns the same handle, with a type that names only the messages of the servers. So the code that calls
@@ -151,20 +169,25 @@ impl<P: Protocol> Keyed<P> {
             }
             Servers::Fake(fake) => Servers::Fake(fake),
         };
-        Keyed { servers, kind: self.kind, counts: self.counts, stats: self.stats }
+        Keyed {
+            servers,
+            kind: self.kind,
+            timeout: self.timeout,
+            counts: self.counts,
+            stats: self.stats,
+        }
     }
 
-    /// Calls the server of a key, and waits for the answer for at most five seconds. If the future is
-    /// dropped, the request may still be carried out within that time.
+    /// Calls the server of a key, and waits for the answer for at most the [handle's timeout](Keyed::with_timeout).
+    /// If the future is dropped, the request may still be carried out within that time.
     ///
     /// # Errors
     /// [`KeyedError`], which says whether the request [may have run](KeyedError::may_have_run).
     pub async fn call(&self, key: &str, call: &P::Call) -> Result<P::Reply, KeyedError> {
-        self.call_with(key, call, client::Keyed::<P>::TIMEOUT).await
+        self.call_method(key, call, self.timeout, None).await
     }
 
-    /// As [`Keyed::call`], with another timeout. A timeout above the length of a lease outlasts the crash of
-    /// a node.
+    /// As [`Keyed::call`], with another timeout.
     ///
     /// # Errors
     /// As [`Keyed::call`].
@@ -174,9 +197,32 @@ impl<P: Protocol> Keyed<P> {
         call: &P::Call,
         timeout: Duration,
     ) -> Result<P::Reply, KeyedError> {
+        self.call_method(key, call, timeout, None).await
+    }
+
+    pub(super) async fn call_method(
+        &self,
+        key: &str,
+        call: &P::Call,
+        timeout: Duration,
+        method: Option<Method<P::Reply>>,
+    ) -> Result<P::Reply, KeyedError> {
+        let (span, nested) = match &self.servers {
+            Servers::InCluster { node, .. } => (
+                node.driver
+                    .spans
+                    .of_client(|| (&self.kind, Some(key)), method.as_ref().map(|it| it.name)),
+                NestedCall::begin(node, &self.kind, key),
+            ),
+            Servers::Fake(_) => (ClientSpan::none(), None),
+        };
         let counted = self.stats.begin();
-        let outcome = self.route(key, call, timeout).await;
+        let outcome = self.route(key, call, timeout).instrument(span.to_span()).await;
         counted.end(key, outcome.as_ref().err());
+        if let Some(nested) = nested {
+            nested.end(outcome.as_ref().err());
+        }
+        span.end(&outcome, class_of, method.map(|it| it.error));
         outcome
     }
 
@@ -197,7 +243,6 @@ impl<P: Protocol> Keyed<P> {
             node.budget.spend().await;
             return Err(KeyedError::of_router(CallError::Failed(Failure::NoProcess)));
         }
-        let report = |error: &KeyedError| report_if_nested(node, &self.kind, key, error);
         let locations = &locations.0[Locations::part_of(key)];
         let now = node.driver.clock();
         let create = |server| node.server::<P>(server);
@@ -205,18 +250,17 @@ impl<P: Protocol> Keyed<P> {
         if let Some((direct, handle)) = found {
             let outcome = match direct.is_nested {
                 true => Box::pin(handle.call_nested(call, timeout.into())).await,
-                false => handle.call_with(call, timeout).await,
+                false => handle.call_untraced(call, timeout.into()).await,
             };
             let error = match outcome {
                 Ok(reply) => return Ok(reply),
                 Err(error) => of_call(error)?,
             };
             let now = node.driver.clock();
-            let retry = locations.lock().on_call_failed(now, key, direct, error);
-            timeout = retry.inspect_err(report)?;
+            timeout = locations.lock().on_call_failed(now, key, direct, error)?;
         }
         // On the heap, so that direct calls do not copy it with their futures.
-        Box::pin(Self::call_router(node, router, key, call, timeout)).await.inspect_err(report)
+        Box::pin(Self::call_router(node, router, key, call, timeout)).await
     }
 
     /// Returns the counts of this node: shards, servers, waiting requests, moves and crashes.
@@ -236,6 +280,7 @@ impl<P: Protocol> Keyed<P> {
         Self {
             servers: Servers::InCluster { node: node.clone(), router, locations },
             kind,
+            timeout: client::Keyed::<P>::TIMEOUT,
             counts,
             stats,
         }
@@ -287,6 +332,7 @@ impl<P> Clone for Keyed<P> {
         Self {
             servers,
             kind: Arc::clone(&self.kind),
+            timeout: self.timeout,
             counts: self.counts.clone(),
             stats: Arc::clone(&self.stats),
         }
@@ -338,8 +384,23 @@ fn with_clocks(node: &Node, options: KeyedOptions) -> KeyedOptions {
 fn of_call(error: RequestError) -> Result<CallError, KeyedError> {
     match error {
         RequestError::Call(error) => Ok(error),
-        RequestError::Encode(error) => Err(KeyedError::NotSent(error.to_string())),
+        RequestError::Encode(error) => Err(KeyedError::NotSent(NotWritten(&error).to_string())),
         RequestError::Decode(error) => Err(KeyedError::Decode(error.to_string())),
         _ => Err(KeyedError::Stopped),
+    }
+}
+
+/// The `error.type` of the span of a call.
+const fn class_of(error: &KeyedError) -> &'static str {
+    match error {
+        KeyedError::Timeout | KeyedError::Starting | KeyedError::Stopping => "timeout",
+        KeyedError::Failed(Failure::Overloaded)
+        | KeyedError::TooManyWaiting
+        | KeyedError::TooManyServers => "overloaded",
+        KeyedError::Failed(Failure::NotUnderstood) | KeyedError::Incompatible(_) => {
+            "not_understood"
+        }
+        _ if error.may_have_run() => "failed",
+        _ => "unavailable",
     }
 }

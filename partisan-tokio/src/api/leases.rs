@@ -127,7 +127,7 @@ impl Node {
         let server = ServerProcess::new(self.lease_server(&options).await?);
         // So that it ends the holders before the node stops.
         let start = StartOptions::default().name(name.clone()).trap_exit();
-        match self.start_behaviour(start, server).await {
+        match self.start_server_with(start, server).await {
             Ok(_) => self.driver.set_max_stall(options.max_stall()),
             Err(ServerStartError::AlreadyStarted(_)) => {}
             Err(error) => return Err(error.into()),

@@ -134,6 +134,7 @@ impl Node {
 
     /// Calls `callback` each time a session with `node` begins, or with any node for `None`
     /// (`on_up` of Partisan's peer service). Must be called within a tokio runtime.
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_up(
         &self,
         node: Option<NodeId>,
@@ -143,6 +144,7 @@ impl Node {
     }
 
     /// As [`Node::on_up`], each time a session ends.
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_down(
         &self,
         node: Option<NodeId>,
@@ -152,6 +154,7 @@ impl Node {
     }
 
     /// As [`Node::on_up`], each time the first lane of `channel` opens.
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_channel_up(
         &self,
         channel: ChannelId,
@@ -162,6 +165,7 @@ impl Node {
     }
 
     /// As [`Node::on_up`], each time the last lane of `channel` closes.
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_channel_down(
         &self,
         channel: ChannelId,

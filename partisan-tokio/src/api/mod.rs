@@ -9,9 +9,10 @@ mod shutdown;
 
 pub(crate) mod topics;
 
-pub(crate) mod groups;
 pub(crate) mod keyed;
 pub(crate) mod leases;
+
+pub(crate) mod groups;
 pub(crate) mod pubsub;
 
 pub mod behaviour;
@@ -26,8 +27,9 @@ pub(crate) mod broadcasts;
 mod broadcast_store;
 pub(crate) mod streams;
 
-pub(crate) mod calls;
 pub(crate) mod rpc;
+
+pub(crate) mod calls;
 
 pub mod process;
 

@@ -20,7 +20,7 @@ use crate::types::scheduling::Budget;
 ///
 /// Most services need only these methods:
 ///
-/// | to | call |
+/// | To | Call |
 /// |---|---|
 /// | start and stop, unless a `Service` does that | [`start`](Self::start), [`shutdown`](Self::shutdown) |
 /// | run a server for each key | [`leases`](Self::leases), then [`Keyed::start`](crate::Keyed::start) |
@@ -28,30 +28,30 @@ use crate::types::scheduling::Budget;
 /// | know who is present | [`group`](Self::group) |
 /// | know the cluster | [`name`](Self::name), [`members`](Self::members), [`ready`](Self::ready) |
 ///
-/// The others are for [servers](#servers-and-supervisors), [messages](#send), [broadcasts](#broadcasts),
-/// [calls](#calls), [processes](#processes), [membership](#members-and-connections),
-/// [operations](#health) and [tests](#faults-for-tests).
+/// The others follow by task, each with its usual method first: [servers](#servers-and-supervisors),
+/// [messages](#send), [broadcasts](#broadcasts), [functions](#functions), [processes](#processes),
+/// [membership](#members-and-connections), [operations](#health) and [tests](#faults-for-tests).
+///
+/// # Choose a way to call
+///
+/// | To call | Use | Variants |
+/// |---|---|---|
+/// | the server of a key, wherever it runs | [`Keyed::client_for`](crate::Keyed::client_for) | without an [`interface`](crate::behaviour::interface): [`Keyed::call`](crate::Keyed::call) |
+/// | a server that has a [name](Self::start_server_with) | [`server`](Self::server), then [`client`](crate::behaviour::ServerHandle::client) | without an interface: [`ServerHandle::call`](crate::behaviour::ServerHandle::call); on many nodes: [`servers`](Self::servers) |
+/// | a function | [`rpc`](Self::rpc) | answer later: [`rpc_async`](Self::rpc_async); no answer: [`rpc_cast`](Self::rpc_cast); on many nodes: [`rpc_multicall`](Self::rpc_multicall) |
+/// | a process that is no server | [`call`](Self::call) | answer later: [`send_request`](Self::send_request) |
 ///
 /// # Choose a way to send
 ///
-/// | to | take | variants |
+/// | To send to | Use | Variants |
 /// |---|---|---|
-/// | all who care about a subject | [`Topic::publish`](crate::Topic::publish) | |
-/// | the processes of a group | [`Group::send`](crate::Group::send) | with options: `send_with`; skipping full receivers: `offer` |
-/// | a server | [`ServerHandle::cast`](crate::behaviour::ServerHandle::cast) | untyped: [`cast`](Self::cast); on many nodes: [`abcast`](Self::abcast) |
+/// | the subscribers of a topic | [`Topic::publish`](crate::Topic::publish) | |
+/// | the processes of a group | [`Group::send`](crate::Group::send) | skipping full receivers: [`offer`](crate::Group::offer) |
+/// | a server | [`ServerHandle::cast`](crate::behaviour::ServerHandle::cast) | on many nodes: [`servers`](Self::servers). Keyed servers take no casts |
 /// | a node, or a mailbox on it | [`send`](Self::send) | to a process: [`send_to`](Self::send_to); without waiting: [`try_send`](Self::try_send) |
 /// | a node, with an acknowledgment | [`send_reliable`](Self::send_reliable) | many at once: [`begin_reliable`](Self::begin_reliable) |
 /// | all nodes | [`broadcast`](Self::broadcast) | |
 /// | a process, more than fits into a message | [`open_stream`](Self::open_stream) | |
-///
-/// # Choose a way to call
-///
-/// | to call | take | variants |
-/// |---|---|---|
-/// | the server of a key, wherever it runs | [`Keyed::call`](crate::Keyed::call) | with a timeout: `call_with`. Keys take no casts |
-/// | a server that you can name | [`ServerHandle::call`](crate::behaviour::ServerHandle::call), from [`server`](Self::server) | answer later: `send_request`; on many nodes: [`servers`](Self::servers) |
-/// | any process, untyped | [`call`](Self::call) | answer later: [`send_request`](Self::send_request); on many nodes: [`multi_call`](Self::multi_call) |
-/// | a function | [`rpc`](Self::rpc) | answer later: [`rpc_async`](Self::rpc_async); no answer: [`rpc_cast`](Self::rpc_cast); on many nodes: [`rpc_multicall`](Self::rpc_multicall) |
 ///
 /// A method with `bytes` in its name takes a payload that you have serialized. Inside a
 /// [`Process`](crate::process::Process), use its methods of the same names.

@@ -7,6 +7,7 @@ use partisan_proto::types::{CallError, Failure};
 
 use crate::api::Node;
 use crate::api::calls::{CallOptions, RequestError};
+use crate::api::rpc::function;
 use crate::api::sending::Recipient;
 
 /// # Overview
@@ -49,7 +50,8 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<Overview, RequestError> {
         let (node, options) = (node.into().id(), options.into());
-        let ask = |function| self.rpc_bytes(node, function, Bytes::new(), options);
+        let ask =
+            async |name| self.call_untraced(function(node, name)?, Bytes::new(), options).await;
         let answer = match ask(FULL_OVERVIEW).await {
             Err(RequestError::Call(CallError::Failed(Failure::NoFunction))) => ask(OVERVIEW).await,
             answer => answer,

@@ -65,11 +65,11 @@ fn spawn_request(
     })
 }
 
-fn function(node: impl Into<Recipient>, name: &str) -> Result<Server, RequestError> {
+pub(super) fn function(node: impl Into<Recipient>, name: &str) -> Result<Server, RequestError> {
     Ok(Server::Function(node.into().id(), ProcessName::new(name)?))
 }
 
-/// # Functions, and processes of other nodes
+/// # Functions
 impl Node {
     /// Registers a function that other nodes and this one can call by name. Requests that run at
     /// the same time have different tasks, so a slow one does not delay others. At most
@@ -94,6 +94,23 @@ impl Node {
         Fut: Future<Output = Result<R, E>> + Send + 'static,
     {
         self.driver.functions.add(name, typed(run))
+    }
+
+    /// Calls a function on a node and waits for its result (`rpc:call/5`).
+    ///
+    /// See [which way to call](Node#choose-a-way-to-call).
+    ///
+    /// # Errors
+    /// [`RequestError`], which contains the class of the failure.
+    pub async fn rpc<T: Serialize + ?Sized, R: DeserializeOwned>(
+        &self,
+        node: impl Into<Recipient>,
+        name: &str,
+        argument: &T,
+        options: impl Into<CallOptions>,
+    ) -> Result<R, RequestError> {
+        self.budget.spend().await;
+        self.call(function(node, name)?, argument, options).await
     }
 
     /// As [`Node::register_function`], for a function that takes and returns bytes.
@@ -121,23 +138,6 @@ impl Node {
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.driver.time_left(&REQUEST.try_get().ok()?)
-    }
-
-    /// Calls a function on a node and waits for its result (`rpc:call/5`).
-    ///
-    /// See [which way to call](Node#choose-a-way-to-call).
-    ///
-    /// # Errors
-    /// [`RequestError`], which contains the class of the failure.
-    pub async fn rpc<T: Serialize + ?Sized, R: DeserializeOwned>(
-        &self,
-        node: impl Into<Recipient>,
-        name: &str,
-        argument: &T,
-        options: impl Into<CallOptions>,
-    ) -> Result<R, RequestError> {
-        self.budget.spend().await;
-        self.call(function(node, name)?, argument, options).await
     }
 
     /// As [`Node::rpc`], with bytes that are not serialized.
@@ -226,7 +226,10 @@ impl Node {
         let servers = nodes.into_iter().map(|node| Server::Function(node, name.clone()));
         self.ask_all(servers.collect(), argument, options.into()).await
     }
+}
 
+/// # Processes of other nodes
+impl Node {
     /// The process that is registered under a name on another node (`whereis/1` there).
     ///
     /// # Errors

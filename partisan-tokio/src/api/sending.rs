@@ -196,6 +196,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::send`].
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn send_bytes_to(
         &self,
         target: impl Into<Target>,
@@ -365,6 +366,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::try_send`].
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn try_send_bytes(
         &self,
         to: impl Into<Recipient>,

@@ -111,6 +111,7 @@ impl Node {
     /// The numbers of topics and subscribers; zero until the node uses topics. This waits for
     /// the lock of the topic server, which that server holds for one input at a time.
     #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn topic_counts(&self) -> TopicCounts {
         self.driver.services.topics.get().map(|server| server.read().counts()).unwrap_or_default()
     }
@@ -407,7 +408,7 @@ fn subscribe(
 fn ask(node: &Node, call: TopicCall) -> Boxed<'_, Result<(), TopicError>> {
     Boxed::new(async move {
         let server = node.server::<TopicServer>(TopicServer::on(node.id()));
-        let result = server.call_with(&call, REQUEST_PATIENCE).await?.into_result();
+        let result = server.call_untraced(&call, REQUEST_PATIENCE.into()).await?.into_result();
         Ok(result
             .ok_or_else(|| RequestError::from(CallError::Failed(Failure::NotUnderstood)))??)
     })

@@ -52,6 +52,10 @@ pub(crate) use run::Task;
 
 pub use crate::types::discovery_error::DiscoveryError;
 
+// The other types of its signatures.
+#[doc(no_inline)]
+pub use partisan_proto::types::{Address, AddressError};
+
 use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;

@@ -53,6 +53,15 @@ pub use mailbox::{Call, Content, Mailbox, Received};
 pub use node::{EventStream, Monitor, Node, NodeEvent, View};
 pub use settings::{Settings, TlsFiles};
 
+// The other types of its signatures.
+#[doc(no_inline)]
+pub use crate::api::behaviour::ServerHandle;
+#[doc(no_inline)]
+pub use partisan_proto::{
+    erlang::{SpecError, term::ConvertError},
+    processes::behaviour::Protocol,
+};
+
 pub use partisan_proto::erlang::term::{Atom, Map, Term, from_term, to_term};
 pub use partisan_proto::erlang::{
     Authentication, AuthenticationError, BROADCAST_NAME, Channel, CommandError, Compression,

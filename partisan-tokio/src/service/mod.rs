@@ -89,7 +89,7 @@ use task::{Task, Work, stop_signal};
 /// greeting = "hello"
 /// ```
 ///
-/// `docs/configuration.md` lists all keys. An unknown key is an error. An unknown variable, and a key that has
+/// [The manual](crate::manual::configuration) lists all keys. An unknown key is an error. An unknown variable, and a key that has
 /// no effect, is a [warning](Service::warnings).
 ///
 /// Under HyParView, SCAMP and client-server, a service opens sessions on demand, so that it reaches every node as

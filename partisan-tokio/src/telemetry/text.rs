@@ -12,7 +12,7 @@ const NAMED_PEERS: usize = 100;
 
 /// # Metrics as text
 impl Node {
-    /// All metrics of the node, in the text format of Prometheus. `docs/operations.md` lists them.
+    /// All metrics of the node, in the text format of Prometheus. [The manual](crate::manual::operations) lists them.
     ///
     /// Each value has the label `node`. The first 100 peers by name have values of their own, the rest
     /// share the label `peer="all others"`.

@@ -26,7 +26,7 @@ async fn host(node: &Node) -> Ends {
     let supervisor = Supervisor::new(Strategy::SimpleOneForOne)
         .child(counter.name(named("counter")).trap_exit());
     let options = StartOptions::default().trap_exit().name(named("host"));
-    node.start_behaviour(options, SupervisorProcess::new(supervisor)).await.unwrap();
+    node.start_server_with(options, SupervisorProcess::new(supervisor)).await.unwrap();
     ends
 }
 

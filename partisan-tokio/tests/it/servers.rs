@@ -125,7 +125,7 @@ async fn bank(node: &Node) -> ServerHandle<Bank> {
 
 async fn named_bank(node: &Node) -> Result<ServerHandle<Bank>, ServerStartError> {
     let options = StartOptions::default().name(named("bank"));
-    node.start_behaviour(options, ServerProcess::new(Bank::default())).await
+    node.start_server_with(options, ServerProcess::new(Bank::default())).await
 }
 
 #[tokio::test]
@@ -156,14 +156,14 @@ async fn starting_a_server_returns_its_handle_or_the_reason_of_the_failure() {
     ] {
         let bank = ServerProcess::new(Bank { begin, ..Bank::default() });
         let options = StartOptions::default().name(named("bank"));
-        assert_eq!(node.start_behaviour(options, bank).await.unwrap_err(), error);
+        assert_eq!(node.start_server_with(options, bank).await.unwrap_err(), error);
     }
     // The name is free once a start has failed.
     let first = named_bank(&node).await.unwrap();
     let again = named_bank(&node).await.unwrap_err();
     assert_eq!(again, ServerStartError::AlreadyStarted(first.process().unwrap()));
     let options = StartOptions::default().timeout(Duration::ZERO).name(named("slow"));
-    let slow = node.start_behaviour(options, ServerProcess::new(Bank::default())).await;
+    let slow = node.start_server_with(options, ServerProcess::new(Bank::default())).await;
     assert_eq!(slow.unwrap_err(), ServerStartError::Timeout);
     assert_eq!(node.whereis("slow"), None);
     assert_eq!(node.processes().len(), 1, "nothing else is left running");
@@ -247,7 +247,7 @@ async fn a_server_ends_with_its_parent_and_its_node_after_its_terminate() {
     parent.start_link(options(), bank()).await.unwrap();
     node.exit(id, why("the parent's")).await.unwrap();
     assert_eq!(soon(ended.recv()).await, Some(why("the parent's")));
-    node.start_behaviour(options(), bank()).await.unwrap();
+    node.start_server_with(options(), bank()).await.unwrap();
     node.shutdown().await;
     assert_eq!(ended.recv().await, Some(ExitReason::Shutdown));
 }
@@ -327,7 +327,7 @@ async fn a_server_can_have_its_own_channel() {
     let (a, b) = pair().await;
     let bulk = a.channel("bulk").unwrap();
     let options = StartOptions::default().channel(bulk);
-    let here = a.start_behaviour(options, ServerProcess::new(Bank::default())).await.unwrap();
+    let here = a.start_server_with(options, ServerProcess::new(Bank::default())).await.unwrap();
     let bytes = postcard::to_allocvec(here.reference()).unwrap();
     let travelled: ServerRef<Bank> = postcard::from_bytes(&bytes).unwrap();
     let there = b.server::<Bank>(travelled);

@@ -303,6 +303,7 @@ async fn servers(task: &Task) -> Outcome {
     let all = [
         node.start_server(Echo).await?,
         node.start_async_server(Echo).await?,
+        node.start_server_with(StartOptions::default(), ServerProcess::new(Echo)).await?,
         node.start_statem(Echo).await?,
         node.server(node.spawn_actor(ServerProcess::new(Echo)).await?),
         node.server(

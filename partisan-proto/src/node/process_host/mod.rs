@@ -411,7 +411,7 @@ impl ProcessHost {
 
     /// Lets an [attached](ProcessHost::attach) process do what an actor can: send, call, reply,
     /// monitor, set timers, end. Effects for a slow receiver wait in its
-    /// [`Output`](crate::processes::host::Output).
+    /// `Output`.
     ///
     /// # Errors
     /// [`CommandError::QueueFull`] while too many effects wait: try again after the next event.

@@ -11,10 +11,11 @@
 //!
 //! A `#[derive]` below the attribute applies to `DeviceCall`, for example that of `Arbitrary` for a fuzzer.
 //!
-//! On an `impl Device`, it makes the type an [`AsyncServer`](super::AsyncServer). `docs/interfaces.md` has
-//! examples and the rules for upgrades. Applications seldom name the traits of this module.
+//! On an `impl Device`, it makes the type an [`AsyncServer`](super::AsyncServer). The manual's page
+//! `partisan_tokio::manual::interfaces` has examples and the rules for upgrades. Applications seldom name the traits of this module.
 
 use alloc::string::String;
+use core::fmt::Debug;
 
 use super::Term;
 use crate::types::Duration;
@@ -35,6 +36,25 @@ pub trait Interface: Term {
 
     /// The name of the method on the wire, in spans and in metrics.
     fn method(&self) -> &'static str;
+
+    /// The error in a reply, if its method has returned `Err`. It becomes the status of the call's spans.
+    fn error(reply: &Self::Reply) -> Option<&dyn Debug> {
+        _ = reply;
+        None
+    }
+}
+
+/// An interface with a client that can be kept and cloned. `#[interface]` implements it.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not the call of an interface",
+    note = "declare the server's methods with `#[interface]`, or send this message with `call`"
+)]
+pub trait OwnedInterface: Interface {
+    /// Has the methods of [`Interface::Client`]. They take `&self`, and clone the transport for each call.
+    type OwnedClient<T>;
+
+    /// Wraps a [`Transport`] in that client.
+    fn owned_client<T>(transport: T) -> Self::OwnedClient<T>;
 }
 
 /// One method of the interface `I`. `#[interface]` implements it.
@@ -68,9 +88,14 @@ pub trait Transport {
 #[doc(hidden)]
 pub mod __private {
     pub use alloc::string::String;
+    use core::fmt::Debug;
+    use core::marker::PhantomData;
 
     pub use serde;
+    use serde::{Deserializer, Serializer};
 
+    use super::Term;
+    use crate::types::Binary;
     pub use crate::types::{SelfDescribing, read_or_explain};
 
     /// Leads from `dyn Trait` to the messages of the trait.
@@ -79,9 +104,81 @@ pub mod __private {
         type Call;
     }
 
-    /// The supertrait of every interface, so that a forgotten attribute fails at the `impl`.
+    /// The supertrait of every interface, so that a forgotten attribute fails at the `impl`. For a second
+    /// interface, the compiler reports conflicting implementations under this name.
     #[diagnostic::on_unimplemented(
         message = "put `#[interface]` on this `impl`, to make `{Self}` a server"
     )]
-    pub trait Server: Send {}
+    pub trait OneInterfacePerServerType: Send {}
+
+    /// A [`Term`], under a name for which the compiler explains the usual mistake.
+    #[diagnostic::on_unimplemented(
+        message = "`{Self}` cannot be sent between nodes",
+        label = "this must implement `Serialize`, `Deserialize` and `Debug`, and be `Send + Sync`",
+        note = "errors such as `anyhow::Error`, `io::Error` and `Box<dyn Error>` do not serialize; return a `String` or your own enum"
+    )]
+    pub trait Sendable: Sized {
+        /// The type itself.
+        type Checked: Term;
+
+        fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;
+
+        fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
+    }
+
+    #[diagnostic::do_not_recommend]
+    impl<T: Term> Sendable for T {
+        type Checked = T;
+
+        fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            self.serialize(to)
+        }
+
+        fn read<'de, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+            T::deserialize(from)
+        }
+    }
+
+    /// Treats an argument or a result by its type. The compiler takes an inherent function if there is one for
+    /// `T`, and otherwise that of [`Fallback`].
+    #[derive(Debug)]
+    pub struct Typed<T>(PhantomData<T>);
+
+    impl<T: Binary> Typed<T> {
+        pub fn write<S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+            Binary::write(value, to)
+        }
+
+        pub fn read<'de, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+            Binary::read(from)
+        }
+    }
+
+    impl<T, E: Debug> Typed<Result<T, E>> {
+        pub fn error(value: &Result<T, E>) -> Option<&dyn Debug> {
+            Some(value.as_ref().err()?)
+        }
+    }
+
+    pub trait Fallback<T> {
+        fn write<S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error>
+        where
+            T: Sendable,
+        {
+            value.write(to)
+        }
+
+        fn read<'de, D: Deserializer<'de>>(from: D) -> Result<T, D::Error>
+        where
+            T: Sendable,
+        {
+            T::read(from)
+        }
+
+        fn error(_: &T) -> Option<&dyn Debug> {
+            None
+        }
+    }
+
+    impl<T> Fallback<T> for Typed<T> {}
 }

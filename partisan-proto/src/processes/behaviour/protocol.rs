@@ -12,10 +12,12 @@ use super::{SystemRequest, envelope};
 use crate::interface::{Lane, Server, Signal};
 use crate::processes::ActorContext;
 use crate::types::{
-    CallError, Duration, Failure, NodeId, ProcessId, ProcessName, Reference, ReplyTo, Target,
+    CallError, Duration, Failure, NodeId, NotWritten, ProcessId, ProcessName, Reference, ReplyTo,
+    Target,
 };
 
 /// A value that serde can write and read: what calls, casts and replies carry.
+#[diagnostic::on_unimplemented(message = "`{Self}` cannot be sent between nodes")]
 pub trait Term: Serialize + DeserializeOwned + fmt::Debug + Send + Sync + 'static {}
 
 impl<T: Serialize + DeserializeOwned + fmt::Debug + Send + Sync + 'static> Term for T {}
@@ -294,7 +296,14 @@ impl<R: Term> Caller<R> {
     /// Answers the call from any actor (`gen_server:reply/2`). If the answer does not serialize,
     /// the caller gets [`Failure::NotUnderstood`].
     pub fn reply(&self, cx: &mut ActorContext<'_>, reply: &R) {
-        cx.reply(self.reply_to, Self::write(reply).map_err(|_| Failure::NotUnderstood));
+        let reply = Self::write(reply).map_err(|error| {
+            cx.fail_handler(
+                "serialization",
+                &format_args!("the reply cannot be sent: {}", NotWritten(&error)),
+            );
+            Failure::NotUnderstood
+        });
+        cx.reply(self.reply_to, reply);
     }
 
     /// Encodes a reply.

@@ -19,6 +19,7 @@ use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent}
 
 /// The tables of calls of a driver with threads; for drivers. See
 /// [`Runner::share_callers`](crate::processes::host::Runner::share_callers).
+#[cfg_attr(not(api_check), doc(hidden))]
 pub trait SharedCallers: Send + Sync + RefUnwindSafe {
     /// Calls [`CallTable::take_request`](super::CallTable::take_request) of the table of this request, and
     /// [`CallTable::trace_of`](super::CallTable::trace_of) under the same lock.

@@ -65,6 +65,7 @@ impl Purpose {
 
 /// The bytes with which a frame counts while it follows calls. For drivers.
 #[must_use]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub fn follower_bytes(frame: &Frame) -> usize {
     HEADER + frame.payload_frame_len()
 }
@@ -74,7 +75,7 @@ impl<D: CallDriver> Calls<D> {
     /// Otherwise returns it, and the driver sends it.
     ///
     /// [`Calls::flush`] passes a kept frame to [`CallDriver::send`]. The driver bounds the kept frames: it
-    /// counts their [`follower_bytes`] as if they were in the queue of the connection.
+    /// counts their `follower_bytes` as if they were in the queue of the connection.
     pub fn follow(&mut self, route: CallRoute, frame: Frame) -> Option<Frame> {
         let now = self.0.now();
         let mut table = self.0.table();

@@ -39,12 +39,12 @@
 //!
 //! | type | role |
 //! |---|---|
-//! | [`CallTable`] | the state: one entry and one deadline for each open call, and the limits |
-//! | [`Calls`] | the rules: one method for each thing that can happen to a call |
-//! | [`CallDriver`] | what the rules need: the table, connections, servers, callers |
+//! | `CallTable` | the state: one entry and one deadline for each open call, and the limits |
+//! | `Calls` | the rules: one method for each thing that can happen to a call |
+//! | `CallDriver` | what the rules need: the table, connections, servers, callers |
 //!
 //! A [`Node`](crate::Node) uses them itself, so most drivers never see them. A driver with several
-//! threads can keep a table behind a lock instead, and use [`Calls`] on the thread of a caller, a
+//! threads can keep a table behind a lock instead, and use `Calls` on the thread of a caller, a
 //! server or a connection. Calls then pass no event loop. Such a driver gives its `Node` no calls.
 //!
 //! The rules never hold the table while they send, serve or wake, so compression and interposers run
@@ -94,7 +94,8 @@ use crate::types::{
 use crate::wire::{Frame, ServerAt};
 pub(crate) use class::CallClass;
 
-/// What [`Calls`] needs of a node. The methods carry and look up; they decide nothing.
+/// What `Calls` needs of a node. The methods carry and look up; they decide nothing.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub trait CallDriver {
     /// The handle through which a caller gets its outcome.
     type Caller;
@@ -178,6 +179,7 @@ pub trait CallDriver {
 
 /// The connection that carries a call between two nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct CallRoute {
     /// The node at the other end.
     pub peer: NodeId,
@@ -187,6 +189,7 @@ pub struct CallRoute {
 
 /// When a call times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Deadline {
     /// This long after the next [`CallTable::next_deadline`], which the driver must call soon. This
     /// saves a look at the clock, which takes a tenth of a call within a node.

@@ -27,6 +27,7 @@ const UNWANTED_MAX: usize = 1 << 18;
 /// How a server treats its requests; for drivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Serving {
     /// The kind under which its requests are counted.
     pub kind: ServerKind,
@@ -48,6 +49,7 @@ pub(crate) enum Take {
 
 /// What a server does with the request that it has taken from its queue; for drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Turn {
     /// Begin it. Contains how long the caller still waits, if that is known.
     Begin(Option<Duration>),

@@ -21,6 +21,7 @@ use crate::wire::{Frame, ReplyHeader, RequestHeader, ServerAt};
 
 /// The rules of calls, applied to the table of a driver.
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Calls<D>(pub D);
 
 impl<D: CallDriver> Calls<D> {

@@ -32,6 +32,7 @@ const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(100);
 ///
 /// `C` is the driver's handle of a caller. The table returns it exactly once, when the call ends.
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct CallTable<C> {
     pub(super) limits: CallConfig,
     pub(super) open: OpenCalls<C>,

@@ -27,9 +27,14 @@ const PLANNED_MAX: usize = 4_096;
 /// [`Runner::observe`](crate::processes::host::Runner::observe).
 ///
 /// One handler runs at a time. One that waits takes several steps, and is paused between them.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The actor is a keyed server of this kind.
     fn on_keyed(&mut self, kind: &str);
+
+    /// The actor serves a typed interface. So [`on_method`](Self::on_method) follows the beginning of each
+    /// handler, unless its call does not decode or is a system request.
+    fn on_interface(&mut self) {}
 
     /// The handler of a call begins. Only behaviors have handlers.
     fn on_begin(&mut self, server: ServerKind, parent: Option<TraceParent>);
@@ -200,6 +205,14 @@ impl ActorContext<'_> {
     pub(crate) fn set_method(&mut self, method: &'static str) {
         if let Some(handlers) = self.handlers() {
             handlers.tell(|observer| observer.on_method(method));
+        }
+    }
+
+    /// Says that this actor serves a typed interface.
+    #[cfg(any(test, feature = "std"))]
+    pub(crate) fn set_has_methods(&mut self) {
+        if let Some(observer) = self.handlers().and_then(|it| it.observer.as_mut()) {
+            observer.on_interface();
         }
     }
 

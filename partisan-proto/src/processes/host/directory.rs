@@ -26,6 +26,7 @@ use crate::wire::{Destination, ProcessAt};
 /// ([`Directory::changed_by`], [`Directory::ended_by`]), it copies the node's decision with
 /// [`Directory::update`].
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Directory<M> {
     birth: Incarnation,
     processes: OrderedMap<Serial, Listed<M>>,

@@ -18,9 +18,11 @@ use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessName, Seria
 /// it calls [`Dispatcher::retry`] until that returns `false`, and [`Dispatcher::poll`] after each step and at
 /// [`Output::wake_at`].
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Dispatcher<D>(pub D);
 
 /// What a [`Dispatcher`] uses of a driver, for one process. No method waits.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub trait EffectDriver {
     /// The current time.
     fn now(&self) -> Instant;
@@ -66,6 +68,7 @@ pub trait EffectDriver {
 /// The result of an attempt to perform an effect. For drivers.
 #[derive(Debug)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Attempt {
     /// The effect is performed.
     Done,
@@ -80,6 +83,7 @@ pub enum Attempt {
 /// What an effect waits for. For drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Obstacle {
     /// The mailbox of its receiver is full.
     Receiver,
@@ -89,6 +93,7 @@ pub enum Obstacle {
 
 /// An attempt whose result is open. For drivers.
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Asked(Tried);
 
 #[derive(Debug)]
@@ -100,6 +105,7 @@ enum Tried {
 /// What a driver with several threads must do, so that a step stays one unit. For drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Scope {
     /// The step has only timers, calls and reports. The actor's thread passes them to the node in order.
     Acts,

@@ -9,6 +9,7 @@ use crate::types::{NodeId, Serial};
 /// An entry of a mailbox.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Queued<'a> {
     /// A message or a request from this node.
     Work(NodeId),
@@ -32,6 +33,7 @@ impl<'a> From<&'a Input> for Queued<'a> {
 ///
 /// The news of an end stays behind the work from the same node, since it promises that nothing more
 /// comes from there. It passes only if the actor cannot go on without it ([`Actor::awaits`]).
+#[cfg_attr(not(api_check), doc(hidden))]
 pub fn urgent_signal<'a>(
     actor: &(impl Actor + ?Sized),
     mailbox: impl IntoIterator<Item = Queued<'a>>,

@@ -15,6 +15,7 @@ const COPIED_BELOW: usize = 64 << 10;
 
 /// The place of an effect that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Place {
     pub(super) line: Line,
     /// Grows with each effect of the actor, whatever its line.

@@ -3,14 +3,15 @@
 //!
 //! Each rule is a plain value without locks or a clock, so all drivers follow the same one. A driver
 //! with one thread needs none of them: [`ProcessHost`](crate::process_host::ProcessHost) joins them all.
+//! Those without a link are documented only in the source.
 //!
 //! | item | decides |
 //! |---|---|
-//! | [`Runner`] | when an actor takes an input, and what follows from its panics |
-//! | [`Dispatcher`] | how the effects of a step are performed, and in which order waiting ones are tried again |
-//! | [`Output`] | which effects of an actor wait for a slow receiver, and how many may |
-//! | [`urgent_signal`] | which input an actor gets while it takes no new work |
-//! | [`Directory`] | which mailbox a name, an alias or an identifier means |
+//! | `Runner` | when an actor takes an input, and what follows from its panics |
+//! | `Dispatcher` | how the effects of a step are performed, and in which order waiting ones are tried again |
+//! | `Output` | which effects of an actor wait for a slow receiver, and how many may |
+//! | `urgent_signal` | which input an actor gets while it takes no new work |
+//! | `Directory` | which mailbox a name, an alias or an identifier means |
 //! | [`Service`] | which servers belong to the library, and how they start |
 //! | [`Stop`] | in which order the processes of a node end |
 

@@ -16,17 +16,21 @@ use crate::types::{
 };
 
 /// An actor takes no new work while this many of its effects wait.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub const OUTPUT_PAUSE: usize = 1_024;
 /// As [`OUTPUT_PAUSE`], in bytes of payloads.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub const OUTPUT_BYTES_PAUSE: usize = 4 << 20;
 /// An actor ends with [`ExitReason::SystemLimit`] when one of its steps adds to this many effects
 /// that wait. The same bound holds for its messages to itself beyond the limit of its mailbox.
 pub const OUTPUT_MAX: usize = 1 << 18;
 /// As [`OUTPUT_MAX`], in bytes of payloads.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
 /// How long the output of an actor may wait after its crash: after an end that is not
 /// [orderly](ExitReason::is_orderly). The rest is dropped and reported, and the actor ends.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub const CRASH_GRACE: Duration = Duration::from_secs(1);
 
 const MAX: Load = Load { count: OUTPUT_MAX, bytes: OUTPUT_BYTES_MAX };
@@ -42,6 +46,7 @@ const SERVICE_LINE_MAX: Load = Load { count: 1 << 17, bytes: 16 << 20 };
 ///
 /// A driver uses it through the [`Dispatcher`](super::Dispatcher).
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Output {
     here: NodeId,
     me: Serial,
@@ -70,6 +75,7 @@ struct State {
 
 /// What a driver must do for the output of an actor.
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Due {
     /// This effect is the first of its line. Wait until its destination has room, then remove it
     /// with [`Output::take`] and perform it. [`Output::get`] shows it meanwhile.

@@ -27,6 +27,7 @@ use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TracePar
 /// that [`Runner::intake`] lets in. It passes the effects of each step to [`Runner::drop_if_ended`] and to
 /// the [`Dispatcher`](super::Dispatcher), before the next step.
 #[derive(Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Runner<A: ?Sized = dyn Actor> {
     actor: Box<A>,
     me: ProcessId,
@@ -53,6 +54,7 @@ impl Actor for Ended {
 }
 
 /// What a driver lends to an actor for one step.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Step<'a> {
     /// The current time.
     pub now: Instant,
@@ -70,6 +72,7 @@ type Catcher<'a> = dyn Fn(&mut dyn FnMut()) -> Result<(), String> + 'a;
 
 /// Which inputs an actor takes now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum Intake {
     /// All, in their order.
     All,

@@ -69,7 +69,7 @@ pub(super) enum Role {
     Free,
     /// A child of this supervisor, which runs.
     ChildOf(Serial),
-    /// A server of the library ([`is_service`](super::is_service)).
+    /// A server of the library (`is_service`).
     Service,
 }
 
@@ -105,6 +105,7 @@ impl Stop {
 
     /// Begins the stop of all processes of a directory.
     #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn of_all<M: Clone>(now: Instant, grace: Duration, directory: &Directory<M>) -> Self {
         let mut stop = Self::new(now, grace);
         directory.processes().for_each(|(process, _)| stop.add(process, directory.role(process)));
@@ -133,7 +134,7 @@ impl Stop {
     }
 
     /// Notes the work in flight: whether any function runs, and the
-    /// [running handler](super::Runner::running_handler) of each process.
+    /// running handler of each process.
     pub fn observe(
         &mut self,
         now: Instant,

@@ -18,7 +18,7 @@ use crate::types::{Failure, write_whole};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyedDetails {
-    /// Whether the node is [drained](crate::processes::keyed::HostRequest::Drain). Its role is that of a
+    /// Whether the node is drained. Its role is that of a
     /// client then.
     pub is_drained: bool,
     /// The shards that wait to move to another node.

@@ -70,7 +70,7 @@ pub struct Overview<N = NodeId> {
 }
 
 impl Overview {
-    /// Adds what a [server of the library](super::host::is_service) tells; for drivers.
+    /// Adds what a server of the library tells; for drivers.
     pub fn add_server(&mut self, now: Instant, server: &dyn Actor) {
         server.inspect(now, self);
         self.keyed.sort_by(|a, b| a.kind.cmp(&b.kind));

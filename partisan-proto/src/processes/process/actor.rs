@@ -33,7 +33,7 @@ use crate::wire::{Destination, ProcessAt};
 ///
 /// The driver keeps the actor's mailbox and hands it one input after the other. After each input it
 /// performs the [`Effect`]s in order. Those for a slow receiver wait, and the actor goes on: see
-/// [`Output`](crate::processes::host::Output).
+/// `Output`.
 pub trait Actor: fmt::Debug + core::marker::Send {
     /// Called once, before the first input.
     fn start(&mut self, cx: &mut ActorContext<'_>) {
@@ -76,7 +76,7 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     }
 
     /// Whether the actor cannot take messages and requests now. They wait in the mailbox, and so do
-    /// their senders. The actor still gets [urgent signals](crate::processes::host::urgent_signal).
+    /// their senders. The actor still gets urgent signals.
     fn is_full(&self) -> bool {
         false
     }
@@ -101,7 +101,7 @@ pub trait Actor: fmt::Debug + core::marker::Send {
 
     /// Whether the actor is a [keyed server](crate::processes::keyed). A driver that lets code call a key without
     /// the context marks the calls from the steps of such an actor with
-    /// [`nested_request`](crate::processes::keyed::nested_request). The answer must not change.
+    /// `nested_request`. The answer must not change.
     fn is_keyed_server(&self) -> bool {
         false
     }
@@ -118,7 +118,7 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         0
     }
 
-    /// Lets a [server of the library](crate::processes::host::is_service) add its facts to an
+    /// Lets a server of the library add its facts to an
     /// overview. Drivers ask no other actor.
     fn inspect(&self, now: Instant, overview: &mut Overview) {
         _ = (now, overview);
@@ -271,6 +271,7 @@ impl<'a> ActorContext<'a> {
     /// are an [`Effect::Send`], and seem to come from the receiver's own node.
     #[inline]
     #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn offering(self, mailboxes: &'a mut dyn FnMut(Offer) -> bool) -> Self {
         Self { mailboxes: Some(mailboxes), ..self }
     }

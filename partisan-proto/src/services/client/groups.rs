@@ -112,7 +112,7 @@ impl Group {
     }
 
     /// Picks the member after `last`, round-robin, and prefers local members. Skips members that
-    /// are known to be [down](super::Downs).
+    /// are known to be down.
     #[doc(alias("round robin", "load balancing"))]
     pub fn pick(&self, last: Option<ProcessId>) -> Request<Option<ProcessId>> {
         of_members(MemberRequest::Pick(self.name.clone(), last), |_, reply| match reply {

@@ -20,29 +20,36 @@ use crate::types::{Duration, ProcessId};
 #[doc(alias("virtual actor", "grain", "sharding"))]
 pub struct Keyed<P> {
     router: ProcessId,
+    pub(super) timeout: Duration,
     protocol: PhantomData<fn() -> P>,
 }
 
 impl<P: Protocol> Keyed<P> {
-    /// The timeout of [`Keyed::call`]: five seconds.
+    /// The default timeout of a call: five seconds.
     pub const TIMEOUT: Duration = TIMEOUT;
 
     /// Creates a handle that calls through this [`KeyRouter`](crate::processes::keyed::KeyRouter);
     /// for drivers.
     #[must_use]
     pub const fn new(router: ProcessId) -> Self {
-        Self { router, protocol: PhantomData }
+        Self { router, timeout: TIMEOUT, protocol: PhantomData }
+    }
+
+    /// Returns a handle whose calls have this timeout, unless they state their own.
+    #[must_use]
+    pub const fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Returns the same handle, with a type that names only the messages of the servers.
     #[must_use]
     pub const fn by_messages(self) -> Keyed<Messages<P::Call, P::Reply>> {
-        Keyed::new(self.router)
+        Keyed::new(self.router).with_timeout(self.timeout)
     }
 
     /// Calls the server of a key.
     pub fn call(&self, key: &str, call: &P::Call) -> Request<P::Reply> {
-        self.call_with(key, call, TIMEOUT)
+        self.call_with(key, call, self.timeout)
     }
 
     /// Like [`Keyed::call`], with another timeout. A timeout longer than the lease lets the call
@@ -53,6 +60,7 @@ impl<P: Protocol> Keyed<P> {
 
     /// Like [`Keyed::call_with`], from the handler of a keyed server; for drivers. See
     /// [`nested_request`].
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn call_nested(&self, key: &str, call: &P::Call, timeout: Duration) -> Request<P::Reply> {
         let call = KeyedProtocol::<P>::write_call(key, timeout, call);
         self.request(call.map(|call| nested_request(&call)), timeout)

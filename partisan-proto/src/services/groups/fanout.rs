@@ -21,6 +21,7 @@ pub const OFFER_PATIENCE: Duration = Duration::from_secs(5);
 ///    deadline.
 #[derive(Clone, Debug)]
 #[doc(alias = "multicast")]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Fanout {
     group: ProcessName,
     payload: Bytes,
@@ -83,7 +84,7 @@ impl Fanout {
     }
 
     /// The request that checks whether a blocking member has left. Make it once per
-    /// [`RECHECK`](super::RECHECK) while the copy waits. `None` if the recipient is not itself a
+    /// `RECHECK` while the copy waits. `None` if the recipient is not itself a
     /// member.
     #[must_use]
     pub fn recheck(&self, recipient: &Recipient) -> Option<MemberRequest> {

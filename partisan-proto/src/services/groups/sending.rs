@@ -50,7 +50,7 @@ pub struct Recipient {
 }
 
 /// The delivery report of a message to a group.
-/// See [`Fanout`](super::Fanout) for how to send one.
+/// See `Fanout` for how to send one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SendOutcome {

@@ -286,8 +286,8 @@ impl KeyedProcess {
                 return self.publish(cx.now());
             }
             Input::Signal(signal) => {
-                let kind = self.kind.options.kind();
-                self.nested_calls.on_signal(cx, signal, kind, &self.activation.key);
+                self.nested_calls.on_signal(signal);
+                self.report_nested_calls(cx);
             }
         }
         if self.is_paced() {
@@ -333,6 +333,7 @@ impl KeyedProcess {
             // Effects after the first `Effect::End` are ignored.
             cx.drop_effects_since(mark + place);
         }
+        self.report_nested_calls(cx);
         cx.skipped.drain(..).for_each(|request| self.work.close(request));
         let is_new = handler != self.work.handler.map(|handler| handler.number);
         let begun = self.work.on_step(now, held, handler);
@@ -357,6 +358,11 @@ impl KeyedProcess {
         }
     }
 
+    #[inline]
+    fn report_nested_calls(&mut self, cx: &mut ActorContext<'_>) {
+        self.nested_calls.report(cx, &self.kind.options, &self.activation.key);
+    }
+
     /// Scans the behavior's effects to track its replies and mark its nested calls. Returns the
     /// index and reason of the first [`Effect::End`].
     #[inline]
@@ -367,7 +373,7 @@ impl KeyedProcess {
         effects: &mut [Effect],
     ) -> Option<(usize, ExitReason)> {
         for (place, effect) in effects.iter_mut().enumerate() {
-            self.nested_calls.on_effect(effect);
+            self.nested_calls.on_effect(now, effect);
             match effect {
                 Effect::Act(ProcessAct::Reply { reply_to, .. }) => {
                     self.activity().set_used(now);

@@ -84,7 +84,10 @@ pub enum KeyedError {
     #[error("the server was still finishing its work before it stops; try again, or wait longer")]
     Stopping,
     /// The reply does not serialize. A host of 0.1.2 gives the same answer if it cannot decode the request.
-    #[error("the reply does not serialize, or a host of 0.1.2 cannot decode the request")]
+    #[error(
+        "the reply is nested too deeply or does not serialize, or a host of 0.1.2 cannot decode the \
+         request"
+    )]
     Serialization,
     /// The host has another version of a typed interface, and has refused the call. The text names the
     /// method or the argument.

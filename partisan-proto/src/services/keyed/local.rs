@@ -27,6 +27,7 @@ const NESTED: Mark = Mark::new(*b"kn");
 /// Marks a request for the router of this node as made by the handler of a keyed server; for drivers. See
 /// [`Actor::is_keyed_server`](crate::processes::Actor::is_keyed_server).
 #[must_use]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub fn nested_request(request: &[u8]) -> Bytes {
     let request = as_nested(request).unwrap_or(request);
     [&NESTED.write(&())[..], request].concat().into()

@@ -31,6 +31,7 @@ const TIMEOUTS_PER_REFUSAL: u8 = 8;
 ///
 /// An entry may be stale. A call to a stale server does not run, and [`Locations::on_call_failed`] detects that.
 #[derive(Debug, Default)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Locations {
     servers: HashMap<Box<str>, Location, FixedState>,
     /// The servers that shed load, each with the number of further timeouts to attribute to overload. Kept
@@ -49,16 +50,18 @@ struct Location {
 /// A call that goes straight to the cached server of its key, past the router: see [`Locations::begin_call`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct DirectCall {
     /// The process to call, with the whole timeout.
     pub server: ProcessId,
-    /// Whether to wrap the request in [`nested_request`](super::nested_request).
+    /// Whether to wrap the request in `nested_request`.
     pub is_nested: bool,
     began: Instant,
     timeout: Duration,
 }
 
 /// All parts of the [`Locations`] of a router, which a driver may keep behind its own locks.
+#[cfg_attr(not(api_check), doc(hidden))]
 pub trait SharedLocations: fmt::Debug + Send {
     /// Calls `change` once with the part that has this number.
     fn with(&mut self, part: usize, change: &mut dyn FnMut(&mut Locations));
@@ -127,7 +130,7 @@ impl Locations {
         Some((*server, Arc::clone(handle).downcast().ok()?))
     }
 
-    /// Whether the server of a key understands [`nested_request`](super::nested_request). If so, mark each direct
+    /// Whether the server of a key understands `nested_request`. If so, mark each direct
     /// call from a keyed server's handler with it. An unmarked call could wait for the concurrency slot that its
     /// own caller occupies.
     #[must_use]

@@ -73,6 +73,7 @@ pub struct KeyedCall<C> {
 /// postcard format: whether the node is drained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum HostRequest {
     /// Move all shards to the other hosts, as for a join, and take no more. The answer comes when
     /// none is left, or when [`HostRequest::Undrain`] cancels the drain.
@@ -171,7 +172,8 @@ impl<P: Protocol> KeyedProtocol<P> {
     pub fn write_call(key: &str, timeout: Duration, call: &P::Call) -> Result<Bytes, KeyedError> {
         check_key(key)?;
         let written = write_behind(&[CALL], &(key, timeout, call));
-        written.map_err(|error| KeyedError::NotSent(format!("{error}")))
+        written
+            .map_err(|error| KeyedError::NotSent(format!("{}", crate::types::NotWritten(&error))))
     }
 }
 

@@ -85,7 +85,7 @@
 //! | the call --------------------------------------------------------------------> |
 //! ```
 //!
-//! The router caches the server in its [`Locations`], so later calls take only the last step. A
+//! The router caches the server in its `Locations`, so later calls take only the last step. A
 //! driver may share that cache, and call the server without the router.
 //!
 //! **Admission control.** The servers of a kind often share a database. Each host paces their stops, and

@@ -36,7 +36,7 @@ pub(crate) struct Bid {
 pub(crate) enum HolderCall {
     /// As [`LeaseCall::Acquire`](super::LeaseCall::Acquire).
     Hold(Bid),
-    /// As a [`FenceRequest`](super::FenceRequest). The answer is an `Option<u64>`.
+    /// As a `FenceRequest`. The answer is an `Option<u64>`.
     Fence(ProcessName, ProcessId),
 }
 

@@ -21,6 +21,7 @@ const MAX_RETAINED_BYTES: usize = 4 << 10;
 /// The message is serialized once, and the stamp of each copy is written in front of it. A draft
 /// keeps its memory for the next publication.
 #[derive(Debug, Default)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct Draft {
     /// Room for the head of a record, and then the event.
     bytes: Vec<u8>,
@@ -79,6 +80,7 @@ impl Draft {
 /// A copy of a [`Draft`] that could not be sent at once; for drivers. See
 /// [`TopicServer::way_of`](super::TopicServer::way_of).
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub struct WaitingCopy<'a> {
     pub(super) topic: &'a TopicName,
     pub(super) forwarder: ProcessId,
@@ -96,6 +98,7 @@ impl<'a> WaitingCopy<'a> {
 
 /// What a driver must do with one node's copy of a publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(api_check), doc(hidden))]
 pub enum CopyWay {
     /// Send it without a relay, as soon as there is room.
     Direct,

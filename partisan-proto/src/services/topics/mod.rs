@@ -64,7 +64,7 @@
 //!
 //! **Cost.** A new topic costs about three frames per node under every overlay, and up to ten more
 //! if the overlay has changed since the last broadcast. A publication costs about as much as a
-//! plain message: a driver can bypass the server's mailbox with a [`Draft`] and batch the
+//! plain message: a driver can bypass the server's mailbox with a `Draft` and batch the
 //! publications for one connection, and a forwarder delivers a batch without copying it.
 //!
 //! # Guarantees and limits
@@ -315,7 +315,7 @@ pub enum TopicCall {
     Unsubscribe(TopicName, ProcessId),
     /// Publish a message: see [`TopicCall::publish`].
     Publish(Publication),
-    /// Answer when [`TopicServer::begin_publication`] would succeed.
+    /// Answer when `TopicServer::begin_publication` would succeed.
     AwaitReady,
     /// Get the numbers of topics and subscribers.
     Counts,

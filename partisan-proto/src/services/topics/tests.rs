@@ -675,5 +675,5 @@ fn the_messages_between_nodes_never_change() {
         ("publication", publication(stamp, &7_u8)),
         ("tally", ForwarderMessage::Watermark(stamp).write()),
     ];
-    assert_golden(include_str!("../../../../tests/vectors/topics.txt"), &payloads);
+    assert_golden(include_str!("../../../tests/vectors/topics.txt"), &payloads);
 }

@@ -12,15 +12,18 @@ use partisan_proto::processes::behaviour::{
     Caller, Messages, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
 use partisan_proto::processes::keyed::nested_request;
-use partisan_proto::types::write_whole;
+use partisan_proto::types::{Failure, write_whole};
 use partisan_proto::wire::{Destination, ProcessAt};
 use partisan_proto::{ChannelId, ExitReason, ProcessId, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tracing::Instrument;
 
 use super::StopError;
 use crate::api::Node;
-use crate::api::calls::{CallOptions, RequestError, RequestHandle, answer_of, as_bytes, decoded};
+use crate::api::calls::{
+    CallOptions, Method, RequestError, RequestHandle, answer_of, as_bytes, decoded,
+};
 use crate::api::sending::SendOptions;
 use crate::driver::calls::PendingCall;
 use crate::driver::connections;
@@ -37,13 +40,15 @@ use crate::types::payloads;
 pub struct ServerHandle<P> {
     node: Node,
     server: ServerRef<P>,
+    /// `None` for the default.
+    timeout: Option<Duration>,
     /// The mailbox of a process of this node, once it was looked up.
     mailbox: OnceLock<Arc<MailboxQueue>>,
 }
 
 impl<P: Protocol> ServerHandle<P> {
     pub(super) const fn new(node: Node, server: ServerRef<P>) -> Self {
-        Self { node, server, mailbox: OnceLock::new() }
+        Self { node, server, timeout: None, mailbox: OnceLock::new() }
     }
 
     /// The mailbox of the server, if it runs on this node. A name may pass to another process, so it is
@@ -73,7 +78,15 @@ impl<P: Protocol> ServerHandle<P> {
     /// The same handle, with a type that names only the messages of the server.
     #[must_use]
     pub fn by_messages(self) -> ServerHandle<Messages<P::Call, P::Reply, P::Cast>> {
-        ServerHandle { node: self.node, server: self.server.by_messages(), mailbox: self.mailbox }
+        let Self { node, server, timeout, mailbox } = self;
+        ServerHandle { node, server: server.by_messages(), timeout, mailbox }
+    }
+
+    /// Returns a handle whose calls and clients have this timeout, unless they state their own. The default is
+    /// five seconds.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self.clone() }
     }
 
     /// The identifier of the process, if the server is not referred to by name.
@@ -88,20 +101,20 @@ impl<P: Protocol> ServerHandle<P> {
         &self.node
     }
 
-    /// The options of [`ServerHandle::call`]: a timeout of five seconds, and the lane of the
-    /// reference.
+    /// The options of [`ServerHandle::call`]: the handle's timeout, and the lane of the reference.
     #[must_use]
     pub fn options(&self) -> CallOptions {
-        CallOptions { lane: self.server.lane(), ..CallOptions::default() }
+        let options = self.timeout.map_or_else(CallOptions::default, CallOptions::from);
+        CallOptions { lane: self.server.lane(), ..options }
     }
 
-    /// Makes a call and waits for the answer, at most five seconds (`gen_server:call/2`). When the
-    /// wait is canceled, the call is abandoned.
+    /// Makes a call and waits for the answer, for at most the [handle's timeout](Self::with_timeout)
+    /// (`gen_server:call/2`). When the wait is canceled, the call is abandoned.
     ///
     /// # Errors
     /// [`RequestError`].
     pub async fn call(&self, call: &P::Call) -> Result<P::Reply, RequestError> {
-        self.call_with(call, self.options()).await
+        self.call_method(call, self.options(), None).await
     }
 
     /// As [`ServerHandle::call`], with options for this call.
@@ -113,8 +126,38 @@ impl<P: Protocol> ServerHandle<P> {
         call: &P::Call,
         options: impl Into<CallOptions>,
     ) -> Result<P::Reply, RequestError> {
+        self.call_method(call, options.into(), None).await
+    }
+
+    pub(super) async fn call_method(
+        &self,
+        call: &P::Call,
+        options: CallOptions,
+        method: Option<Method<P::Reply>>,
+    ) -> Result<P::Reply, RequestError> {
+        let names = || match self.server.target() {
+            Target::Name(_, name) => (name.as_str(), None),
+            Target::Process(_) => (std::any::type_name::<P>(), None),
+        };
+        let span = self.node.driver.spans.of_client(names, method.as_ref().map(|it| it.name));
+        let mut outcome = self.call_untraced(call, options).instrument(span.to_span()).await;
+        // Only the caller of a typed interface gets a refusal with a reason.
+        if let (Err(error), Some(_)) = (&mut outcome, &method)
+            && let Some(reason) = error.failure().and_then(Failure::incompatibility)
+        {
+            *error = RequestError::Incompatible(reason.into());
+        }
+        span.end(&outcome, RequestError::class, method.map(|it| it.error));
+        outcome
+    }
+
+    /// As [`Self::call_with`], without a span of its own; for the library's calls.
+    pub(crate) async fn call_untraced(
+        &self,
+        call: &P::Call,
+        options: CallOptions,
+    ) -> Result<P::Reply, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
-        let options = options.into();
         let driver = &self.node.driver;
         let target = self.server.target();
         if self.node.is_behind() || driver.own.is_gone() {
@@ -313,7 +356,7 @@ impl Node {
 impl<P> Clone for ServerHandle<P> {
     fn clone(&self) -> Self {
         let (node, server) = (self.node.clone(), self.server.clone());
-        Self { node, server, mailbox: self.mailbox.clone() }
+        Self { node, server, timeout: self.timeout, mailbox: self.mailbox.clone() }
     }
 }
 

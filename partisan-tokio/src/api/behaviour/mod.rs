@@ -71,7 +71,16 @@ pub use error::{ServerStartError, StopError};
 pub use group::ServerGroup;
 pub use handle::ServerHandle;
 pub use start::StartOptions;
-pub use typed::KeyRef;
+pub use typed::{KeyClient, KeyRef, OwnedKeyRef};
+
+// The other types of its signatures.
+#[doc(no_inline)]
+pub use crate::api::{
+    calls::{MultiReply, RequestError, RequestHandle},
+    process::SpawnOptions,
+};
+#[doc(no_inline)]
+pub use partisan_proto::ChannelId;
 
 /// Declares a typed interface (on a trait), or makes a type its [`AsyncServer`] (on an `impl`).
 ///
@@ -104,14 +113,14 @@ pub use typed::KeyRef;
 /// # }
 /// ```
 ///
-/// - [`Keyed::key`](crate::Keyed::key) and [`ServerHandle::client`] return the typed client.
+/// - [`Keyed::client_for`](crate::Keyed::client_for) and [`ServerHandle::client`] return the typed client.
 /// - A method may take an `&AsyncContext`, which the caller does not pass.
 /// - The `impl` may also contain these hooks of [`AsyncServer`]: `before_start`, `started`,
 ///   `handle_named_timer`, `handle_info` and `terminate`.
 /// - Names identify the trait, its methods and their arguments on the wire. So a rolling upgrade may add and
 ///   reorder methods, and add `Option` arguments. `#[interface(name = "old")]` keeps the name of a renamed one.
 ///
-/// [`methods`] lists the generated items, and `docs/interfaces.md` has the details.
+/// [`methods`] lists the generated items, and [the manual](crate::manual::interfaces) has the details.
 ///
 #[doc(inline)]
 pub use partisan_macros::tokio_interface as interface;

@@ -66,34 +66,16 @@ impl StartOptions {
     }
 }
 
+impl From<ProcessName> for StartOptions {
+    fn from(name: ProcessName) -> Self {
+        Self::default().name(name)
+    }
+}
+
 /// # Servers and supervisors
 impl Node {
-    /// Starts a server and waits until its `init` has run (`gen_server:start/3`).
-    ///
-    /// # Errors
-    /// [`ServerStartError`].
-    pub async fn start_server<S: GenServer>(
-        &self,
-        server: S,
-    ) -> Result<ServerHandle<S>, ServerStartError> {
-        self.start_behaviour(StartOptions::default(), ServerProcess::new(server)).await
-    }
-
-    /// Starts a server under a name, so that a [`ServerRef`] can address it by that name. Waits until
-    /// its `init` has run.
-    ///
-    /// # Errors
-    /// [`ServerStartError`], also when the name is taken.
-    pub async fn start_named_server<S: GenServer>(
-        &self,
-        name: ProcessName,
-        server: S,
-    ) -> Result<ServerHandle<S>, ServerStartError> {
-        self.start_behaviour(StartOptions::default().name(name), ServerProcess::new(server)).await
-    }
-
-    /// Starts a server whose handlers may wait ([`AsyncServer`]), also for anything that tokio offers. Waits
-    /// until its `init` has run.
+    /// Starts an [`AsyncServer`], such as one with an [`interface`](super::interface). Waits until its
+    /// `before_start` has run.
     ///
     /// # Errors
     /// [`ServerStartError`].
@@ -101,7 +83,77 @@ impl Node {
         &self,
         server: S,
     ) -> Result<ServerHandle<S>, ServerStartError> {
-        self.start_behaviour(StartOptions::default(), AsyncServerProcess::of_async(server)).await
+        self.start_server_with(StartOptions::default(), AsyncServerProcess::of_async(server)).await
+    }
+
+    /// Starts a server under a name, or with other [`StartOptions`], and waits until it has started. `server` is
+    /// an [`AsyncServer`], a [`GenServer`], or any [`Behaviour`], such as a [`StatemProcess`].
+    ///
+    /// ```
+    /// # use partisan_tokio::behaviour::interface;
+    /// # use partisan_tokio::{Node, NodeName, ProcessName, Settings};
+    /// # #[interface]
+    /// # trait Counter { async fn add(&mut self, amount: u64) -> u64; }
+    /// # #[derive(Debug)]
+    /// # struct Total(u64);
+    /// # #[interface]
+    /// # impl Counter for Total { async fn add(&mut self, amount: u64) -> u64 { self.0 + amount } }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let host = Node::start(Settings::new(NodeName::new("alice@127.0.0.1")?)).await?;
+    /// # let caller = host.clone();
+    /// let name = ProcessName::new("counter")?;
+    /// host.start_server_with(name.clone(), Total(40)).await?;
+    ///
+    /// // On any node of the cluster:
+    /// let counter = caller.server::<CounterProtocol>((host.id(), name));
+    /// assert_eq!(counter.client().add(2).await?, 42);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The server ends when the node stops. If it [traps exits](StartOptions::trap_exit), its `terminate` runs
+    /// first.
+    ///
+    /// # Errors
+    /// [`ServerStartError`], also when the name is taken.
+    pub async fn start_server_with<E: Engine + 'static>(
+        &self,
+        options: impl Into<StartOptions>,
+        server: impl Into<Behaviour<E>>,
+    ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
+        start((self, &self.driver.own), options.into(), server.into()).await
+    }
+
+    /// A handle of a server on any node, by its identifier or its name. Nothing checks that the
+    /// server uses the protocol `P`.
+    pub fn server<P: Protocol>(&self, server: impl Into<ServerRef<P>>) -> ServerHandle<P> {
+        ServerHandle::new(self.clone(), server.into())
+    }
+
+    /// Starts a [`GenServer`] and waits until its `init` has run (`gen_server:start/3`).
+    ///
+    /// # Errors
+    /// [`ServerStartError`].
+    pub async fn start_server<S: GenServer>(
+        &self,
+        server: S,
+    ) -> Result<ServerHandle<S>, ServerStartError> {
+        self.start_server_with(StartOptions::default(), ServerProcess::new(server)).await
+    }
+
+    /// Starts a server under a name, so that a [`ServerRef`] can address it by that name. Waits until
+    /// its `init` has run.
+    ///
+    /// # Errors
+    /// [`ServerStartError`], also when the name is taken.
+    #[cfg_attr(not(api_check), doc(hidden))]
+    pub async fn start_named_server<S: GenServer>(
+        &self,
+        name: ProcessName,
+        server: S,
+    ) -> Result<ServerHandle<S>, ServerStartError> {
+        self.start_server_with(name, ServerProcess::new(server)).await
     }
 
     /// Starts a state machine and waits until its `init` has run (`gen_statem:start/3`).
@@ -112,7 +164,7 @@ impl Node {
         &self,
         machine: M,
     ) -> Result<ServerHandle<M>, ServerStartError> {
-        self.start_behaviour(StartOptions::default(), StatemProcess::new(machine)).await
+        self.start_server_with(StartOptions::default(), StatemProcess::new(machine)).await
     }
 
     /// Starts a manager of event handlers (`gen_event:start/1`). It traps exits, so that its
@@ -125,7 +177,7 @@ impl Node {
         manager: EventManager<B>,
     ) -> Result<ServerHandle<EventManager<B>>, ServerStartError> {
         let options = StartOptions::default().trap_exit();
-        self.start_behaviour(options, EventManagerProcess::new(manager)).await
+        self.start_server_with(options, EventManagerProcess::new(manager)).await
     }
 
     /// Starts a supervisor and waits until all its children run. It has no parent and runs as long
@@ -139,26 +191,20 @@ impl Node {
         supervisor: Supervisor,
     ) -> Result<ServerHandle<Supervisor>, ServerStartError> {
         let options = StartOptions::default().trap_exit();
-        self.start_behaviour(options, SupervisorProcess::new(supervisor)).await
+        self.start_server_with(options, SupervisorProcess::new(supervisor)).await
     }
 
-    /// Starts any behaviour, such as a [`ServerProcess`], with options, and waits until its `init`
-    /// has run. It ends when the node stops. If it traps exits, its `terminate` runs first.
+    /// As [`Node::start_server_with`].
     ///
     /// # Errors
     /// [`ServerStartError`].
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn start_behaviour<E: Engine + 'static>(
         &self,
         options: StartOptions,
         behaviour: Behaviour<E>,
     ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
-        start((self, &self.driver.own), options, behaviour).await
-    }
-
-    /// A handle of a server on any node, by its identifier or its name. Nothing checks that the
-    /// server uses the protocol `P`.
-    pub fn server<P: Protocol>(&self, server: impl Into<ServerRef<P>>) -> ServerHandle<P> {
-        ServerHandle::new(self.clone(), server.into())
+        self.start_server_with(options, behaviour).await
     }
 }
 

@@ -18,7 +18,7 @@ use crate::types::error::{NodeError, SendError};
 ///
 /// The node calls one method at a time, except that exchanges run beside other calls. Backpressure, retries and
 /// timeouts are those of a [`BroadcastHandler`]. A store does not get the broadcasts of its own node, so write to
-/// it before you broadcast. `docs/replicated-store.md` builds and tests a complete store.
+/// it before you broadcast. [The manual](crate::manual::replicated_store) builds and tests a complete store.
 #[doc(alias("anti-entropy", "replica"))]
 pub trait BroadcastStore: Send + Sync + 'static {
     /// Identifies one write, for example by a name and a version. It has at most 255 bytes when serialized.

@@ -91,6 +91,21 @@ impl RequestError {
         }
     }
 
+    /// The `error.type` of the span of a call.
+    pub(crate) const fn class(&self) -> &'static str {
+        match self {
+            Self::Call(CallError::Timeout) => "timeout",
+            Self::Call(CallError::Failed(Failure::Overloaded) | CallError::TooManyCalls { .. }) => {
+                "overloaded"
+            }
+            Self::Call(CallError::Failed(Failure::NotUnderstood)) | Self::Incompatible(_) => {
+                "not_understood"
+            }
+            _ if self.may_have_run() => "failed",
+            _ => "unavailable",
+        }
+    }
+
     /// Whether the call timed out.
     #[must_use]
     pub const fn is_timeout(&self) -> bool {

@@ -20,9 +20,11 @@ use partisan_proto::types::write_whole;
 use partisan_proto::{ChannelId, NodeId, ProcessName, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tracing::Instrument;
 
 use crate::api::Node;
 use crate::api::sending::SendOptions;
+use crate::driver::calls::{ClientSpan, ErrorOf};
 
 /// How a call is made. By default the timeout is five seconds, as for `gen_server:call/2`, and the
 /// request goes on the default channel without a key. A [`Duration`] can be used as options with
@@ -76,6 +78,12 @@ impl CallOptions {
     }
 }
 
+/// What the span of a call says about a method of a typed interface, whose reply is an `R`.
+pub(crate) struct Method<R> {
+    pub(crate) name: &'static str,
+    pub(crate) error: ErrorOf<R>,
+}
+
 /// The result of a call to several nodes.
 #[derive(Debug)]
 pub struct MultiReply<R> {
@@ -85,7 +93,7 @@ pub struct MultiReply<R> {
     pub bad_nodes: Vec<(NodeId, RequestError)>,
 }
 
-/// # Calls
+/// # Calls to processes
 impl Node {
     /// Makes a call to a process on this node or another one, and waits for the answer
     /// (`gen_server:call/3`). This takes one round trip and has exactly one outcome. Request and
@@ -105,7 +113,12 @@ impl Node {
         request: &T,
         options: impl Into<CallOptions>,
     ) -> Result<R, RequestError> {
-        self.send_request(server, request, options).await?.answer().await
+        let server = server.into();
+        let span = self.client_span(&server);
+        let call = async { self.send_request(server, request, options).await?.answer().await };
+        let outcome = call.instrument(span.to_span()).await;
+        span.end(&outcome, RequestError::class, None);
+        outcome
     }
 
     /// As [`Node::call`], with bytes that are not serialized.
@@ -120,7 +133,32 @@ impl Node {
         request: Bytes,
         options: impl Into<CallOptions>,
     ) -> Result<Bytes, RequestError> {
+        let server = server.into();
+        let span = self.client_span(&server);
+        let outcome =
+            self.call_untraced(server, request, options.into()).instrument(span.to_span()).await;
+        span.end(&outcome, RequestError::class, None);
+        outcome
+    }
+
+    /// As [`Node::call_bytes`], without a span of its own; for the library's calls.
+    pub(crate) async fn call_untraced(
+        &self,
+        server: Server,
+        request: Bytes,
+        options: CallOptions,
+    ) -> Result<Bytes, RequestError> {
         self.send_request_bytes(server, request, options).await?.answer().await
+    }
+
+    fn client_span(&self, server: &Server) -> ClientSpan {
+        let names = || match server {
+            Server::Function(_, name) | Server::Process(Target::Name(_, name)) => {
+                (name.as_str(), None)
+            }
+            Server::Process(Target::Process(_)) => ("process", None),
+        };
+        self.driver.spans.of_client(names, None)
     }
 
     /// Sends a request. The answer can be awaited later (`gen_server:send_request/2`).
@@ -144,6 +182,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn send_request_bytes(
         &self,
         server: impl Into<Server>,
@@ -159,6 +198,7 @@ impl Node {
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     #[doc(alias = "scatter gather")]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn multi_call<T: Serialize + ?Sized, R: DeserializeOwned>(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -212,6 +252,7 @@ impl Node {
     /// the queue or the mailbox is full. Errors are logged.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn cast<T: Serialize + ?Sized + Sync>(&self, target: impl Into<Target>, message: &T) {
         let target = target.into();
         if let Err(error) = self.send_to(target.clone(), message, &SendOptions::default()).await {
@@ -222,6 +263,7 @@ impl Node {
     /// As [`Node::cast`], to the processes with this name on several nodes (`gen_server:abcast/3`).
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn abcast<T: Serialize + ?Sized + Sync>(
         &self,
         nodes: impl IntoIterator<Item = NodeId, IntoIter: Send>,

@@ -84,15 +84,45 @@ pub(crate) fn is_in_keyed_server() -> bool {
     IN_KEYED_SERVER.get().is_some()
 }
 
-/// Reports a failed call to a key, if a keyed server has made it and a cycle of calls may be the cause.
-#[cold]
-pub(crate) fn report_if_nested(node: &Node, kind: &str, key: &str, error: &KeyedError) {
-    if let Some(process) = IN_KEYED_SERVER.get().filter(|_| error.may_be_cycle())
-        && let Some(mailbox) = node.driver.mailboxes.of_process(&process.into())
-    {
-        let caller = mailbox.label().into();
-        let callee = format!("{kind}/{key}");
-        log_report(node, process, &Report::NestedCallTimedOut { caller, callee });
+/// A call that a keyed server makes to a key. It is reported if it ends as it would in a cycle of calls.
+pub(crate) struct NestedCall<'a> {
+    node: &'a Node,
+    kind: &'a str,
+    key: &'a str,
+    began: Instant,
+}
+
+impl<'a> NestedCall<'a> {
+    /// `None` unless the code that asks runs in a handler of a keyed server.
+    #[inline]
+    pub(crate) fn begin(node: &'a Node, kind: &'a str, key: &'a str) -> Option<Self> {
+        is_in_keyed_server().then(|| Self { node, kind, key, began: node.driver.clock() })
+    }
+
+    pub(crate) fn end(self, error: Option<&KeyedError>) {
+        if error.is_some_and(KeyedError::may_be_cycle) {
+            self.report();
+        }
+        mem::forget(self);
+    }
+
+    #[cold]
+    fn report(&self) {
+        if let Some(process) = IN_KEYED_SERVER.get()
+            && let Some(mailbox) = self.node.driver.mailboxes.of_process(&process.into())
+        {
+            let caller = mailbox.label().into();
+            let callee = format!("{}/{}", self.kind, self.key);
+            log_report(self.node, process, &Report::NestedCallTimedOut { caller, callee });
+        }
+    }
+}
+
+impl Drop for NestedCall<'_> {
+    fn drop(&mut self) {
+        if KeyedError::may_be_canceled_cycle(self.node.driver.clock().since(self.began)) {
+            self.report();
+        }
     }
 }
 

@@ -44,7 +44,7 @@
 //! [`processes`](partisan_proto::processes)). A handle of a node counts as a process. A call to another node
 //! and what another handle does afterwards have no order, and each clone is another handle. Methods that do
 //! not wait, such as [`Node::try_send`], may overtake what the event loop has not performed yet. A step of an
-//! actor is [one unit](partisan_proto::processes::host::Dispatcher).
+//! actor is one unit.
 //!
 //! **The end.** A process ends when its code returns or panics, when it is killed, or when it
 //! receives an exit signal that it does not trap. In the last two cases its task is dropped at the
@@ -76,6 +76,23 @@ pub use input::{Input, Request};
 pub use spawn::{IntoExitReason, SpawnOptions};
 pub use watch::{Down, Monitor, NodeChange, NodeMonitor};
 
+// The other types of its signatures.
+#[doc(no_inline)]
+pub use crate::api::{
+    behaviour::{ServerHandle, ServerStartError, StartOptions},
+    calls::{RequestError, RequestHandle},
+    sending::Recipient,
+};
+#[doc(no_inline)]
+pub use partisan_proto::{
+    interface::{Alias, Lane, Server},
+    processes::{
+        Actor,
+        behaviour::{Behaviour, Engine},
+    },
+    types::{CloseReason, Failure, Instance, NodeSpec, ReplyTo, Target, TraceParent},
+};
+
 use self::spawn::run_to_exit;
 use crate::driver::processes::spawn::{ExitNotifier, Task};
 use crate::driver::processes::{Gone, Operation, ProcessState, Spawn, Start};
@@ -83,12 +100,11 @@ use crate::driver::processes::{Gone, Operation, ProcessState, Spawn, Start};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use partisan_proto::types::{Failure, MonitorId, ReplyTo};
-use partisan_proto::{ExitReason, ProcessAct, ProcessId, ProcessName, Serial, Target};
+use partisan_proto::types::MonitorId;
+use partisan_proto::{ExitReason, ProcessAct, ProcessId, ProcessName, Serial};
 use tokio::sync::oneshot;
 
 use crate::api::Node;
-use crate::api::calls::RequestError;
 use crate::driver::event_loop::LoopRequest;
 use crate::types::error::NodeError;
 
@@ -219,6 +235,7 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError::Stopped`].
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn calls_under_way(&self) -> Result<(usize, usize), NodeError> {
         self.ask_loop(LoopRequest::Calls).await
     }

@@ -29,7 +29,7 @@ pub(crate) use self::in_loop::{Ended, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
 pub(crate) use self::port::Caller;
 use self::port::Port;
-pub(crate) use self::spans::{ActorObserver, Spans, record_error};
+pub(crate) use self::spans::{ActorObserver, ClientSpan, ErrorOf, Spans, record_error};
 pub(crate) use self::tables::CallTables;
 use self::tables::Shard;
 use super::Driver;

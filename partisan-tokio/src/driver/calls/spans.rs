@@ -1,4 +1,4 @@
-//! The `tracing` spans of handlers, and the trace context of calls.
+//! The `tracing` spans of calls and their handlers, and the trace context between them.
 //!
 //! The span of a handler is the child of its caller's span, or else a root. It is never below the span of its
 //! node, which would make one trace of all that the node ever does.
@@ -13,7 +13,7 @@ use partisan_proto::processes::call::{HandlerObserver, ServerKind};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{RequestId, TraceParent};
 use tracing::field::Empty;
-use tracing::{Span, debug_span, info_span};
+use tracing::{Metadata, Span, debug_span, info_span};
 
 use super::handled::{KindId, Timing};
 use crate::driver::Driver;
@@ -25,17 +25,19 @@ const TARGET: &str = "partisan::calls";
 /// A faster handler is not among the slowest keys, so it takes no lock.
 const SLOW_HANDLER: Duration = Duration::from_millis(10);
 
-/// A span with the fields of OpenTelemetry's conventions for RPC servers.
-macro_rules! server_span {
-    ($name:literal, $node:expr, $kind:expr, $key:expr, $($more:tt)*) => {
+/// A span with the fields of OpenTelemetry's conventions for RPC.
+macro_rules! rpc_span {
+    ($(parent: $parent:expr,)? $name:literal, $side:literal, $node:expr, $kind:expr, $key:expr, $($more:tt)*) => {
         info_span!(
-            target: TARGET, parent: None, $name, node = $node, kind = $kind, key = $key,
-            otel.kind = "server", otel.status_code = Empty, otel.status_description = Empty,
+            target: TARGET, $(parent: $parent,)? $name, node = $node, kind = $kind, key = $key,
+            otel.kind = $side, otel.status_code = Empty, otel.status_description = Empty,
             rpc.system = "partisan", rpc.service = $kind, "error.type" = Empty, $($more)*
         )
     };
 }
 
+/// Finds the error of the application in a reply.
+pub(crate) type ErrorOf<R> = fn(&R) -> Option<&dyn fmt::Debug>;
 type ContextOf = dyn Fn(&Span) -> Option<TraceParent> + Send + Sync;
 type SetParent = dyn Fn(&Span, TraceParent) + Send + Sync;
 
@@ -46,6 +48,9 @@ pub(crate) struct Spans {
     /// The contexts of the calls of actors that are on their way to the event loop.
     planned: OnceLock<Mutex<OrderedMap<RequestId, TraceParent>>>,
 }
+
+/// The span of a call on the caller's side. If it is dropped before its end, the call was canceled.
+pub(crate) struct ClientSpan(Option<Span>);
 
 /// Gives each handler of one actor its span, and counts it.
 pub(crate) struct ActorObserver {
@@ -60,6 +65,8 @@ pub(crate) struct ActorObserver {
     timing: Option<Timing>,
     /// Whether the span has an error. The first one is the cause of the others.
     has_failed: bool,
+    has_methods: bool,
+    is_entered: bool,
 }
 
 impl Spans {
@@ -81,10 +88,34 @@ impl Spans {
     pub(crate) fn current(&self) -> Option<TraceParent> {
         let (context_of, _) = self.propagator.get()?;
         let span = Span::current();
-        // A process that has started before `Node::trace_calls` runs in the span of its node.
-        let about = span.metadata()?;
-        let is_of_node = about.name() == "partisan" && about.target().starts_with("partisan_tokio");
-        if is_of_node { None } else { context_of(&span) }
+        if is_of_node(span.metadata()?) { None } else { context_of(&span) }
+    }
+
+    /// The span of a call that is made now. `names` returns the kind and the key of its server.
+    #[inline]
+    pub(crate) fn of_client<'a>(
+        &self,
+        names: impl FnOnce() -> (&'a str, Option<&'a str>),
+        method: Option<&'static str>,
+    ) -> ClientSpan {
+        ClientSpan(self.propagator.get().map(|_| self.new_client_span(names(), method)))
+    }
+
+    fn new_client_span(&self, (kind, key): (&str, Option<&str>), method: Option<&str>) -> Span {
+        let name = method.map_or_else(|| kind.into(), |method| format!("{kind}/{method}"));
+        let node = self.node.as_str();
+        macro_rules! client_span {
+            ($($parent:tt)*) => {
+                rpc_span!(
+                    $($parent)* "outgoing_call", "client", node, kind, key,
+                    method, otel.name = name, rpc.method = method
+                )
+            };
+        }
+        match Span::current().metadata().is_some_and(is_of_node) {
+            true => client_span!(parent: None,),
+            false => client_span!(),
+        }
     }
 
     /// The span of a handler. `names` returns its kind and its key.
@@ -99,8 +130,7 @@ impl Spans {
             return debug_span!(target: TARGET, parent: None, "call", node, kind = names().0, key = names().1, method = Empty);
         };
         let (kind, key) = names();
-        let span = server_span!(
-            "call",
+        let span = rpc_span!(parent: None, "call", "server",
             node,
             kind,
             key,
@@ -118,7 +148,12 @@ impl Spans {
     fn of_start(&self, (kind, key): (&str, Option<&str>), parent: TraceParent) -> Span {
         let Some((_, set_parent)) = self.propagator.get() else { return Span::none() };
         let name = format!("{kind} start");
-        let span = server_span!("start", self.node.as_str(), kind, key, otel.name = name.as_str());
+        let span = rpc_span!(parent: None, "start", "server",
+            self.node.as_str(),
+            kind,
+            key,
+            otel.name = name.as_str()
+        );
         if !span.is_disabled() {
             set_parent(&span, parent);
         }
@@ -148,6 +183,43 @@ impl fmt::Debug for Spans {
     }
 }
 
+impl ClientSpan {
+    pub(crate) const fn none() -> Self {
+        Self(None)
+    }
+
+    /// The span in which the call runs.
+    #[inline]
+    pub(crate) fn to_span(&self) -> Span {
+        self.0.clone().unwrap_or_else(Span::none)
+    }
+
+    /// Records the outcome. `class` returns the `error.type` of a failed call.
+    #[inline]
+    pub(crate) fn end<R, E: fmt::Display>(
+        mut self,
+        outcome: &Result<R, E>,
+        class: fn(&E) -> &'static str,
+        error_of: Option<ErrorOf<R>>,
+    ) {
+        let Some(span) = self.0.take() else { return };
+        match outcome.as_ref().map(|reply| error_of?(reply)) {
+            Ok(None) => {}
+            Ok(Some(error)) => record_error(&span, "error", &format_args!("{error:?}")),
+            Err(error) => record_error(&span, class(error), error),
+        }
+    }
+}
+
+impl Drop for ClientSpan {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some(span) = &self.0 {
+            record_error(span, "canceled", &"the caller stopped waiting");
+        }
+    }
+}
+
 impl ActorObserver {
     pub(crate) fn new(driver: Arc<Driver>, mailbox: Arc<MailboxQueue>) -> Self {
         let (mailbox, span) = (AssertUnwindSafe(mailbox), AssertUnwindSafe(Span::none()));
@@ -159,6 +231,8 @@ impl ActorObserver {
             span,
             timing: None,
             has_failed: false,
+            has_methods: false,
+            is_entered: false,
         }
     }
 
@@ -190,13 +264,20 @@ impl HandlerObserver for ActorObserver {
         self.kind_length = kind.len().try_into().ok();
     }
 
+    fn on_interface(&mut self) {
+        self.has_methods = true;
+    }
+
     fn on_begin(&mut self, server: ServerKind, parent: Option<TraceParent>) {
         let driver = &*self.driver;
         let kind = self.kind.unwrap_or_else(|| driver.handled.kind(server, self.names().0));
         let stripe = self.mailbox.owner.map_or(0, |owner| owner.0);
         self.timing = driver.handled.begin(kind, stripe, || driver.clock());
         (self.kind, self.span.0) = (Some(kind), driver.spans.of_handler(|| self.names(), parent));
-        self.on_resume();
+        // OpenTelemetry's layer ignores a name that is recorded after the span has been entered.
+        if !self.has_methods {
+            self.on_resume();
+        }
     }
 
     fn on_start(&mut self, parent: TraceParent) -> bool {
@@ -212,18 +293,29 @@ impl HandlerObserver for ActorObserver {
     }
 
     fn on_method(&mut self, method: &'static str) {
-        self.span.record("method", method).record("rpc.method", method);
+        if !self.span.is_disabled() {
+            let name = format!("{}/{method}", self.names().0);
+            self.span
+                .record("method", method)
+                .record("rpc.method", method)
+                .record("otel.name", name);
+        }
+        self.on_resume();
         let Some(kind) = self.kind else { return };
         let stripe = self.mailbox.owner.map_or(0, |owner| owner.0);
         self.driver.handled.begin_method(kind, stripe, method, self.timing.as_mut());
     }
 
     fn on_pause(&mut self) {
-        self.span.with_subscriber(|(id, subscriber)| subscriber.exit(id));
+        if std::mem::take(&mut self.is_entered) {
+            self.span.with_subscriber(|(id, subscriber)| subscriber.exit(id));
+        }
     }
 
     fn on_resume(&mut self) {
-        self.span.with_subscriber(|(id, subscriber)| subscriber.enter(id));
+        if !std::mem::replace(&mut self.is_entered, true) {
+            self.span.with_subscriber(|(id, subscriber)| subscriber.enter(id));
+        }
     }
 
     fn on_end(&mut self) {
@@ -246,7 +338,12 @@ impl Drop for ActorObserver {
     }
 }
 
-/// Gives the span of a handler the status of an error.
+/// Whether a span is that of a node. A process that has started before `Node::trace_calls` runs in it.
+fn is_of_node(span: &Metadata<'_>) -> bool {
+    span.name() == "partisan" && span.target().starts_with("partisan_tokio")
+}
+
+/// Gives a span the status of an error.
 pub(crate) fn record_error(span: &Span, class: &'static str, error: &dyn fmt::Display) {
     if !span.is_disabled() {
         span.record("error.type", class);

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use partisan_proto::types::TraceParent;
-use partisan_tokio::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess, Protocol};
+use partisan_tokio::behaviour::{
+    AsyncContext, AsyncServer, AsyncServerProcess, Protocol, interface,
+};
 use partisan_tokio::{
     DriverConfig, Keyed, KeyedOptions, LeaseOptions, LocalCluster, ServerRef, SimulatedNetwork,
 };
@@ -35,6 +37,7 @@ struct Kept {
     fields: BTreeMap<&'static str, String>,
     parent: Option<u64>,
     handles: usize,
+    was_entered: bool,
 }
 
 impl Subscriber for Spans {
@@ -48,14 +51,24 @@ impl Subscriber for Spans {
             fields.insert(field.name(), format!("{value:?}").replace('"', ""));
         });
         let parent = state.entered.last().copied().filter(|_| span.is_contextual());
-        state.all.push(Kept { about: span.metadata(), fields, parent, handles: 1 });
+        state.all.push(Kept {
+            about: span.metadata(),
+            fields,
+            parent,
+            handles: 1,
+            was_entered: false,
+        });
         Id::from_u64(state.all.len() as u64)
     }
 
     fn record(&self, span: &Id, values: &Record<'_>) {
         values.record(&mut |field: &Field, value: &dyn Debug| {
             let value = format!("{value:?}").replace('"', "");
-            self.change(span, |kept| _ = kept.fields.insert(field.name(), value));
+            self.change(span, |kept| {
+                let is_ignored = kept.was_entered && field.name() == "otel.name";
+                assert!(!is_ignored, "OpenTelemetry keeps the name that a span has at its entry");
+                kept.fields.insert(field.name(), value);
+            });
         });
     }
 
@@ -64,6 +77,7 @@ impl Subscriber for Spans {
     fn event(&self, _: &Event<'_>) {}
 
     fn enter(&self, span: &Id) {
+        self.change(span, |kept| kept.was_entered = true);
         self.0.lock().unwrap().entered.push(span.into_u64());
     }
 
@@ -104,6 +118,14 @@ impl Spans {
 
     fn change(&self, span: &Id, change: impl FnOnce(&mut Kept)) {
         change(&mut self.0.lock().unwrap().all[span.into_u64() as usize - 1]);
+    }
+
+    /// The side, the name and the `error.type` of each span with an error status.
+    fn failed(&self) -> Vec<String> {
+        let all = &self.0.lock().unwrap().all;
+        let failed = all.iter().filter(|span| span.fields.contains_key("otel.status_code"));
+        let fields = ["otel.kind", "otel.name", "error.type"];
+        failed.map(|span| fields.map(|name| span.fields[name].as_str()).join(" ")).collect()
     }
 
     /// The path from its root to each span with this name, sorted. All spans of a path must have ended.
@@ -189,13 +211,16 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
     bank.call(&()).await.unwrap();
 
     let (host_name, back_name) = (host.name(), back.name());
-    let at_bank = format!("call {back_name} Bank > call {back_name} book > booked");
-    let at_shop = format!("call {host_name} shops/east a/b > {at_bank}");
+    let at_book = format!("outgoing_call {back_name} book > call {back_name} book > booked");
+    let at_bank = format!("call {back_name} Bank > {at_book}");
+    let to_shop = format!("outgoing_call {} shops/east a/b", front.name());
+    let at_shop = format!("{to_shop} > call {host_name} shops/east a/b > {at_bank}");
     let mut wanted = ["first", "second", "third"].map(|it| format!("{it} > {at_shop}")).to_vec();
-    wanted.extend([at_shop, at_bank]);
+    wanted.extend([at_shop, format!("outgoing_call {back_name} Bank > {at_bank}")]);
     wanted.sort();
     assert_eq!(spans.paths("booked"), wanted);
     assert_eq!(spans.paths("call").len(), 4 * 3 + 2, "the library's own calls have no span");
+    assert_eq!(spans.paths("outgoing_call").len(), 4 * 2 + 2);
     assert_eq!(
         spans.paths("later")[..4],
         ["later"; 4],
@@ -275,18 +300,66 @@ async fn a_start_joins_the_trace_of_its_caller_and_a_failure_has_an_error_status
     };
     request.instrument(info_span!("request")).await;
 
-    let path = |server| format!("request > start {} {server} > loaded", host.name());
-    assert_eq!(
-        spans.paths("loaded"),
-        ["Fragile", "jobs call", "jobs never", "jobs start"].map(path)
-    );
-    let all = &spans.0.lock().unwrap().all;
-    let failed = all.iter().filter(|span| span.fields.contains_key("otel.status_code"));
-    let failed: Vec<_> = failed
-        .map(|it| [it.about.name(), &it.fields["rpc.service"], &it.fields["error.type"]])
-        .collect();
-    assert_eq!(
-        failed,
-        [["start", "jobs", "exit"], ["call", "jobs", "panic"], ["call", "refuse", "error"]]
-    );
+    let start = |server: &str| format!("start {} {server} > loaded", host.name());
+    let of_key = |key| {
+        let server = format!("jobs {key}");
+        format!("request > outgoing_call {} {server} > {}", front.name(), start(&server))
+    };
+    let unkeyed = format!("request > {}", start("Fragile"));
+    assert_eq!(spans.paths("loaded"), [of_key("call"), of_key("never"), of_key("start"), unkeyed]);
+    let failed = [
+        "client jobs unavailable",
+        "server jobs start exit",
+        "client jobs failed",
+        "server jobs panic",
+        "client refuse failed",
+        "server refuse error",
+    ];
+    assert_eq!(spans.failed(), failed);
+}
+
+#[interface]
+trait Device {
+    async fn check(&self, millis: u32, cx: &AsyncContext) -> Result<(), u64>;
+}
+
+#[derive(Debug)]
+struct Sensor;
+
+#[interface]
+impl Device for Sensor {
+    async fn check(&self, millis: u32, cx: &AsyncContext) -> Result<(), u64> {
+        cx.sleep(millis * PAUSE / 20).await;
+        if millis == 1 { Err(7) } else { Ok(()) }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn spans_name_the_method_and_have_a_status_whether_or_not_a_handler_runs() {
+    let spans = Spans::default();
+    let _second = Dispatch::new(Spans::default());
+    let _installed = tracing::subscriber::set_default(spans.clone());
+    let driver =
+        DriverConfig { network: Some(SimulatedNetwork::new(1)), ..DriverConfig::default() };
+    let cluster = LocalCluster::builder(1).driver(driver).start().await.unwrap();
+    spans.trace_calls(&cluster);
+    let node = cluster.node(0);
+    let leases = node.leases(LeaseOptions::single_node(&node.name())).await.unwrap();
+    let kind = |name| KeyedOptions::new(name).unwrap();
+    let devices = Keyed::start(&leases, kind("devices"), |_| Sensor).await.unwrap();
+    let absent = Keyed::<DeviceProtocol>::client(node, kind("absent")).await.unwrap();
+
+    let device = devices.client_for("a");
+    assert_eq!((device.check(0).await, device.check(1).await), (Ok(Ok(())), Ok(Err(7))));
+    absent.client_for("a").check(0).await.unwrap_err();
+    device.with_timeout(PAUSE).check(30).await.unwrap_err();
+    tokio::time::timeout(PAUSE, device.check(30)).await.unwrap_err();
+    let failed = [
+        "client devices/check error",
+        "server devices/check error",
+        "client absent/check unavailable",
+        "client devices/check timeout",
+        "client devices/check canceled",
+    ];
+    assert_eq!(spans.failed(), failed);
 }

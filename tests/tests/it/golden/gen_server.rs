@@ -261,7 +261,7 @@ golden! {
     });
     init_timeout => "init timeout", Seen(|node, server| async move {
         let options = StartOptions::default().timeout(Duration::ZERO);
-        match node.start_behaviour(options, ServerProcess::new(server)).await {
+        match node.start_server_with(options, ServerProcess::new(server)).await {
             Err(ServerStartError::Timeout) => "error timeout".to_owned(),
             other => format!("{other:?}"),
         }

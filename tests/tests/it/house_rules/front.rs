@@ -12,12 +12,13 @@ const MANUAL: [&str; 3] = ["", "docs", "partisan-tokio/src/guide"];
 const PAGES: [(&str, usize, usize); 5] = [
     ("partisan-proto/src/lib.rs", 35, 12),
     ("partisan-sim/src/lib.rs", 18, 13),
-    ("partisan-tokio/src/lib.rs", 40, 8),
+    ("partisan-tokio/src/lib.rs", 40, 9),
     ("partisan-tokio/src/subjects.rs", 100, 9),
     ("partisan-tokio/src/prelude.rs", 16, 2),
 ];
 
-/// The names that the `pub use` and `pub mod` items of a file show in the documentation.
+/// The names that the `pub use` and `pub mod` items of a file show in the documentation. A module's links to
+/// the types of its signatures do not count.
 fn shown(source: &Source) -> Vec<String> {
     let code = source.code.join("\n");
     let mut names = Vec::new();
@@ -26,6 +27,11 @@ fn shown(source: &Source) -> Vec<String> {
         let item = &code[at + "pub ".len()..];
         let list = match item.split_once(' ') {
             _ if attributes.contains("#[doc(hidden)]") => None,
+            _ if attributes.contains("#[doc(no_inline)]")
+                && source.path.ends_with("subjects.rs") =>
+            {
+                None
+            }
             Some(("use", rest)) => rest.split(';').next(),
             Some(("mod", rest)) => rest.split([';', '{']).next(),
             _ => None,

@@ -1,6 +1,9 @@
 //! A cycle of keyed calls on an endpoint. `partisan-tokio/tests/reports.rs` has one by handles.
 
-use partisan_proto::endpoint::EndpointEvent;
+use std::pin::pin;
+
+use futures_util::future::select;
+use partisan_proto::endpoint::{EndpointEvent, Network};
 use partisan_proto::processes::keyed::KeyedCall;
 use partisan_tokio::behaviour::{Report, interface};
 use partisan_tokio::prelude::*;
@@ -11,6 +14,8 @@ use super::{Result, SECOND, endpoint};
 trait Relay {
     /// Calls the last key of the path with the rest.
     async fn pass(&self, path: Vec<String>, cx: &AsyncContext);
+    /// Calls its own key, and cancels that after so many milliseconds.
+    async fn cancel(&self, after: u32, cx: &AsyncContext);
 }
 
 #[derive(Debug)]
@@ -26,6 +31,13 @@ impl Relay for Hop {
             .call(&router, &KeyedCall { key, timeout, call: RelayCall::Pass { path } }, None)
             .await;
     }
+
+    async fn cancel(&self, after: u32, cx: &AsyncContext) {
+        let router = KeyedOptions::new("hops").unwrap().router::<Self>(cx.me().node);
+        let call = RelayCall::Pass { path: Vec::new() };
+        let call = KeyedCall { key: "a".into(), timeout: 9 * SECOND, call };
+        select(pin!(cx.call(&router, &call, None)), pin!(cx.sleep(SECOND * after / 1_000))).await;
+    }
 }
 
 #[test]
@@ -35,11 +47,27 @@ fn a_nested_call_that_times_out_is_reported_with_both_keys() -> Result<()> {
     let hops = network[0].start_keyed(now, KeyedOptions::new("hops")?, |_| Hop)?;
     let _call = network[0].request(now, hops.key("a").pass(vec!["a".into(), "b".into()]));
     network.run_for(5 * SECOND);
-    let reports = network.events(0).into_iter().filter_map(|event| match event {
+    let expected = Report::NestedCallTimedOut { caller: "hops/b".into(), callee: "hops/a".into() };
+    assert_eq!(reports(&mut network), [expected]);
+    Ok(())
+}
+
+#[test]
+fn a_nested_call_that_is_canceled_is_reported_unless_that_is_quick() -> Result<()> {
+    let mut network = endpoint()?;
+    let now = network.now();
+    let hops = network[0].start_keyed(now, KeyedOptions::new("hops")?, |_| Hop)?;
+    let _calls = [20, 500].map(|after| network[0].request(now, hops.key("a").cancel(after)));
+    network.run_for(5 * SECOND);
+    let expected = Report::NestedCallTimedOut { caller: "hops/a".into(), callee: "hops/a".into() };
+    assert_eq!(reports(&mut network), [expected]);
+    Ok(())
+}
+
+fn reports(network: &mut Network) -> Vec<Report> {
+    let report = |event| match event {
         EndpointEvent::Report { report, .. } => Some(*report),
         _ => None,
-    });
-    let expected = Report::NestedCallTimedOut { caller: "hops/b".into(), callee: "hops/a".into() };
-    assert_eq!(Vec::from_iter(reports), [expected]);
-    Ok(())
+    };
+    network.events(0).into_iter().filter_map(report).collect()
 }

@@ -1,9 +1,11 @@
 //! Typed interfaces: two versions of one, under every transport.
 
+mod clients;
 mod cycles;
 mod fakes;
 mod mistakes;
 mod panics;
+mod values;
 mod vectors;
 mod versions;
 

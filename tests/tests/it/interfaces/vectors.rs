@@ -7,6 +7,7 @@ use partisan_tokio::self_describing;
 
 use super::new::{GadgetCall, GadgetProtocol};
 use super::old::{DeviceCall, DeviceReply, Sensor};
+use super::values::FilesCall;
 
 self_describing! {
     #[derive(Debug)]
@@ -29,6 +30,8 @@ fn calls_replies_and_refusals_keep_their_bytes() {
     check("reply", &DeviceReply::Heartbeat(Ok(1)));
     check("reply_error", &DeviceReply::Heartbeat(Err("too full".into())));
     check("reply_unit", &DeviceReply::Wait(()));
+    check("call_with_bytes", &FilesCall::Put { data: vec![1, 200], preview: None });
+    check("call_with_some_none", &FilesCall::Touch { mode: Some(None) });
     check("unit_struct", &Ping);
 
     let mut server = Solo::start(AsyncServerProcess::of_async(Sensor::default()));

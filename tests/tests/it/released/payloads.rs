@@ -54,7 +54,10 @@ fn the_vectors_of_payloads_keep_the_lines_of_the_releases() {
     let fifth = ["interfaces.txt", "keyed.txt"].map(|file| (super::fifth(), file));
     for (release, file) in third.into_iter().chain(fourth).chain(fifth) {
         let released = release.join("tests/vectors").join(file);
-        let present = super::first().with_file_name("vectors").join(file);
+        // The core's package has the files that its unit tests read.
+        let is_of_core = matches!(file, "presence.txt" | "topics.txt");
+        let tests = if is_of_core { "../partisan-proto/tests" } else { "." };
+        let present = std::path::Path::new(tests).join("vectors").join(file);
         let [released, present] = [released, present].map(|it| fs::read_to_string(it).unwrap());
         let mut present = present.lines();
         for line in released.lines() {

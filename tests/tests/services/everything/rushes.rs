@@ -49,7 +49,7 @@ fn clerk() -> ProcessName {
 pub(super) async fn begin(member: &Member) -> Outcome {
     let node = &member.node;
     let options = StartOptions::default().name(clerk());
-    node.start_behaviour(options, AsyncServerProcess::of_async(Clerk(SECOND / CLERK_CAPACITY)))
+    node.start_server_with(options, AsyncServerProcess::of_async(Clerk(SECOND / CLERK_CAPACITY)))
         .await?;
     // Takes a text, and answers with one of the given length.
     node.register_function("text", async |(_, length): (String, usize)| {

@@ -50,7 +50,7 @@ impl GenServer for Counter {
 pub(super) async fn casts_to_itself(run: &Run, node: &Node) -> Outcome {
     let count = Arc::new(AtomicU32::new(0));
     let options = StartOptions::default().mailbox(4, 1 << 20);
-    node.start_behaviour(options, ServerProcess::new(Counter(count.clone())))
+    node.start_server_with(options, ServerProcess::new(Counter(count.clone())))
         .await?
         .cast(&50)
         .await;

@@ -44,7 +44,7 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     })?;
     let store =
         AsyncServerProcess::of_async(Store { run: member.run.clone(), last: BTreeMap::new() });
-    node.start_behaviour(StartOptions::default().name(name("store")), store).await?;
+    node.start_server_with(StartOptions::default().name(name("store")), store).await?;
     member.spawn_with(SpawnOptions::default().name(name("sink")).mailbox(2, 1 << 20), sink).await?;
     node.start_server(Pump { member: member.clone(), count: 0, last: Instant::now() }).await?;
 

@@ -99,6 +99,9 @@ impl<S: AsyncServer> AsyncEngine<S> {
                 Poll::Ready((server, reply)) => {
                     (self.server, self.handler) = (Some(server), None);
                     if let Some((caller, reply)) = reply {
+                        if let Some(error) = S::__error(&reply) {
+                            cx.fail_handler("error", &format_args!("{error:?}"));
+                        }
                         caller.reply(cx, &reply);
                         cx.end_handler();
                     }
@@ -138,6 +141,9 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
     const KIND: &'static str = "gen_server";
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
+        if S::__HAS_METHODS {
+            cx.set_has_methods();
+        }
         self.handle(cx, |mut server: S, cx| async move {
             if let Err(error) = server.before_start(&cx).await {
                 cx.end(ExitReason::from_text(&error.to_string()));

@@ -141,6 +141,17 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
         core::future::ready(())
     }
 
+    /// Whether every call names a method; only for `#[interface]`.
+    #[doc(hidden)]
+    const __HAS_METHODS: bool = false;
+
+    /// The error that a method has returned, for spans; only for `#[interface]`.
+    #[doc(hidden)]
+    fn __error(reply: &Self::Reply) -> Option<&dyn fmt::Debug> {
+        _ = reply;
+        None
+    }
+
     /// The method that a call names, for spans and metrics; only for `#[interface]`.
     #[doc(hidden)]
     fn __method(call: &Self::Call) -> Option<&'static str> {

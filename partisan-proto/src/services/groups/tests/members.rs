@@ -500,5 +500,5 @@ fn the_messages_between_servers_never_change() {
         ("doubt", MemberMessage::Challenge(state).write()),
         ("seek", MemberMessage::Search { state, responders: 3 }.write()),
     ];
-    assert_golden(include_str!("../../../../../tests/vectors/presence.txt"), &payloads);
+    assert_golden(include_str!("../../../../tests/vectors/presence.txt"), &payloads);
 }

@@ -69,6 +69,7 @@ impl TopicServer {
     /// and only then begins the next publication of this topic. Subscribers are told of a copy that
     /// it did not send.
     #[inline]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn begin_publication(
         &mut self,
         topic: &TopicName,
@@ -80,6 +81,7 @@ impl TopicServer {
 
     /// Ends what [`TopicServer::begin_publication`] began.
     #[inline]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn end_publication(&mut self, topic: &TopicName) {
         self.audiences.end(topic);
     }
@@ -87,6 +89,7 @@ impl TopicServer {
     /// Decides about a copy that a driver could not send at once. The driver asks again after each
     /// [`CopyWay::pause`], until the copy is sent or skipped. `idle_since` tells since when the
     /// lane of the copy is full and has written nothing.
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn way_of(
         &mut self,
         now: Instant,
@@ -151,6 +154,7 @@ impl TopicServer {
     /// reports [`Event::SessionPreferred`](crate::Event::SessionPreferred), waits for new routes, and
     /// asks [`TopicServer::way_of`] again. Sending the copy instead might evict another session.
     #[must_use]
+    #[cfg_attr(not(api_check), doc(hidden))]
     pub fn prefers_session(&self, copy: &WaitingCopy<'_>, routes: &Routes) -> bool {
         // A subscriber that applies backpressure needs a session for it, and a local one has no link.
         let can_relay = |it: &Receiver| {
