@@ -38,8 +38,9 @@
 //! | write a driver around the bare state machine, [`Node`] | [`driver`] |
 //!
 //! [`types`] has identifiers and errors, [`interface`] all that a node takes and gives, and [`wire`]
-//! all that travels. `ARCHITECTURE.md` has the map and the invariants.
+//! all that travels. The manual is the module `manual` in the documentation of `partisan-tokio`.
 #![no_std]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
 extern crate alloc;

@@ -70,6 +70,7 @@
 //! | try every run of a small cluster, or of your own protocol | [`explore`] |
 //! | check rules, measure an overlay, draw a run | [`check`], [`measure`], [`picture`] |
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
 pub mod check;

@@ -38,7 +38,7 @@
 //!     let rooms = Keyed::start(service.leases()?, KeyedOptions::new("rooms")?, create).await?;
 //!
 //!     let work = async {
-//!         assert_eq!(rooms.key("lobby").say("hello".into()).await?, 1);
+//!         assert_eq!(rooms.client_for("lobby").say("hello".into()).await?, 1);
 //!         assert_eq!(subscriber.recv().await, Some(TopicEvent::Message("hello".into())));
 //!         Ok(())
 //!     };
@@ -47,7 +47,8 @@
 //! ```
 //!
 //! The [guide](guide::newcomers) builds a whole chat backend on several nodes, and tests it under
-//! faults. There is also [one for Erlang programmers](guide::erlang).
+//! faults. There is also [one for Erlang programmers](guide::erlang). The [`manual`] has the guarantees
+//! and limits of each feature, the settings, and how to deploy and operate a cluster.
 //!
 //! # What is where
 //!
@@ -86,6 +87,8 @@
 //! `try_send` fails. When a mailbox is full, its senders have to wait. No message of a connection
 //! is delivered after the protocol has closed that connection.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod api;
 mod config;
 pub mod discovery;
@@ -100,6 +103,15 @@ mod service;
 mod subjects;
 mod telemetry;
 mod types;
+
+/// The manual of Partisan. Begin with [`concepts`](manual::concepts).
+///
+/// The examples and the deployment files that its pages name are in the repository.
+#[cfg(all(doc, not(doctest)))]
+#[allow(rustdoc::all)]
+pub mod manual {
+    include!(concat!(env!("OUT_DIR"), "/manual.rs"));
+}
 
 // The root shows what nearly every service names. All else belongs in `subjects`.
 pub use api::Node;

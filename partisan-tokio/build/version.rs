@@ -8,8 +8,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-fn main() {
-    println!("cargo::rerun-if-changed=build.rs");
+/// Sets `PARTISAN_VERSION` for the compiler.
+pub(crate) fn export() {
     println!("cargo::rerun-if-env-changed=PARTISAN_COMMIT");
     let given = env::var("PARTISAN_COMMIT").ok();
     let given = given.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
@@ -31,7 +31,7 @@ fn published() -> Option<String> {
 /// The commit of this checkout. Sources without a repository may lie inside that of another project,
 /// which does not count.
 fn checked_out() -> Option<String> {
-    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    git(&["ls-files", "--error-unmatch", "build/main.rs"])?;
     // The second file changes with each commit, the first one with the branch.
     for file in ["HEAD", "logs/HEAD"] {
         let path = git(&["rev-parse", "--git-path", file])?;
