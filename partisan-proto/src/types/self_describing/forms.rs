@@ -5,7 +5,7 @@
 //!   and older nodes read only the compact form. So a message holds the compact form, and the
 //!   [`Replacement`]s that yield the other.
 //! - **`Some` of a null.** CBOR has the same null for `None`, `Some(None)` and `Some(())`. So a message lists
-//!   the [`Somes`] of each form.
+//!   each [`SomeMark`] of each form.
 //!
 //! The three lists are in the postcard format, seven bytes in each of a row of CBOR tags: tags are the only
 //! part of a message that older nodes skip. Nodes that know only the first list ignore what follows it.
@@ -13,6 +13,7 @@
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
+use core::mem;
 
 use serde::Serialize;
 
@@ -29,16 +30,25 @@ pub(super) struct Replacement {
     pub(super) form: Vec<u8>,
     /// Their offsets count from the start of `form`.
     #[serde(skip)]
-    pub(super) somes: Vec<Somes>,
+    pub(super) somes: Vec<SomeMark>,
 }
 
-/// The offset of a null in the CBOR, and the number of `Some`s around it.
-pub(super) type Somes = (usize, u16);
+/// A `Some` around a null. Those around the same null are listed from the inside out.
+///
+/// On the wire it is one number: twice the distance from the previous offset, plus the flag. So each takes a byte,
+/// and a short message cannot make a reader allocate much.
+#[derive(Clone, Copy)]
+pub(super) struct SomeMark {
+    /// That of the null in the CBOR.
+    pub(super) offset: usize,
+    /// Whether the type of its content is an `Option`.
+    pub(super) holds_option: bool,
+}
 
 /// The CBOR of a message in one of its forms.
 pub(super) struct Form<'a> {
     pub(super) cbor: Cow<'a, [u8]>,
-    pub(super) somes: Vec<Somes>,
+    pub(super) somes: Vec<SomeMark>,
     pub(super) is_readable: bool,
 }
 
@@ -63,7 +73,8 @@ impl<'a> Form<'a> {
             cbor = rest;
         }
         let (replacements, rest): (Vec<_>, _) = postcard::take_from_bytes(&lists).ok()?;
-        let (somes, readable_somes) = postcard::from_bytes(rest).unwrap_or_default();
+        let lists: [Vec<usize>; 2] = postcard::from_bytes(rest).unwrap_or_default();
+        let [somes, readable_somes] = lists.map(decode);
         let readable = (!replacements.is_empty()).then(|| replace(cbor, &replacements)).flatten();
         Some((
             Self { cbor: cbor.into(), somes, is_readable: false },
@@ -72,46 +83,57 @@ impl<'a> Form<'a> {
     }
 }
 
-/// Counts one more `Some` around the null at `offset`, which is not before any other in the list.
-pub(super) fn add_some(somes: &mut Vec<Somes>, offset: usize) {
-    match somes.last_mut() {
-        Some((last, count)) if *last == offset => *count += 1,
-        _ => somes.push((offset, 1)),
-    }
+/// Returns the marks of the null at `offset`.
+pub(super) fn somes_at(somes: &[SomeMark], offset: usize) -> &[SomeMark] {
+    let somes = &somes[somes.partition_point(|it| it.offset < offset)..];
+    &somes[..somes.partition_point(|it| it.offset == offset)]
 }
 
-/// Returns the number of `Some`s around the null at `offset`.
-pub(super) fn somes_at(somes: &[Somes], offset: usize) -> u16 {
-    somes.binary_search_by_key(&offset, |(offset, _)| *offset).map_or(0, |index| somes[index].1)
+fn encode(somes: &[SomeMark]) -> Vec<usize> {
+    let mut previous = 0;
+    let number = |it: &SomeMark| {
+        2 * (it.offset - mem::replace(&mut previous, it.offset)) + usize::from(it.holds_option)
+    };
+    somes.iter().map(number).collect()
+}
+
+fn decode(numbers: Vec<usize>) -> Vec<SomeMark> {
+    let mut offset = 0_usize;
+    let mark = |number: usize| {
+        offset = offset.saturating_add(number / 2);
+        SomeMark { offset, holds_option: number % 2 == 1 }
+    };
+    numbers.into_iter().map(mark).collect()
 }
 
 /// Returns the tags that hold the lists. `somes` are those of the compact form.
-pub(super) fn tags(replacements: &[Replacement], somes: &[Somes]) -> postcard::Result<Vec<u8>> {
+pub(super) fn tags(replacements: &[Replacement], somes: &[SomeMark]) -> postcard::Result<Vec<u8>> {
     let readable = if replacements.is_empty() { Vec::new() } else { moved(somes, replacements) };
     let mut lists = postcard::to_allocvec(replacements)?;
     if !somes.is_empty() || !readable.is_empty() {
-        lists = postcard::to_extend(&(somes, readable), lists)?;
+        lists = postcard::to_extend(&[encode(somes), encode(&readable)], lists)?;
     }
     lists.resize(lists.len().next_multiple_of(TAG_DATA), 0);
     Ok(lists.chunks(TAG_DATA).flat_map(|data| TAG.iter().chain(data)).copied().collect())
 }
 
-/// Returns the [`Somes`] of the human-readable form, given those of the compact one.
-fn moved(mut somes: &[Somes], replacements: &[Replacement]) -> Vec<Somes> {
+/// Returns the marks of the human-readable form, given those of the compact one.
+fn moved(mut somes: &[SomeMark], replacements: &[Replacement]) -> Vec<SomeMark> {
     let mut moved = Vec::new();
     // The end of the last replacement, in each form.
     let mut compact = 0;
     let mut readable = 0;
+    let shift = |mark: &SomeMark, from, to| SomeMark { offset: mark.offset - from + to, ..*mark };
     for replacement in replacements {
-        let before = somes.iter().take_while(|(at, _)| *at < replacement.start);
-        moved.extend(before.map(|(at, count)| (at - compact + readable, *count)));
+        let before = somes.iter().take_while(|mark| mark.offset < replacement.start);
+        moved.extend(before.map(|mark| shift(mark, compact, readable)));
         readable += replacement.start - compact;
-        moved.extend(replacement.somes.iter().map(|(at, count)| (at + readable, *count)));
+        moved.extend(replacement.somes.iter().map(|mark| shift(mark, 0, readable)));
         readable += replacement.form.len();
         compact = replacement.end;
-        somes = &somes[somes.partition_point(|(at, _)| *at < compact)..];
+        somes = &somes[somes.partition_point(|mark| mark.offset < compact)..];
     }
-    moved.extend(somes.iter().map(|(at, count)| (at - compact + readable, *count)));
+    moved.extend(somes.iter().map(|mark| shift(mark, compact, readable)));
     moved
 }
 

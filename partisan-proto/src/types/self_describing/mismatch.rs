@@ -283,7 +283,6 @@ mod tests {
             reason::<Other>(Color::Red),
             reason::<Other>(Color::Gray { level: 1 }),
             reason::<Order<u8>>((1, 2)),
-            reason::<Option<u8>>(Some(())),
             reason::<u64>(u128::MAX),
         ];
         assert!(reasons.iter().all(|it| it.starts_with("`Order.item")), "{reasons:#?}");

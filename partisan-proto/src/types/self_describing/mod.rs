@@ -19,8 +19,8 @@ pub(crate) use mismatch::Explanation;
 pub use mismatch::read_or_explain;
 
 use alloc::string::String;
-use core::fmt;
 use core::marker::PhantomData;
+use core::{fmt, mem};
 
 use serde::de::{DeserializeOwned, Visitor};
 use serde::ser::Error as _;
@@ -43,6 +43,8 @@ const MAX_DEPTH: usize = 128;
 const DECLARED: &str = "partisan::SelfDescribing";
 /// The name of the newtype struct around a `Vec<u8>` that travels as a byte string.
 const BYTES: &str = "partisan::Bytes";
+/// How the compiler's name for each `Option` begins.
+const OPTION: &str = "core::option::Option<";
 
 /// A message that travels with the names of its fields, as CBOR.
 ///
@@ -161,17 +163,25 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for SelfDescribing<T> {
 
 /// Reads the bytes that follow the length of a message. With `is_in_wrapper`, `T` is itself self-describing.
 fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, Mismatch> {
-    let read = |form: &Form<'_>| {
+    let read_form = |form: &Form<'_>| {
         check_nesting(&form.cbor)?;
         let mut input = Input::new(form, is_in_wrapper)?;
         let value = T::deserialize(input.root())?;
         if input.is_at_end() { Ok(value) } else { Err(Mismatch::trailing_bytes()) }
     };
-    match Form::split(message.strip_prefix(&MARK).ok_or_else(Mismatch::unmarked)?) {
-        (compact, None) => read(&compact),
-        // Some types can read only their compact form from CBOR.
-        (compact, Some(readable)) => {
-            read(&readable).or_else(|mismatch| read(&compact).map_err(|_| mismatch))
+    let (mut compact, mut readable) =
+        Form::split(message.strip_prefix(&MARK).ok_or_else(Mismatch::unmarked)?);
+    loop {
+        let result = match &readable {
+            // Some types can read only their compact form from CBOR.
+            Some(form) => read_form(form).or_else(|it| read_form(&compact).map_err(|_| it)),
+            None => read_form(&compact),
+        };
+        let forms = [&mut compact].into_iter().chain(&mut readable);
+        // A type without room for a `Some` of a null gets `None`, as on older nodes.
+        if result.is_ok() || forms.map(|form| mem::take(&mut form.somes).len()).sum::<usize>() == 0
+        {
+            return result;
         }
     }
 }

@@ -4,6 +4,7 @@
 //! the same types, except for a few that ciborium misreads. It adds what that one cannot be told, or cannot tell: where a null stands for a `Some`, and
 //! at which field a message does not fit.
 
+use core::any::type_name;
 use core::cell::Cell;
 
 use serde::de::value::{BorrowedStrDeserializer, SeqDeserializer};
@@ -16,7 +17,7 @@ use super::forms::{Form, somes_at};
 use super::mismatch::Mismatch;
 use super::tagged::{TAG_ENUM, Tagged};
 use super::token::{BREAK, NULL, Token, UNDEFINED};
-use super::{BYTES, DECLARED, nesting};
+use super::{BYTES, DECLARED, OPTION, nesting};
 use crate::types::depth::Depth;
 
 type Names = &'static [&'static str];
@@ -27,7 +28,7 @@ pub(super) struct Input<'de> {
     form: &'de Form<'de>,
     rest: &'de [u8],
     /// The offset of a null, and how many of the `Some`s around it have been entered.
-    entered: (usize, u16),
+    entered: (usize, usize),
     /// The name of the sender's type, until the reader has left the root.
     sent_as: Option<&'de str>,
     /// Makes a self-describing wrapper at the root read its value from here, and not from a byte string.
@@ -62,12 +63,18 @@ impl<'de> Input<'de> {
     }
 
     /// Enters a `Some` around the null that comes next, if one is left.
-    fn enter_some(&mut self) -> bool {
+    ///
+    /// Unless the reader `expects_option` in it, this skips those that hold one. The usual `deserialize_with`
+    /// for the fields of a patch supplies the outer `Some` itself.
+    fn enter_some(&mut self, expects_option: bool) -> bool {
         let offset = self.form.cbor.len() - self.rest.len();
         let entered = if self.entered.0 == offset { self.entered.1 } else { 0 };
-        let has_some = entered < somes_at(&self.form.somes, offset);
-        self.entered = (offset, entered + u16::from(has_some));
-        has_some
+        let mut left = somes_at(&self.form.somes, offset).iter().rev().skip(entered);
+        let Some(skipped) = left.position(|some| expects_option || !some.holds_option) else {
+            return false;
+        };
+        self.entered = (offset, entered + skipped + 1);
+        true
     }
 }
 
@@ -200,7 +207,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        if self.input.rest.first() == Some(&NULL) && self.input.enter_some() {
+        if self.input.rest.first() == Some(&NULL) && self.input.enter_some(true) {
             return visitor.visit_some(self.below()?);
         }
         match Token::read(&mut self.input.rest)? {
@@ -251,7 +258,8 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let is_null = matches!(self.input.rest, [NULL | UNDEFINED, ..]);
-        if !is_null || self.input.enter_some() {
+        let content = type_name::<V::Value>().strip_prefix(OPTION);
+        if !is_null || self.input.enter_some(content.is_some_and(|it| it.starts_with(OPTION))) {
             return visitor.visit_some(self.below()?);
         }
         self.input.rest = &self.input.rest[1..];

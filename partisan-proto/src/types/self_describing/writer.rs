@@ -1,14 +1,15 @@
 //! Writes a message with ciborium, and notes what plain CBOR would lose: see [`forms`](super::forms).
 
 use alloc::vec::Vec;
+use core::any::type_name;
 use core::cell::{Cell, RefCell};
 use core::convert::Infallible;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
-use super::forms::{Replacement, Somes, add_some, tags};
+use super::forms::{Replacement, SomeMark, tags};
 use super::token::NULL;
-use super::{BYTES, DECLARED, MARK};
+use super::{BYTES, DECLARED, MARK, OPTION};
 use crate::types::depth::{Depth, TOO_DEEP};
 use crate::types::serialized::extend;
 
@@ -40,7 +41,7 @@ struct Output {
     /// Where the CBOR begins in `bytes`. Offsets count from there.
     start: usize,
     replacements: RefCell<Vec<Replacement>>,
-    somes: RefCell<Vec<Somes>>,
+    somes: RefCell<Vec<SomeMark>>,
 }
 
 impl Output {
@@ -56,15 +57,15 @@ impl Output {
 
     /// Notes a `Some` around the value from `start` on, in each form in which that value is a null.
     #[inline]
-    fn on_some(&self, start: usize) {
+    fn on_some(&self, start: usize, holds_option: bool) {
         if self.has_written(start, &[NULL]) {
-            add_some(&mut self.somes.borrow_mut(), start);
+            self.somes.borrow_mut().push(SomeMark { offset: start, holds_option });
         }
         if let Some(last) = self.replacements.borrow_mut().last_mut()
             && last.start == start
             && last.form == [NULL]
         {
-            add_some(&mut last.somes, 0);
+            last.somes.push(SomeMark { offset: 0, holds_option });
         }
     }
 }
@@ -191,7 +192,9 @@ impl<'a, S: Serializer> Serializer for Writer<'a, S> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
         let Elements { to, position } = self.elements;
         let start = position.output.offset();
-        to.serialize_some(&Value(value, position)).inspect(|_| position.output.on_some(start))
+        let done = to.serialize_some(&Value(value, position))?;
+        position.output.on_some(start, type_name::<T>().starts_with(OPTION));
+        Ok(done)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -214,8 +217,9 @@ impl<'a, S: Serializer> Serializer for Writer<'a, S> {
             self.is_declared.set(true);
             return value.serialize(self);
         }
-        if name == BYTES {
-            // It asks for its form only to tell this format from others.
+        // It asks for its form only to tell this format from others. The human-readable form has the array,
+        // which serde needs under `tag`, `untagged` and `flatten`.
+        if name == BYTES && !self.elements.position.is_readable {
             return value.serialize(self.elements.to);
         }
         self.elements.to.serialize_newtype_struct(name, &Value(value, self.elements.position))

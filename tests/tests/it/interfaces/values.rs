@@ -87,6 +87,19 @@ fn bytes_that_look_like_a_deep_message_are_sent() {
 }
 
 #[test]
+fn a_call_with_bytes_is_read_within_a_tagged_message() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "type")]
+    enum Envelope {
+        Forward { call: FilesCall },
+    }
+
+    let call = FilesCall::Put { data: vec![1, 200], preview: None };
+    let envelope = SelfDescribing(Envelope::Forward { call });
+    assert_eq!(pass::<SelfDescribing<Envelope>>(&envelope), envelope);
+}
+
+#[test]
 fn other_formats_get_what_serde_writes() {
     let call = FilesCall::Put { data: vec![1, 2], preview: None };
     let term = to_term(&call).unwrap();

@@ -148,13 +148,44 @@ proptest! {
 #[test]
 fn the_somes_around_a_null_follow_the_replacements_in_the_tags() {
     let payload = write_whole(&SelfDescribing(Some(Some(())))).unwrap();
-    assert_eq!(payload, b"\x0f\xd9\xd9\xf7\xdbP\0\x01\x02\x02\0\0\0\x82\xf6\xf6"[..]);
+    assert_eq!(payload, b"\x0f\xd9\xd9\xf7\xdbP\0\x02\x04\x01\0\0\0\x82\xf6\xf6"[..]);
     assert_eq!(read_by_ciborium(&payload), Some(None::<Option<()>>));
 }
 
 #[test]
+fn a_type_that_supplies_the_outer_some_itself_gets_the_others() {
+    fn some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<T>, D::Error> {
+        T::deserialize(from).map(Some)
+    }
+
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Patch<T> {
+        #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
+        #[serde(deserialize_with = "some", bound(deserialize = "T: Deserialize<'de>"))]
+        field: Option<Option<T>>,
+    }
+
+    for field in [None, Some(None), Some(Some(7))] {
+        is_read_everywhere(Patch { field });
+    }
+    for field in [None, Some(None), Some(Some(Value::Null))] {
+        let beside_a_plain_one = (Patch { field }, Some(None::<u8>));
+        assert_eq!(pass(&beside_a_plain_one), Ok(beside_a_plain_one));
+    }
+}
+
+#[test]
+fn a_type_without_room_for_a_some_of_a_null_gets_none() {
+    assert_eq!(pass(Some(None::<u8>)), Ok(None::<u8>));
+    assert_eq!(pass(Some(())), Ok(None::<u8>));
+}
+
+#[test]
 fn a_list_of_somes_cannot_exceed_the_bound_on_the_depth() {
-    let message = b"\xd9\xd9\xf7\xdbP\0\x01\x02\xff\xff\x03\0\x82\xf6\xf6";
-    let read = SelfDescribing::<Chain>::read(&write_whole(&message[..]).unwrap());
-    assert_eq!(read, Err(SelfDescribingError::TooDeep));
+    let somes = [forms::SomeMark { offset: 2, holds_option: false }; 50_000];
+    let message = [&MARK[..], &forms::tags(&[], &somes).unwrap(), b"\x82\xf6\xf6"].concat();
+    let read = SelfDescribing::read(&write_whole(&message).unwrap());
+    assert_eq!(read, Ok(SelfDescribing(Chain(None))));
 }
