@@ -51,6 +51,7 @@ fn target(file: &str) -> String {
     } else if repository.is_empty() {
         "../index.html".into()
     } else {
-        format!("{repository}/blob/HEAD/docs/{file}")
+        let view = if file.ends_with(".svg") { "raw" } else { "blob" };
+        format!("{repository}/{view}/HEAD/docs/{file}")
     }
 }

@@ -69,6 +69,9 @@
 //! | test | [`testing`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //!
+//! Types that come from [`partisan_proto`] may be marked as needing its features `std` and `cbor`. This crate
+//! always enables those.
+//!
 //! # How it works
 //!
 //! The rules of the protocol are in [`partisan_proto`]. This crate carries bytes, locks and wakes.

@@ -64,12 +64,7 @@ pub mod membership {
     #[doc(no_inline)]
     pub use crate::testing::PartitionId;
     #[doc(no_inline)]
-    pub use partisan_proto::{
-        NodeOptions,
-        interface::Routes,
-        membership::Manager,
-        types::{SnapshotError, SpecError},
-    };
+    pub use partisan_proto::{NodeOptions, interface::Routes, types::SnapshotError};
 }
 
 pub mod messaging {
@@ -125,7 +120,7 @@ pub mod operations {
     #[doc(no_inline)]
     pub use crate::{leases::LeaseStatus, membership::Address};
     #[doc(no_inline)]
-    pub use partisan_proto::{connections::Counters, processes::overview::Overview};
+    pub use partisan_proto::processes::overview::Overview;
 }
 
 pub mod settings {
@@ -171,7 +166,7 @@ pub mod testing {
         membership::{Address, Incarnation},
         messaging::Destination,
         process::Actor,
-        settings::{Config, DriverConfig},
+        settings::DriverConfig,
     };
     #[doc(no_inline)]
     pub use partisan_proto::{messaging::interposition::Interposer, types::Serial};

@@ -1,7 +1,7 @@
 //! Generates the clients of an interface.
 
 use proc_macro2::TokenStream;
-use quote::{quote, quote_spanned};
+use quote::{format_ident, quote, quote_spanned};
 use syn::ItemTrait;
 use syn::spanned::Spanned;
 
@@ -52,10 +52,9 @@ impl Interface {
                     match *self { #(#arms)* }
                 }
 
-                #[allow(unused_imports)]
-                fn error(reply: &#reply) -> ::core::option::Option<&dyn ::core::fmt::Debug> {
+                fn error(__reply: &#reply) -> ::core::option::Option<&dyn ::core::fmt::Debug> {
                     use #private::Fallback as _;
-                    match reply {
+                    match __reply {
                         #(#errors)*
                         #reply::__Incompatible(reason) => ::core::option::Option::Some(reason),
                     }
@@ -68,7 +67,7 @@ impl Interface {
     pub(crate) fn owned_client(&self, names: &Names<'_>) -> TokenStream {
         let Names { library, call, client, .. } = names;
         let ItemTrait { vis, ident, .. } = &self.item;
-        let owned = self.suffixed("OwnedClient");
+        let owned = format_ident!("__{client}");
         let doc = format!("Calls the methods of [`{ident}`] on one server, any number of times.");
         let stubs = self.methods.iter().map(Method::owned_stub);
         quote! {
@@ -153,6 +152,6 @@ impl Method {
         let conditions = self.attributes(&["cfg"]);
         let variant = self.variant();
         let output = &self.output;
-        quote!(#conditions #reply::#variant(output) => <#private::Typed<#output>>::error(output),)
+        quote!(#conditions #reply::#variant(__output) => <#private::Typed<#output>>::__error(__output),)
     }
 }

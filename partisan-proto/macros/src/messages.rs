@@ -1,7 +1,8 @@
 //! Generates the enums of the calls and the replies of an interface, and their encoding.
 
-use proc_macro2::TokenStream;
+use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
+use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 use syn::{Ident, ItemTrait, Type};
 
@@ -103,9 +104,9 @@ impl Method {
     }
 
     fn encoding<'a>(&self, index: usize, ty: &'a Type) -> Encoding<'a> {
-        let variant = self.variant();
-        let write = format_ident!("__write_{index}_{variant}");
-        let read = format_ident!("__read_{index}_{variant}");
+        let method = self.item.sig.ident.unraw();
+        let write = format_ident!("__write_{index}_{method}", span = Span::call_site());
+        let read = format_ident!("__read_{index}_{method}", span = Span::call_site());
         Encoding { ty, write, read }
     }
 }
@@ -120,23 +121,21 @@ impl Encoding<'_> {
     fn functions(&self, private: &TokenStream) -> TokenStream {
         let Self { ty, write, read } = self;
         let located = located_at(private, ty);
-        let write_value = quote_spanned!(ty.span()=> <#located::Typed<#ty>>::write);
-        let read_value = quote_spanned!(ty.span()=> <#located::Typed<#ty>>::read);
+        let write_value = quote_spanned!(ty.span()=> <#located::Typed<#ty>>::__write);
+        let read_value = quote_spanned!(ty.span()=> <#located::Typed<#ty>>::__read);
         quote! {
-            #[allow(non_snake_case, unused_imports, clippy::all, clippy::pedantic)]
-            fn #write<__S: #private::serde::Serializer>(value: &#ty, to: __S)
+            fn #write<__S: #private::serde::Serializer>(__value: &#ty, __to: __S)
                 -> ::core::result::Result<__S::Ok, __S::Error>
             {
                 use #private::Fallback as _;
-                #write_value(value, to)
+                #write_value(__value, __to)
             }
 
-            #[allow(non_snake_case, unused_imports, clippy::all, clippy::pedantic)]
-            fn #read<'de, __D: #private::serde::Deserializer<'de>>(from: __D)
+            fn #read<'de, __D: #private::serde::Deserializer<'de>>(__from: __D)
                 -> ::core::result::Result<#ty, __D::Error>
             {
                 use #private::Fallback as _;
-                #read_value(from)
+                #read_value(__from)
             }
         }
     }

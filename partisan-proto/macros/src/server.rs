@@ -2,13 +2,16 @@
 
 use proc_macro2::TokenStream;
 use quote::quote;
-use syn::{ImplItem, ItemImpl, Result};
+use syn::{Attribute, FnArg, ImplItem, ItemImpl, Result};
 
 use crate::HOOKS;
 use crate::declaration::reject;
 
 pub(crate) fn expand(library: &TokenStream, mut item: ItemImpl) -> Result<TokenStream> {
     let hooks: Vec<_> = item.items.extract_if(.., |item| is_hook(item)).collect();
+    if let Some(attribute) = find_serde(&item) {
+        return reject(attribute, "put `#[serde]` only on the argument in the trait");
+    }
     let server = &item.self_ty;
     let Some((interface, _)) = &item.trait_ else {
         return reject(server, "declare the methods in a trait, and write `impl Trait for Server`");
@@ -60,4 +63,15 @@ pub(crate) fn expand(library: &TokenStream, mut item: ItemImpl) -> Result<TokenS
 
 fn is_hook(item: &ImplItem) -> bool {
     matches!(item, ImplItem::Fn(method) if HOOKS.iter().any(|hook| method.sig.ident == hook))
+}
+
+fn find_serde(item: &ItemImpl) -> Option<&Attribute> {
+    let inputs = item.items.iter().flat_map(|item| match item {
+        ImplItem::Fn(method) => Some(&method.sig.inputs),
+        _ => None,
+    });
+    inputs.flatten().find_map(|input| match input {
+        FnArg::Typed(input) => input.attrs.iter().find(|it| it.path().is_ident("serde")),
+        FnArg::Receiver(_) => None,
+    })
 }

@@ -14,13 +14,11 @@ use partisan_proto::processes::keyed::{
 };
 use partisan_proto::types::{CallError, Failure, NotWritten, ProcessId};
 use tokio::task::coop::consume_budget;
-use tracing::Instrument;
 
 use crate::api::Node;
 use crate::api::calls::Method;
 use crate::api::leases::Leases;
 use crate::api::process::actor::{NestedCall, is_in_keyed_server};
-use crate::driver::calls::ClientSpan;
 use crate::driver::calls::keyed::KeyedStats;
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
@@ -207,22 +205,38 @@ impl<P: Protocol> Keyed<P> {
         timeout: Duration,
         method: Option<Method<P::Reply>>,
     ) -> Result<P::Reply, KeyedError> {
-        let (span, nested) = match &self.servers {
-            Servers::InCluster { node, .. } => (
-                node.driver
-                    .spans
-                    .of_client(|| (&self.kind, Some(key)), method.as_ref().map(|it| it.name)),
-                NestedCall::begin(node, &self.kind, key),
-            ),
-            Servers::Fake(_) => (ClientSpan::none(), None),
-        };
         let counted = self.stats.begin();
-        let outcome = self.route(key, call, timeout).instrument(span.to_span()).await;
+        let outcome = match &self.servers {
+            Servers::InCluster { node, .. }
+                if node.driver.spans.are_on() || is_in_keyed_server() =>
+            {
+                // On the heap, so that other calls do not copy it with their futures.
+                Box::pin(self.route_observed(node, key, call, timeout, method)).await
+            }
+            _ => self.route(key, call, timeout).await,
+        };
         counted.end(key, outcome.as_ref().err());
+        outcome
+    }
+
+    /// Routes a call that has a span, or that may be part of a cycle.
+    async fn route_observed(
+        &self,
+        node: &Node,
+        key: &str,
+        call: &P::Call,
+        timeout: Duration,
+        method: Option<Method<P::Reply>>,
+    ) -> Result<P::Reply, KeyedError> {
+        let nested = NestedCall::begin(node, &self.kind, key);
+        let (name, error_of) = method.map(|it| (it.name, it.error)).unzip();
+        let outcome = match node.driver.spans.of_client(|| (&self.kind, Some(key)), name) {
+            Some(span) => span.run(self.route(key, call, timeout), class_of, error_of).await,
+            None => self.route(key, call, timeout).await,
+        };
         if let Some(nested) = nested {
             nested.end(outcome.as_ref().err());
         }
-        span.end(&outcome, class_of, method.map(|it| it.error));
         outcome
     }
 

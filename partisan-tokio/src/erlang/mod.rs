@@ -57,10 +57,7 @@ pub use settings::{Settings, TlsFiles};
 #[doc(no_inline)]
 pub use crate::api::behaviour::ServerHandle;
 #[doc(no_inline)]
-pub use partisan_proto::{
-    erlang::{SpecError, term::ConvertError},
-    processes::behaviour::Protocol,
-};
+pub use partisan_proto::{erlang::term::ConvertError, processes::behaviour::Protocol};
 
 pub use partisan_proto::erlang::term::{Atom, Map, Term, from_term, to_term};
 pub use partisan_proto::erlang::{

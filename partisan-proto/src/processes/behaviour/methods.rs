@@ -140,42 +140,42 @@ pub mod __private {
     }
 
     /// Treats an argument or a result by its type. The compiler takes an inherent function if there is one for
-    /// `T`, and otherwise that of [`Fallback`].
+    /// `T`, and otherwise that of [`Fallback`]. The names avoid those of the user's traits.
     #[derive(Debug)]
     pub struct Typed<T>(PhantomData<T>);
 
     impl<T: Binary> Typed<T> {
-        pub fn write<S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+        pub fn __write<S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
             Binary::write(value, to)
         }
 
-        pub fn read<'de, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+        pub fn __read<'de, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
             Binary::read(from)
         }
     }
 
     impl<T, E: Debug> Typed<Result<T, E>> {
-        pub fn error(value: &Result<T, E>) -> Option<&dyn Debug> {
+        pub fn __error(value: &Result<T, E>) -> Option<&dyn Debug> {
             Some(value.as_ref().err()?)
         }
     }
 
     pub trait Fallback<T> {
-        fn write<S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error>
+        fn __write<S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error>
         where
             T: Sendable,
         {
             value.write(to)
         }
 
-        fn read<'de, D: Deserializer<'de>>(from: D) -> Result<T, D::Error>
+        fn __read<'de, D: Deserializer<'de>>(from: D) -> Result<T, D::Error>
         where
             T: Sendable,
         {
             T::read(from)
         }
 
-        fn error(_: &T) -> Option<&dyn Debug> {
+        fn __error(_: &T) -> Option<&dyn Debug> {
             None
         }
     }

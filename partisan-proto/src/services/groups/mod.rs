@@ -19,7 +19,7 @@
 //! helper process that fans a group's messages out to the members on its node. Some public names
 //! call it a *courier*.
 //!
-//! **States.** A `RecordState` summarizes a record: which run of the server wrote it, its
+//! **States.** A [`RecordState`] summarizes a record: which run of the server wrote it, its
 //! version, and a heartbeat counter. A server tracks each other node as SWIM does:
 //!
 //! ```text
@@ -34,10 +34,10 @@
 //!
 //! | Message | Sent | Purpose |
 //! |---|---|---|
-//! | `GroupNews::Record` | by broadcast | Carries the owner's new changes and its heartbeat. |
-//! | `GroupNews::Compare` | to one server | Lists the sender's versions, to ask for what it lacks. |
-//! | `GroupNews::Answer` | in reply | Carries the missing changes. |
-//! | `GroupNews::Lost` | by broadcast | Declares a node dead, up to a given heartbeat. |
+//! | [`GroupNews::Record`] | by broadcast | Carries the owner's new changes and its heartbeat. |
+//! | [`GroupNews::Compare`] | to one server | Lists the sender's versions, to ask for what it lacks. |
+//! | [`GroupNews::Answer`] | in reply | Carries the missing changes. |
+//! | [`GroupNews::Lost`] | by broadcast | Declares a node dead, up to a given heartbeat. |
 //!
 //! Every ten seconds a server compares its replicas with one neighbor. This anti-entropy repairs
 //! whatever a broadcast has missed. The clients of a star compare only a hash, so their traffic at rest
@@ -51,7 +51,7 @@
 //!   conflicts to merge, and duplicated or reordered messages do no harm.
 //! - Only the owner raises its heartbeat. So a live node can always refute its death, and gossip
 //!   with an older heartbeat cannot revive a dead one.
-//! - A restarted server raises its term above any record that would hide its
+//! - A restarted server raises its [term](ServerRun::term) above any record that would hide its
 //!   own, even if its clock went back.
 //!
 //! # Guarantees and limits
@@ -238,7 +238,6 @@ pub struct GroupChange {
 
 /// The replication messages between group servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(not(api_check), doc(hidden))]
 pub enum GroupNews {
     /// New changes of one node's record, or only its heartbeat.
     Record(RecordPart),
@@ -269,7 +268,6 @@ pub enum GroupNews {
 /// How up to date a replica of one node's record is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[doc(alias = "heartbeat")]
-#[cfg_attr(not(api_check), doc(hidden))]
 pub struct RecordState {
     /// The node.
     pub node: NodeId,
@@ -283,7 +281,6 @@ pub struct RecordState {
 
 /// One run of the group server of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[cfg_attr(not(api_check), doc(hidden))]
 pub struct ServerRun {
     /// Greater than that of every earlier run that the server hears of. Without this, a node whose
     /// clock went back could not replace its earlier record.
@@ -296,7 +293,6 @@ pub struct ServerRun {
 
 /// Consecutive changes in the record of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(not(api_check), doc(hidden))]
 pub struct RecordPart {
     /// The record up to the last of these changes.
     pub state: RecordState,
@@ -320,7 +316,6 @@ pub enum Place {
 
 /// A change in the record of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(not(api_check), doc(hidden))]
 pub struct RecordChange {
     /// What the process joined or left.
     pub place: Place,

@@ -50,7 +50,7 @@ pub struct Recipient {
 }
 
 /// The delivery report of a message to a group.
-/// See `Fanout` for how to send one.
+/// `Group::send` on tokio and `Endpoint::send_to_group` return it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SendOutcome {

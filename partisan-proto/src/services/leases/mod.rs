@@ -73,7 +73,7 @@
 //! 3. Of candidates that ask for a free lease at the same time, one gets it. [`LeaseReply::Taken`] names a
 //!    process that a quorum has elected.
 //! 4. Votes travel on the membership connection, so the messages of the application do not delay them.
-//! 5. A holder can ask for a *fencing token* (`FenceRequest`). It is greater than all tokens that earlier
+//! 5. A holder can ask for a *fencing token*. It is greater than all tokens that earlier
 //!    holders of that lease got, and than those that this holder got before it asked. A database that refuses
 //!    lower tokens than it has seen is thus safe from a stale holder.
 //!

@@ -1,5 +1,6 @@
 //! Typed handles of servers.
 
+use std::any::type_name;
 use std::borrow::Cow;
 use std::fmt;
 use std::future::poll_fn;
@@ -12,12 +13,11 @@ use partisan_proto::processes::behaviour::{
     Caller, Messages, Protocol, ServerRef, StateBytes, Status, SystemRequest, Term,
 };
 use partisan_proto::processes::keyed::nested_request;
-use partisan_proto::types::{Failure, write_whole};
+use partisan_proto::types::write_whole;
 use partisan_proto::wire::{Destination, ProcessAt};
 use partisan_proto::{ChannelId, ExitReason, ProcessId, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tracing::Instrument;
 
 use super::StopError;
 use crate::api::Node;
@@ -135,20 +135,19 @@ impl<P: Protocol> ServerHandle<P> {
         options: CallOptions,
         method: Option<Method<P::Reply>>,
     ) -> Result<P::Reply, RequestError> {
+        let (name, error_of) = method.map(|it| (it.name, it.error)).unzip();
         let names = || match self.server.target() {
             Target::Name(_, name) => (name.as_str(), None),
-            Target::Process(_) => (std::any::type_name::<P>(), None),
+            // The path of the interface's trait.
+            _ if name.is_some() => (type_name::<P::Call>().trim_end_matches("Call"), None),
+            Target::Process(_) => (type_name::<P>(), None),
         };
-        let span = self.node.driver.spans.of_client(names, method.as_ref().map(|it| it.name));
-        let mut outcome = self.call_untraced(call, options).instrument(span.to_span()).await;
-        // Only the caller of a typed interface gets a refusal with a reason.
-        if let (Err(error), Some(_)) = (&mut outcome, &method)
-            && let Some(reason) = error.failure().and_then(Failure::incompatibility)
-        {
-            *error = RequestError::Incompatible(reason.into());
+        if let Some(span) = self.node.driver.spans.of_client(names, name) {
+            return span
+                .run(self.call_untraced(call, options), RequestError::class, error_of)
+                .await;
         }
-        span.end(&outcome, RequestError::class, method.map(|it| it.error));
-        outcome
+        self.call_untraced(call, options).await
     }
 
     /// As [`Self::call_with`], without a span of its own; for the library's calls.

@@ -75,10 +75,7 @@ pub use typed::{KeyClient, KeyRef, OwnedKeyRef};
 
 // The other types of its signatures.
 #[doc(no_inline)]
-pub use crate::api::{
-    calls::{MultiReply, RequestError, RequestHandle},
-    process::SpawnOptions,
-};
+pub use crate::api::calls::{MultiReply, RequestError, RequestHandle};
 #[doc(no_inline)]
 pub use partisan_proto::ChannelId;
 

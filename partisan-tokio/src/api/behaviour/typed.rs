@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use partisan_proto::processes::behaviour::methods::{Interface, Method, OwnedInterface, Transport};
 use partisan_proto::processes::behaviour::{Messages, Protocol};
 use partisan_proto::processes::keyed::KeyedError;
+use partisan_proto::types::Failure;
 
 use super::ServerHandle;
 use crate::api::calls::{self, RequestError};
@@ -121,7 +122,8 @@ impl<'a, I: Interface, P: Protocol<Call = I, Reply = I::Reply>> Transport for &'
         let mut options = self.options();
         options.timeout = timeout.or(options.timeout);
         Box::pin(async move {
-            let reply = self.call_method(&call, options, Some(method_of(&call))).await?;
+            let reply = self.call_method(&call, options, Some(method_of(&call))).await;
+            let reply = reply.map_err(with_reason)?;
             M::output(reply).map_err(RequestError::IncompatibleReply)
         })
     }
@@ -157,4 +159,11 @@ impl<I: Interface> fmt::Debug for OwnedKeyRef<I> {
 
 fn method_of<I: Interface>(call: &I) -> calls::Method<I::Reply> {
     calls::Method { name: call.method(), error: I::error }
+}
+
+fn with_reason(error: RequestError) -> RequestError {
+    match error.failure().and_then(Failure::incompatibility) {
+        Some(reason) => RequestError::Incompatible(reason.into()),
+        None => error,
+    }
 }

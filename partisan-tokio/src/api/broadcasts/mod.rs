@@ -1,8 +1,6 @@
 //! Broadcasts: sending and receiving them, and the stores and cost oracles that an application
 //! provides.
 
-mod typed_store;
-
 pub use self::typed_store::BroadcastStore;
 pub use crate::driver::broadcasts::handler::{
     BroadcastHandler, CostOracle, Exchange, HandlerError, Registration,
@@ -28,12 +26,6 @@ use crate::types::error::{NodeError, SendError};
 
 /// # Broadcasts
 impl Node {
-    /// The broadcast handler with this name, if it is configured. `default` always exists.
-    #[must_use]
-    pub fn broadcast_handler(&self, name: &str) -> Option<HandlerId> {
-        self.driver.subscriptions.handler(name)
-    }
-
     fn configured(&self, name: &str) -> Result<HandlerId, NodeError> {
         self.broadcast_handler(name).ok_or_else(|| NodeError::UnknownHandler(name.into()))
     }
@@ -154,6 +146,12 @@ impl Node {
         registered.ok_or_else(|| NodeError::Registered(handler.to_owned()))
     }
 
+    /// The broadcast handler with this name, if it is configured. `default` always exists.
+    #[must_use]
+    pub fn broadcast_handler(&self, name: &str) -> Option<HandlerId> {
+        self.driver.subscriptions.handler(name)
+    }
+
     /// Registers a cost oracle of the application. Overlays that optimize their links ask it for
     /// the cost of each link. Must be called within a tokio runtime.
     ///
@@ -194,3 +192,6 @@ impl Node {
         }
     }
 }
+
+// Last, for the order on the page of `Node`.
+mod typed_store;

@@ -92,13 +92,15 @@ impl RequestError {
     }
 
     /// The `error.type` of the span of a call.
-    pub(crate) const fn class(&self) -> &'static str {
+    pub(crate) fn class(&self) -> &'static str {
         match self {
             Self::Call(CallError::Timeout) => "timeout",
             Self::Call(CallError::Failed(Failure::Overloaded) | CallError::TooManyCalls { .. }) => {
                 "overloaded"
             }
-            Self::Call(CallError::Failed(Failure::NotUnderstood)) | Self::Incompatible(_) => {
+            Self::Call(CallError::Failed(failure))
+                if *failure == Failure::NotUnderstood || failure.incompatibility().is_some() =>
+            {
                 "not_understood"
             }
             _ if self.may_have_run() => "failed",

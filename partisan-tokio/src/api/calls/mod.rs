@@ -20,7 +20,6 @@ use partisan_proto::types::write_whole;
 use partisan_proto::{ChannelId, NodeId, ProcessName, Target};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tracing::Instrument;
 
 use crate::api::Node;
 use crate::api::sending::SendOptions;
@@ -114,11 +113,11 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<R, RequestError> {
         let server = server.into();
-        let span = self.client_span(&server);
-        let call = async { self.send_request(server, request, options).await?.answer().await };
-        let outcome = call.instrument(span.to_span()).await;
-        span.end(&outcome, RequestError::class, None);
-        outcome
+        if let Some(span) = self.client_span(&server) {
+            let call = async { self.send_request(server, request, options).await?.answer().await };
+            return span.run(call, RequestError::class, None).await;
+        }
+        self.send_request(server, request, options).await?.answer().await
     }
 
     /// As [`Node::call`], with bytes that are not serialized.
@@ -134,11 +133,11 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<Bytes, RequestError> {
         let server = server.into();
-        let span = self.client_span(&server);
-        let outcome =
-            self.call_untraced(server, request, options.into()).instrument(span.to_span()).await;
-        span.end(&outcome, RequestError::class, None);
-        outcome
+        if let Some(span) = self.client_span(&server) {
+            let call = self.call_untraced(server, request, options.into());
+            return span.run(call, RequestError::class, None).await;
+        }
+        self.call_untraced(server, request, options.into()).await
     }
 
     /// As [`Node::call_bytes`], without a span of its own; for the library's calls.
@@ -151,7 +150,7 @@ impl Node {
         self.send_request_bytes(server, request, options).await?.answer().await
     }
 
-    fn client_span(&self, server: &Server) -> ClientSpan {
+    fn client_span(&self, server: &Server) -> Option<ClientSpan> {
         let names = || match server {
             Server::Function(_, name) | Server::Process(Target::Name(_, name)) => {
                 (name.as_str(), None)

@@ -120,7 +120,8 @@ impl<'a> NestedCall<'a> {
 
 impl Drop for NestedCall<'_> {
     fn drop(&mut self) {
-        if KeyedError::may_be_canceled_cycle(self.node.driver.clock().since(self.began)) {
+        let waited = self.node.driver.clock().since(self.began);
+        if KeyedError::may_be_canceled_cycle(waited) && !std::thread::panicking() {
             self.report();
         }
     }

@@ -59,13 +59,11 @@
 //!
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].
 
-pub(crate) mod actor;
 mod effects;
 pub(crate) mod handle;
 pub(crate) mod info;
 pub(crate) mod input;
 pub(crate) mod spawn;
-pub(crate) mod watch;
 
 pub use partisan_proto::interface::{MonitorOptions, NodeFilter, Signal};
 pub use partisan_proto::types::Reference;
@@ -85,12 +83,12 @@ pub use crate::api::{
 };
 #[doc(no_inline)]
 pub use partisan_proto::{
-    interface::{Alias, Lane, Server},
+    interface::{Alias, Lane},
     processes::{
         Actor,
         behaviour::{Behaviour, Engine},
     },
-    types::{CloseReason, Failure, Instance, NodeSpec, ReplyTo, Target, TraceParent},
+    types::{CloseReason, Failure, Instance, ReplyTo, Target, TraceParent},
 };
 
 use self::spawn::run_to_exit;
@@ -334,3 +332,7 @@ impl Drop for ExpectedSignal<'_> {
         }
     }
 }
+
+// Last, for the order on the page of `Node`.
+pub(crate) mod actor;
+pub(crate) mod watch;

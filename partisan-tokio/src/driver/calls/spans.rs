@@ -13,7 +13,7 @@ use partisan_proto::processes::call::{HandlerObserver, ServerKind};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::types::{RequestId, TraceParent};
 use tracing::field::Empty;
-use tracing::{Metadata, Span, debug_span, info_span};
+use tracing::{Instrument, Metadata, Span, debug_span, info_span};
 
 use super::handled::{KindId, Timing};
 use crate::driver::Driver;
@@ -24,6 +24,8 @@ use crate::types::sync::Mutex;
 const TARGET: &str = "partisan::calls";
 /// A faster handler is not among the slowest keys, so it takes no lock.
 const SLOW_HANDLER: Duration = Duration::from_millis(10);
+/// The most characters of an error in a span. The error of a method may hold a whole payload.
+const MAX_DESCRIPTION: usize = 1_024;
 
 /// A span with the fields of OpenTelemetry's conventions for RPC.
 macro_rules! rpc_span {
@@ -50,7 +52,10 @@ pub(crate) struct Spans {
 }
 
 /// The span of a call on the caller's side. If it is dropped before its end, the call was canceled.
-pub(crate) struct ClientSpan(Option<Span>);
+pub(crate) struct ClientSpan {
+    span: Span,
+    has_ended: bool,
+}
 
 /// Gives each handler of one actor its span, and counts it.
 pub(crate) struct ActorObserver {
@@ -78,9 +83,15 @@ impl Spans {
         _ = self.propagator.set((context_of, set_parent));
     }
 
+    /// Whether `Node::trace_calls` has been called.
+    #[inline]
+    pub(crate) fn are_on(&self) -> bool {
+        self.propagator.get().is_some()
+    }
+
     /// The span in which a process runs, if it starts now.
     pub(crate) fn of_process(&self) -> Span {
-        if self.propagator.get().is_some() { Span::none() } else { Span::current() }
+        if self.are_on() { Span::none() } else { Span::current() }
     }
 
     /// The context for a call that is made now.
@@ -91,14 +102,15 @@ impl Spans {
         if is_of_node(span.metadata()?) { None } else { context_of(&span) }
     }
 
-    /// The span of a call that is made now. `names` returns the kind and the key of its server.
+    /// The span of a call that is made now, if calls are traced. `names` returns the kind and the key of its server.
     #[inline]
     pub(crate) fn of_client<'a>(
         &self,
         names: impl FnOnce() -> (&'a str, Option<&'a str>),
         method: Option<&'static str>,
-    ) -> ClientSpan {
-        ClientSpan(self.propagator.get().map(|_| self.new_client_span(names(), method)))
+    ) -> Option<ClientSpan> {
+        self.propagator.get()?;
+        Some(ClientSpan { span: self.new_client_span(names(), method), has_ended: false })
     }
 
     fn new_client_span(&self, (kind, key): (&str, Option<&str>), method: Option<&str>) -> Span {
@@ -184,38 +196,32 @@ impl fmt::Debug for Spans {
 }
 
 impl ClientSpan {
-    pub(crate) const fn none() -> Self {
-        Self(None)
-    }
-
-    /// The span in which the call runs.
-    #[inline]
-    pub(crate) fn to_span(&self) -> Span {
-        self.0.clone().unwrap_or_else(Span::none)
-    }
-
-    /// Records the outcome. `class` returns the `error.type` of a failed call.
-    #[inline]
-    pub(crate) fn end<R, E: fmt::Display>(
+    /// Runs a call in this span, and records its outcome. `class` returns the `error.type` of a failed call.
+    ///
+    /// The future is on the heap, so that calls without a span do not copy it with theirs.
+    pub(crate) fn run<R, E: fmt::Display>(
         mut self,
-        outcome: &Result<R, E>,
+        call: impl Future<Output = Result<R, E>>,
         class: fn(&E) -> &'static str,
         error_of: Option<ErrorOf<R>>,
-    ) {
-        let Some(span) = self.0.take() else { return };
-        match outcome.as_ref().map(|reply| error_of?(reply)) {
-            Ok(None) => {}
-            Ok(Some(error)) => record_error(&span, "error", &format_args!("{error:?}")),
-            Err(error) => record_error(&span, class(error), error),
-        }
+    ) -> impl Future<Output = Result<R, E>> {
+        Box::pin(async move {
+            let outcome = call.instrument(self.span.clone()).await;
+            self.has_ended = true;
+            match outcome.as_ref().map(|reply| error_of?(reply)) {
+                Ok(None) => {}
+                Ok(Some(error)) => record_error(&self.span, "error", &format_args!("{error:?}")),
+                Err(error) => record_error(&self.span, class(error), error),
+            }
+            outcome
+        })
     }
 }
 
 impl Drop for ClientSpan {
-    #[inline]
     fn drop(&mut self) {
-        if let Some(span) = &self.0 {
-            record_error(span, "canceled", &"the caller stopped waiting");
+        if !self.has_ended {
+            record_error(&self.span, "canceled", &"the caller stopped waiting");
         }
     }
 }
@@ -348,6 +354,7 @@ pub(crate) fn record_error(span: &Span, class: &'static str, error: &dyn fmt::Di
     if !span.is_disabled() {
         span.record("error.type", class);
         span.record("otel.status_code", "ERROR");
-        span.record("otel.status_description", error.to_string());
+        let text = String::from_iter(error.to_string().chars().take(MAX_DESCRIPTION));
+        span.record("otel.status_description", text);
     }
 }
