@@ -37,6 +37,8 @@ struct Details {
     path: Vec<&'static str>,
     /// Completes a sentence that begins with the path.
     problem: String,
+    /// Whether the type itself has rejected a value that it could represent.
+    is_rejection: bool,
 }
 
 /// Why a self-describing message does not fit a type, in words that may be logged.
@@ -100,7 +102,12 @@ pub fn read_or_explain<'de, T: DeserializeOwned, D: Deserializer<'de>>(
 impl Mismatch {
     #[cold]
     fn of(error: SelfDescribingError, problem: impl Into<String>) -> Self {
-        Self(Box::new(Details { error, path: Vec::new(), problem: problem.into() }))
+        Self(Box::new(Details {
+            error,
+            path: Vec::new(),
+            problem: problem.into(),
+            is_rejection: false,
+        }))
     }
 
     fn new(text: impl fmt::Display, problem: impl Into<String>) -> Self {
@@ -152,6 +159,11 @@ impl Mismatch {
         self
     }
 
+    /// Whether a `Some` of a null may be the cause. A check of the application must not be bypassed.
+    pub(super) fn may_be_of_null(&self) -> bool {
+        !self.0.is_rejection
+    }
+
     pub(super) fn into_error(self) -> SelfDescribingError {
         self.0.error
     }
@@ -169,7 +181,11 @@ impl From<Stop> for Mismatch {
 impl de::Error for Mismatch {
     /// The text comes from the application, and may quote the value.
     fn custom<T: fmt::Display>(text: T) -> Self {
-        Self::new(text, "has a value that its type rejects")
+        let text = text.to_string();
+        let mut mismatch = Self::new(&text, "has a value that its type rejects");
+        // serde reports in this way that no variant of an untagged enum fits.
+        mismatch.0.is_rejection = !text.starts_with("data did not match any variant");
+        mismatch
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {

@@ -19,8 +19,8 @@ pub(crate) use mismatch::Explanation;
 pub use mismatch::read_or_explain;
 
 use alloc::string::String;
+use core::fmt;
 use core::marker::PhantomData;
-use core::{fmt, mem};
 
 use serde::de::{DeserializeOwned, Visitor};
 use serde::ser::Error as _;
@@ -79,7 +79,8 @@ const OPTION: &str = "core::option::Option<";
 /// # Ok::<(), postcard::Error>(())
 /// ```
 ///
-/// `Some(())` and `Some(None)` arrive as they were sent, but nodes before 0.1.5 read them as `None`.
+/// `Some(())` and `Some(None)` arrive as they were sent, unless a `deserialize_with` supplies the `Some`
+/// itself: see the manual's page on messages. Nodes before 0.1.5 read them as `None`.
 /// serde cannot read `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with
 /// more than 127 levels of structs, sequences, maps and variants is not sent.
 ///
@@ -169,19 +170,18 @@ fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, M
         let value = T::deserialize(input.root())?;
         if input.is_at_end() { Ok(value) } else { Err(Mismatch::trailing_bytes()) }
     };
-    let (mut compact, mut readable) =
+    let (compact, readable) =
         Form::split(message.strip_prefix(&MARK).ok_or_else(Mismatch::unmarked)?);
-    loop {
-        let result = match &readable {
-            // Some types can read only their compact form from CBOR.
-            Some(form) => read_form(form).or_else(|it| read_form(&compact).map_err(|_| it)),
-            None => read_form(&compact),
-        };
-        let forms = [&mut compact].into_iter().chain(&mut readable);
-        // A type without room for a `Some` of a null gets `None`, as on older nodes.
-        if result.is_ok() || forms.map(|form| mem::take(&mut form.somes).len()).sum::<usize>() == 0
-        {
-            return result;
-        }
+    let read_leniently = |form: Form<'_>| {
+        read_form(&form).or_else(|mismatch| {
+            // A type without room for a `Some` of a null gets `None`, as on older nodes.
+            let plain = mismatch.may_be_of_null().then(|| form.without_somes()).flatten();
+            plain.map_or(Err(mismatch), |form| read_form(&form))
+        })
+    };
+    match readable {
+        // Some types can read only their compact form from CBOR.
+        Some(form) => read_leniently(form).or_else(|it| read_leniently(compact).map_err(|_| it)),
+        None => read_leniently(compact),
     }
 }

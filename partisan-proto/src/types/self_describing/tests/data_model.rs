@@ -183,6 +183,43 @@ fn a_type_without_room_for_a_some_of_a_null_gets_none() {
 }
 
 #[test]
+fn a_type_that_rejects_a_some_of_a_null_does_not_get_none() {
+    #[derive(Debug, Deserialize)]
+    #[serde(try_from = "Option<Option<u8>>")]
+    struct NotCleared;
+
+    impl TryFrom<Option<Option<u8>>> for NotCleared {
+        type Error = &'static str;
+
+        fn try_from(patch: Option<Option<u8>>) -> Result<Self, Self::Error> {
+            if patch == Some(None) { Err("it cannot be cleared") } else { Ok(Self) }
+        }
+    }
+
+    assert!(
+        pass::<NotCleared>(None::<u8>).is_ok() && pass::<NotCleared>(Some(None::<u8>)).is_err()
+    );
+}
+
+/// With a second read at each level, this would take 2⁴⁰ steps.
+#[test]
+fn a_message_with_another_inside_is_not_read_again_without_its_somes() {
+    #[derive(Debug, Deserialize)]
+    #[expect(dead_code, reason = "no value is ever read completely")]
+    struct Onion(Option<Box<SelfDescribing<Self>>>, Option<u8>);
+
+    let mut message = [&MARK[..], b"\x82\xf6\x82\xf6\xf6"].concat();
+    for _ in 0..40 {
+        let length = u16::try_from(message.len()).unwrap().to_be_bytes();
+        let cbor = [&b"\x82\xf6\x82\x59"[..], &length, &message, b"\xf6"].concat();
+        let some = forms::SomeMark { offset: cbor.len() - 1, holds_option: false };
+        message = [&MARK[..], &forms::tags(&[], &[some]).unwrap(), &cbor].concat();
+    }
+    let read = SelfDescribing::<Onion>::read(&write_whole(&message).unwrap());
+    assert!(matches!(read, Err(SelfDescribingError::Content(_))), "{read:?}");
+}
+
+#[test]
 fn a_list_of_somes_cannot_exceed_the_bound_on_the_depth() {
     let somes = [forms::SomeMark { offset: 2, holds_option: false }; 50_000];
     let message = [&MARK[..], &forms::tags(&[], &somes).unwrap(), b"\x82\xf6\xf6"].concat();
