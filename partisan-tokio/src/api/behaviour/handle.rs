@@ -114,7 +114,11 @@ impl<P: Protocol> ServerHandle<P> {
     /// # Errors
     /// [`RequestError`].
     pub async fn call(&self, call: &P::Call) -> Result<P::Reply, RequestError> {
-        self.call_method(call, self.options(), None).await
+        // Each level of futures costs a call within a node a few percent.
+        if !self.node.driver.spans.are_on() {
+            return self.call_untraced(call, self.options()).await;
+        }
+        Box::pin(self.call_method(call, self.options(), None)).await
     }
 
     /// As [`ServerHandle::call`], with options for this call.
