@@ -11,6 +11,9 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
 use super::is_service;
 use super::stop::Role;
 use crate::interface::{Alias, Command, Event, Signal};
@@ -29,7 +32,10 @@ use crate::wire::{Destination, ProcessAt};
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct Directory<M> {
     birth: Incarnation,
-    processes: OrderedMap<Serial, Listed<M>>,
+    /// Each delivery looks up its receiver here. The node chooses the keys, so a fixed hash is safe.
+    processes: HashMap<Serial, Listed<M>, FixedState>,
+    /// The keys of `processes`, for passes over them.
+    serials: OrderedSet<Serial>,
     /// Each name with its process, or with `None` for a mailbox of the application.
     names: OrderedMap<Box<str>, (Option<Serial>, M)>,
     names_by_process: OrderedSet<(Serial, Box<str>)>,
@@ -74,7 +80,8 @@ impl<M: Clone> Directory<M> {
     pub const fn new(birth: Incarnation) -> Self {
         Self {
             birth,
-            processes: OrderedMap::new(),
+            processes: HashMap::with_hasher(FixedState::with_seed(0)),
+            serials: OrderedSet::new(),
             names: OrderedMap::new(),
             names_by_process: OrderedSet::new(),
         }
@@ -93,6 +100,7 @@ impl<M: Clone> Directory<M> {
     ) -> Result<(), NameRefused> {
         name.map_or(Ok(()), |name| self.check(name.as_str()))?;
         self.processes.insert(process, Listed { mailbox, supervisor });
+        self.serials.insert(process);
         name.inspect(|name| self.update(name, Some(process)));
         Ok(())
     }
@@ -104,6 +112,7 @@ impl<M: Clone> Directory<M> {
             self.names.remove(&name);
             self.names_by_process.remove(&(process, name));
         }
+        self.serials.remove(&process);
         self.processes.remove(&process).map(|listed| listed.mailbox)
     }
 
@@ -214,13 +223,13 @@ impl<M: Clone> Directory<M> {
 
     /// All processes, by number.
     pub fn processes(&self) -> impl Iterator<Item = (Serial, &M)> {
-        self.processes.iter().map(|(process, listed)| (*process, &listed.mailbox))
+        self.serials.iter().map(|process| (*process, &self.processes[process].mailbox))
     }
 
     /// The processes with a greater number, for a pass in several parts.
     pub fn processes_after(&self, last: Serial) -> impl Iterator<Item = (Serial, &M)> {
-        let later = self.processes.range((Bound::Excluded(last), Bound::Unbounded));
-        later.map(|(process, listed)| (*process, &listed.mailbox))
+        let later = self.serials.range((Bound::Excluded(last), Bound::Unbounded));
+        later.map(|process| (*process, &self.processes[process].mailbox))
     }
 
     /// The names that sort after this one, for a pass in several parts. Each has its mailbox if that is
