@@ -111,6 +111,10 @@ pub mod __private {
     )]
     pub trait OneInterfacePerServerType: Send {}
 
+    #[deprecated(note = "it is called `OneInterfacePerServerType`")]
+    #[doc(hidden)]
+    pub use OneInterfacePerServerType as Server;
+
     /// A [`Term`], under a name for which the compiler explains the usual mistake.
     #[diagnostic::on_unimplemented(
         message = "`{Self}` cannot be sent between nodes",

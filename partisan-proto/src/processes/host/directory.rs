@@ -113,6 +113,10 @@ impl<M: Clone> Directory<M> {
             self.names_by_process.remove(&(process, name));
         }
         self.serials.remove(&process);
+        // Gives back the memory of a burst of processes.
+        if self.processes.capacity() > 8 * self.processes.len().max(128) {
+            self.processes.shrink_to(2 * self.processes.len());
+        }
         self.processes.remove(&process).map(|listed| listed.mailbox)
     }
 
