@@ -17,8 +17,6 @@ use core::mem;
 
 use serde::Serialize;
 
-use super::MARK;
-
 /// Begins a tag with a number of eight bytes. The first of them keeps clear of registered tags.
 const TAG: [u8; 2] = [0xDB, b'P'];
 /// The bytes of the lists in one tag.
@@ -65,13 +63,6 @@ impl<'a> Form<'a> {
         } else {
             plain()
         }
-    }
-
-    /// Returns this form without its marks, if it has any. `None` also if it may contain another message, because
-    /// a second read at each level of nesting would take exponential time.
-    pub(super) fn without_somes(self) -> Option<Self> {
-        let is_flat = || !self.cbor.windows(MARK.len()).any(|bytes| bytes == MARK);
-        (!self.somes.is_empty() && is_flat()).then(|| Self { somes: Vec::new(), ..self })
     }
 
     fn with_lists(mut cbor: &'a [u8]) -> Option<(Self, Option<Self>)> {

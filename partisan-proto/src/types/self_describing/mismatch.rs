@@ -159,7 +159,7 @@ impl Mismatch {
         self
     }
 
-    /// Whether a `Some` of a null may be the cause. A check of the application must not be bypassed.
+    /// Whether a `Some` of a null may be the cause. It is not if the type's own check has failed.
     pub(super) fn may_be_of_null(&self) -> bool {
         !self.0.is_rejection
     }
@@ -195,7 +195,9 @@ impl de::Error for Mismatch {
 
     fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         let problem = format!("has an invalid value; expected {expected}");
-        Self::new(Usual::invalid_value(found, expected), problem)
+        let mut mismatch = Self::new(Usual::invalid_value(found, expected), problem);
+        mismatch.0.is_rejection = true;
+        mismatch
     }
 
     fn invalid_length(length: usize, expected: &dyn Expected) -> Self {

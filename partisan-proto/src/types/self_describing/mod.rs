@@ -19,6 +19,7 @@ pub(crate) use mismatch::Explanation;
 pub use mismatch::read_or_explain;
 
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 use core::marker::PhantomData;
 
@@ -164,21 +165,25 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for SelfDescribing<T> {
 
 /// Reads the bytes that follow the length of a message. With `is_in_wrapper`, `T` is itself self-describing.
 fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, Mismatch> {
+    // An error also says whether another message was read within this one.
     let read_form = |form: &Form<'_>| {
-        check_nesting(&form.cbor)?;
-        let mut input = Input::new(form, is_in_wrapper)?;
-        let value = T::deserialize(input.root())?;
-        if input.is_at_end() { Ok(value) } else { Err(Mismatch::trailing_bytes()) }
+        check_nesting(&form.cbor).map_err(|stop| (stop.into(), false))?;
+        let mut input = Input::new(form, is_in_wrapper).map_err(|mismatch| (mismatch, false))?;
+        let value = T::deserialize(input.root());
+        let whole = value
+            .and_then(|it| input.is_at_end().then_some(it).ok_or_else(Mismatch::trailing_bytes));
+        whole.map_err(|mismatch| (mismatch, input.has_nested_message()))
+    };
+    let read_leniently = |form: Form<'_>| match read_form(&form) {
+        // A type without room for a `Some` of a null gets `None`, as on older nodes. With nested messages,
+        // a second read at each level would take exponential time.
+        Err((mismatch, false)) if mismatch.may_be_of_null() && !form.somes.is_empty() => {
+            read_form(&Form { somes: Vec::new(), ..form }).map_err(|(mismatch, _)| mismatch)
+        }
+        result => result.map_err(|(mismatch, _)| mismatch),
     };
     let (compact, readable) =
         Form::split(message.strip_prefix(&MARK).ok_or_else(Mismatch::unmarked)?);
-    let read_leniently = |form: Form<'_>| {
-        read_form(&form).or_else(|mismatch| {
-            // A type without room for a `Some` of a null gets `None`, as on older nodes.
-            let plain = mismatch.may_be_of_null().then(|| form.without_somes()).flatten();
-            plain.map_or(Err(mismatch), |form| read_form(&form))
-        })
-    };
     match readable {
         // Some types can read only their compact form from CBOR.
         Some(form) => read_leniently(form).or_else(|it| read_leniently(compact).map_err(|_| it)),

@@ -17,7 +17,7 @@ use super::forms::{Form, somes_at};
 use super::mismatch::Mismatch;
 use super::tagged::{TAG_ENUM, Tagged};
 use super::token::{BREAK, NULL, Token, UNDEFINED};
-use super::{BYTES, DECLARED, OPTION, nesting};
+use super::{BYTES, DECLARED, MARK, OPTION, nesting};
 use crate::types::depth::Depth;
 
 type Names = &'static [&'static str];
@@ -33,6 +33,7 @@ pub(super) struct Input<'de> {
     sent_as: Option<&'de str>,
     /// Makes a self-describing wrapper at the root read its value from here, and not from a byte string.
     is_in_wrapper: Cell<bool>,
+    has_nested_message: bool,
 }
 
 impl<'de> Input<'de> {
@@ -47,11 +48,23 @@ impl<'de> Input<'de> {
             Token::Null => None,
             _ => return Err(Mismatch::damaged()),
         };
-        Ok(Self { form, rest, entered: (0, 0), sent_as, is_in_wrapper: is_in_wrapper.into() })
+        Ok(Self {
+            form,
+            rest,
+            entered: (0, 0),
+            sent_as,
+            is_in_wrapper: is_in_wrapper.into(),
+            has_nested_message: false,
+        })
     }
 
     pub(super) const fn sent_as(&self) -> Option<&'de str> {
         self.sent_as
+    }
+
+    /// Whether a type has borrowed bytes that begin like a message, as a self-describing one does.
+    pub(super) const fn has_nested_message(&self) -> bool {
+        self.has_nested_message
     }
 
     pub(super) const fn is_at_end(&self) -> bool {
@@ -242,7 +255,10 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
 
     fn deserialize_bytes<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value> {
         match self.token()? {
-            Token::Bytes(bytes) => visitor.visit_bytes(bytes),
+            Token::Bytes(bytes) => {
+                self.input.has_nested_message |= bytes.starts_with(&MARK);
+                visitor.visit_bytes(bytes)
+            }
             Token::Array(length) => self.visit_array(length, visitor),
             other => Err(other_type(other, &visitor)),
         }

@@ -114,7 +114,7 @@ impl<P: Protocol> ServerHandle<P> {
     /// # Errors
     /// [`RequestError`].
     pub async fn call(&self, call: &P::Call) -> Result<P::Reply, RequestError> {
-        // Each level of futures costs a call within a node a few percent.
+        // Each nested future adds a few percent to a local call.
         if !self.node.driver.spans.are_on() {
             return self.call_untraced(call, self.options()).await;
         }
