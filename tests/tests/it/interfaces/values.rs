@@ -103,7 +103,7 @@ fn a_call_with_bytes_is_read_within_a_tagged_message() {
 fn other_formats_get_what_serde_writes() {
     let call = FilesCall::Put { data: vec![1, 2], preview: None };
     let term = to_term(&call).unwrap();
-    assert!(!format!("{term:?}").contains(&format!("{:?}", Term::Binary(vec![1, 2].into()))));
+    assert!(!format!("{term:?}").contains(&format!("{:?}", Term::Binary(vec![1, 2]))));
     assert_eq!(from_term::<FilesCall>(term).unwrap(), call);
     let resize = serde_json::to_value(FilesCall::Resize { size: Some(7), by: 1 }).unwrap();
     assert_eq!(resize, json!({ "resize": { "size": "7", "by": 1 } }));

@@ -181,7 +181,7 @@ fn a_type_without_room_for_a_some_of_a_null_gets_none() {
     assert_eq!(pass(Some(None::<u8>)), Ok(None::<u8>));
     assert_eq!(pass(Some(())), Ok(None::<u8>));
     let blob = bytes::Bytes::from_static(&MARK);
-    assert_eq!(pass((&blob, Some(()))), Ok((blob.clone(), None::<u8>)));
+    assert_eq!(pass((blob.clone(), Some(()))), Ok((blob, None::<u8>)));
 }
 
 #[test]
