@@ -31,6 +31,7 @@ impl AsyncServer for Reminders {
 
     async fn handle_named_timer(&mut self, name: &str, cx: &AsyncContext) {
         match self.0.due(auction::KIND, cx.time_of_day().as_secs()).await {
+            // A key whose call fails stays due, so the next timer calls it again.
             Ok(keys) => _ = join_all(keys.iter().map(|key| self.1.client_for(key).show())).await,
             Err(error) => tracing::warn!(%error, "the reminders cannot be read"),
         }

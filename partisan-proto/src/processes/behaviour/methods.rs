@@ -12,7 +12,8 @@
 //! A `#[derive]` below the attribute applies to `DeviceCall`, for example that of `Arbitrary` for a fuzzer.
 //!
 //! On an `impl Device`, it makes the type an [`AsyncServer`](super::AsyncServer). The manual's page
-//! `partisan_tokio::manual::interfaces` has examples and the rules for upgrades. Applications seldom name the traits of this module.
+//! `partisan_tokio::manual::interfaces` has examples and the rules for upgrades. Applications seldom
+//! name the traits of this module.
 
 use alloc::string::String;
 use core::fmt::Debug;

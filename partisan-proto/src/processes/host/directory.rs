@@ -34,7 +34,7 @@ pub struct Directory<M> {
     birth: Incarnation,
     /// Each delivery looks up its receiver here. The node chooses the keys, so a fixed hash is safe.
     processes: HashMap<Serial, Listed<M>, FixedState>,
-    /// The keys of `processes`, for passes over them.
+    /// The keys of `processes`, to iterate in a deterministic order.
     serials: OrderedSet<Serial>,
     /// Each name with its process, or with `None` for a mailbox of the application.
     names: OrderedMap<Box<str>, (Option<Serial>, M)>,

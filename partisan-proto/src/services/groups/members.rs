@@ -76,7 +76,7 @@ pub enum MemberRequest {
     /// Get the numbers of groups, members and followers.
     Counts,
     /// Like `Recipients` or `OfferRecipients`, without the nodes that may be dead. The reply waits
-    /// up to 300 ms for a node whose session has ended. See `Fanout`.
+    /// up to 300 ms for a node whose session has ended.
     Reachable {
         /// The group.
         group: ProcessName,
