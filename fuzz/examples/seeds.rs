@@ -145,7 +145,8 @@ fn write_as(
 /// relayed messages on the membership channel and on another one. Hops, flags and numbers are at
 /// their limits.
 fn overlay_streams() -> Vec<Vec<u8>> {
-    let (me, stranger) = (NodeName::new("a").expect("good").id(), NodeId::from_u64(7));
+    let me = NodeName::new("a").expect("good").id();
+    let stranger = NodeId::from_u64(7);
     let id = |sequence| RelayId { origin: stranger, incarnation: Incarnation(1), sequence };
     let notice = |sequence| Box::new(RelayNotice { id: id(sequence), target: me, hops: 255 });
     let failed = |reason| RelayMessage::Failed { notice: notice(u64::MAX), reason };
@@ -165,7 +166,8 @@ fn overlay_streams() -> Vec<Vec<u8>> {
     ];
     let parted = parted.map(|message| Frame::Control(ControlMessage::Partition(message)));
     let relayed = |target, ttl, hops, flooded: bool| {
-        let (key, destination) = (flooded.then_some(u64::MAX), Destination::Inbox);
+        let key = flooded.then_some(u64::MAX);
+        let destination = Destination::Inbox;
         let header = RelayHeader {
             id: id(1),
             target,

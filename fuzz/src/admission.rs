@@ -170,7 +170,8 @@ impl Game {
             }
             is_admitted = admission.admits(arrival, *sender, &mut self.flow);
         }
-        let (sender, receiver) = (*sender, ReceiverId::of(destination));
+        let sender = *sender;
+        let receiver = ReceiverId::of(destination);
         self.tell_peers();
         let may_overflow = sender.session.is_some() && self.flow.overflow() < self.budget;
         assert_eq!(is_admitted, !needs_budget || may_overflow);

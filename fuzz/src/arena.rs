@@ -244,7 +244,8 @@ impl Arena {
 
     fn deliver_at(&mut self, lane: usize) {
         let lane = &mut self.lanes[lane];
-        let (node, connection) = (lane.to, lane.connection);
+        let node = lane.to;
+        let connection = lane.connection;
         let event = match lane.queue.pop_front() {
             Some(Item::Frame(frame)) => Event::Received { connection, frame },
             Some(Item::Closed) => {

@@ -58,7 +58,9 @@ fn encode(data: &[u8]) -> String {
 }
 
 fn decode(text: &str) -> Option<Vec<u8>> {
-    let (mut data, mut bits, mut count) = (Vec::new(), 0_usize, 0);
+    let mut data = Vec::new();
+    let mut bits = 0_usize;
+    let mut count = 0;
     for digit in text.trim_end_matches('=').bytes() {
         bits = (bits << 6) | DIGITS.iter().position(|known| *known == digit)?;
         count += 6;

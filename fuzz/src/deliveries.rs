@@ -119,7 +119,8 @@ impl Game {
         self.sent.push(Sent { from, causal, delivered: false, answered: false, given_up: false });
         self.given[from] += 1;
         self.tickets.insert((from, Ticket(self.given[from])), number);
-        let (ticket, command) = (Ticket(0), Command::SendReliable(send.into()));
+        let ticket = Ticket(0);
+        let command = Command::SendReliable(send.into());
         self.watched(|arena| arena.handle(from, Event::Command { ticket, command }));
     }
 
@@ -132,7 +133,8 @@ impl Game {
             match action {
                 Action::Deliver(delivery) => {
                     let bytes = delivery.payload[..].try_into().expect("a number was sent");
-                    let (node, number) = (*node, usize::from_be_bytes(bytes));
+                    let node = *node;
+                    let number = usize::from_be_bytes(bytes);
                     self.delivered(node, number);
                 }
                 Action::Reply { ticket, result } => {

@@ -187,7 +187,8 @@ fn command(argument: u8, reply_to: Option<ReplyTo>) -> Command {
     let node = NodeName::new(node).expect("a constant name");
     let to = RemoteRef::name(node.clone(), "sink");
     let address = "127.0.0.1:7101".parse().expect("a constant address");
-    let (message, timeout) = (Term::from(i64::from(argument)), Duration::from_secs(5));
+    let message = Term::from(i64::from(argument));
+    let timeout = Duration::from_secs(5);
     match argument % 16 {
         0 | 1 => Command::Join(address),
         2 => Command::SyncJoin { address, deadline: timeout },

@@ -170,7 +170,8 @@ struct Driver {
 
 /// Runs a script against a process host. Panics when it breaks a promise.
 pub fn host(data: &[u8]) {
-    let (mut data, mut driver) = (Unstructured::new(data), Driver::new());
+    let mut data = Unstructured::new(data);
+    let mut driver = Driver::new();
     for _ in 0..MAX_STEPS {
         let Some(step) = (!data.is_empty()).then(|| data.arbitrary().ok()).flatten() else { break };
         driver.step(step);
@@ -184,9 +185,12 @@ pub fn host(data: &[u8]) {
 
 impl Driver {
     fn new() -> Self {
-        let (now, config, mut out) = (Instant::ZERO, Config::default(), Outbox::default());
+        let now = Instant::ZERO;
+        let config = Config::default();
+        let mut out = Outbox::default();
         let (name, address) = ("a@host".parse(), "127.0.0.1:1".parse());
-        let (name, addresses) = (name.expect("valid"), vec![address.expect("valid")]);
+        let name = name.expect("valid");
+        let addresses = vec![address.expect("valid")];
         let spec = NodeSpec::new(name, addresses, &config.channels, vec![]).expect("valid");
         let incarnation = Incarnation(1);
         let start = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
@@ -198,12 +202,14 @@ impl Driver {
         };
         let mailbox = Load { messages: LIMIT, ..Load::MAILBOX };
         let options = HostOptions { mailbox, catch, ..HostOptions::default() };
-        let (mut host, receiver) = (ProcessHost::new(now, &node, options), Receiver::default());
+        let mut host = ProcessHost::new(now, &node, options);
+        let receiver = Receiver::default();
         let program = receiver.clone();
         let program = Arc::new(move |_: &[u8]| Ok(Box::new(program.clone()) as Box<dyn Actor>));
         host.register_spawnable(name_of(0), program).expect("the name is free");
         let attached = vec![host.attach(SpawnOptions::default())];
-        let (spawned, ready) = (attached.clone(), vec![]);
+        let spawned = attached.clone();
+        let ready = vec![];
         Self { now, node, out, host, receiver, spawned, attached, ready, is_stopped: false }
     }
 
@@ -222,7 +228,8 @@ impl Driver {
             }
             Step::Send(from, to, count) => self.step(Step::Act(from, to, Act::Send(count))),
             Step::Act(from, to, act) => {
-                let (from, to) = (pick(&self.attached, from), pick(&self.spawned, to));
+                let from = pick(&self.attached, from);
+                let to = pick(&self.spawned, to);
                 _ = self.host.act(self.now, from.serial, |cx| self.receiver.act(cx, to, &act));
             }
             Step::Receive(which) => _ = self.receive(pick(&self.attached, which).serial),
@@ -304,7 +311,8 @@ impl Driver {
     }
 
     fn check_rest(&self) {
-        let (ledger, lives) = (self.receiver.ledger(), |it| self.node.process(it).is_some());
+        let ledger = self.receiver.ledger();
+        let lives = |it| self.node.process(it).is_some();
         for ((from, to), (sent, arrived)) in &ledger.messages {
             assert!(sent == arrived || !lives(*from) || !lives(*to), "messages wait forever");
         }

@@ -76,7 +76,8 @@ fn peer_of(arena: &Arena, node: usize) -> NodeId {
 
 /// Whether a node has a session with its peer, and whether that is in the overlay.
 fn standing(arena: &Arena, node: usize) -> (bool, bool) {
-    let (routes, peer) = (arena.nodes[node].node.routes(), peer_of(arena, node));
+    let routes = arena.nodes[node].node.routes();
+    let peer = peer_of(arena, node);
     (routes.session(peer).is_some(), routes.peer(peer).is_some())
 }
 

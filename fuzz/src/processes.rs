@@ -129,7 +129,8 @@ impl Game {
                 self.receive(usize::from(*which), *place, frame);
             }
             Move::Leave(which) => {
-                let (ticket, command) = (Ticket(0), Command::Leave);
+                let ticket = Ticket(0);
+                let command = Command::Leave;
                 self.arena.handle(usize::from(*which), Event::Command { ticket, command });
             }
             Move::Join(which) => self.arena.join(*which),

@@ -382,7 +382,8 @@ impl Watched {
 
     /// Stops the node. Afterwards no timers, sessions or unanswered commands may be left.
     pub(crate) fn stop(&mut self, now: Instant) {
-        let (ticket, command) = (Ticket(0), Command::Stop);
+        let ticket = Ticket(0);
+        let command = Command::Stop;
         self.handle(now, Event::Command { ticket, command });
         assert!(self.unanswered.is_empty(), "commands without an answer: {:?}", self.unanswered);
         assert!(self.up.is_empty(), "still up: {:?}", self.up);
@@ -457,7 +458,8 @@ impl Watched {
         if !matches!(self.node.config().manager, ManagerConfig::HyParView(_)) {
             return;
         }
-        let (views, me) = (self.node.views(), self.node.instance().node);
+        let views = self.node.views();
+        let me = self.node.instance().node;
         assert!(views.active.len() <= MAX_NEIGHBORS && views.passive.len() <= 2, "{views:?}");
         let distinct: BTreeSet<_> = views.active.iter().chain(&views.passive).collect();
         assert_eq!(distinct.len(), views.active.len() + views.passive.len(), "{views:?}");

@@ -56,7 +56,8 @@ fn decode_all(stream: &[u8], cut: usize) -> (Vec<Frame>, Option<DecodeError>) {
 /// Checks that a frame with a payload decodes to itself after it is compressed. A frame that would
 /// not get shorter is not compressed.
 fn assert_compresses(frame: &Frame) {
-    let (mut encoded, mut shorter) = (Vec::new(), Vec::new());
+    let mut encoded = Vec::new();
+    let mut shorter = Vec::new();
     encode(frame, &mut encoded);
     if frame.payload_frame_len() > 0 && compress_frame(&encoded, &mut shorter) {
         assert!(shorter.len() < encoded.len());

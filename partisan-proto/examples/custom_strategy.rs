@@ -141,7 +141,8 @@ fn start(number: u8, config: &Arc<Config>) -> Result<Node, Box<dyn Error>> {
     let address: Address = format!("127.0.0.1:{}", 9000 + u16::from(number)).parse()?;
     let name = format!("n{number}@example").parse()?;
     let spec = NodeSpec::new(name, vec![address], &config.channels, vec![])?;
-    let (incarnation, seed) = (Incarnation(1), [number; 32]);
+    let incarnation = Incarnation(1);
+    let seed = [number; 32];
     let instance = Instance { node: spec.id(), incarnation };
     let me = Me { instance, spec: Arc::new(spec.clone()), stopping: false };
     let manager =

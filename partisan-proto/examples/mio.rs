@@ -105,7 +105,8 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn start(name: &str, at: SocketAddr, secret: String, file: &Path) -> Result<Self> {
-        let (poll, mut listener) = (Poll::new()?, TcpListener::bind(at)?);
+        let poll = Poll::new()?;
+        let mut listener = TcpListener::bind(at)?;
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         let entropy = || {
             let mut seed = [0; 32];
@@ -124,7 +125,8 @@ impl Driver {
         let supervisor =
             Supervisor::new(Strategy::OneForOne).child(counter.name("counter".parse()?));
         endpoint.spawn(Instant::ZERO, SupervisorProcess::new(supervisor), Default::default())?;
-        let (started, sockets) = (std::time::Instant::now(), HashMap::new());
+        let started = std::time::Instant::now();
+        let sockets = HashMap::new();
         Ok(Self { endpoint, started, file: file.into(), poll, listener, sockets })
     }
 

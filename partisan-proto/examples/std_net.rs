@@ -44,7 +44,8 @@ fn main() -> Result<()> {
     }
     while !driver.endpoint.is_stopped() {
         driver.turn()?;
-        let (now, endpoint) = (driver.now(), &mut driver.endpoint);
+        let now = driver.now();
+        let endpoint = &mut driver.endpoint;
         while let Some(event) = endpoint.poll_event() {
             match event {
                 EndpointEvent::Notification(Notification::NodeUp { spec, .. }) => {
@@ -92,11 +93,12 @@ impl Driver {
             seed
         };
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH)?;
-        let (addresses, file) = (vec![listener.local_addr()?.into()], format!("{name}.state"));
+        let addresses = vec![listener.local_addr()?.into()];
+        let file = format!("{name}.state");
         let mut options = EndpointOptions::new(name.parse()?, addresses, since_1970, entropy);
         options.stored = fs::read(&file).ok().map(|bytes| Snapshot::decode(&bytes)).transpose()?;
-        let (started, endpoint) =
-            (std::time::Instant::now(), Endpoint::start(Instant::ZERO, options)?);
+        let started = std::time::Instant::now();
+        let endpoint = Endpoint::start(Instant::ZERO, options)?;
         let (sockets, dials) = Default::default();
         Ok(Self { endpoint, started, file, listener, sockets, dials })
     }

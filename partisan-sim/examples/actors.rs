@@ -101,7 +101,8 @@ pub(crate) async fn run(say: Say<'_>) -> Result<(), Failure> {
     let began = Instant::now();
     cluster.kill(2).await;
     log.ask_all(&counters[..2]).await?;
-    let (took, spread) = (began.elapsed().as_millis(), log.spread(cluster.nodes()));
+    let took = began.elapsed().as_millis();
+    let spread = log.spread(cluster.nodes());
     demand(spread[2] == 0, "those of n3 are new processes")?;
     say(&format!(
         "  {took} ms later all {ACTORS} answer, those of n3 with greater fencing numbers"

@@ -180,7 +180,8 @@ async fn return_with_nothing(
         Ok(roots[0] == roots[1] && roots[1] == roots[2])
     })
     .await?;
-    let (keys, dinner) = (count(&stores[2]).await?, texts(&stores[2].read("dinner").await?));
+    let keys = count(&stores[2]).await?;
+    let dinner = texts(&stores[2].read("dinner").await?);
     say(&format!("  after {} ms it has {keys} keys, and dinner is {dinner:?}", took.as_millis()));
     demand(keys >= written && dinner == ["soup"], "it must have what the others have")
 }

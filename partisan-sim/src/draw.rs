@@ -120,6 +120,7 @@ pub const fn scale(number: u64, bound: u64) -> u64 {
 /// Maps a uniform `number` to a duration from `least` to `most`.
 #[must_use]
 pub fn between(number: u64, least: Duration, most: Duration) -> Duration {
-    let (least, most) = (least.as_nanos() as u64, most.as_nanos() as u64);
+    let least = least.as_nanos() as u64;
+    let most = most.as_nanos() as u64;
     Duration::from_nanos(least + scale(number, most.saturating_sub(least) + 1))
 }

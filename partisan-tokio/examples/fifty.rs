@@ -113,7 +113,8 @@ impl Watched {
         let moved = watch::Sender::new(0);
         for (number, node) in nodes.iter().enumerate() {
             let mut broadcasts = node.broadcasts("default", Overflow::Wait)?;
-            let (received, told) = (Arc::clone(&received), moved.clone());
+            let received = Arc::clone(&received);
+            let told = moved.clone();
             tokio::spawn(async move {
                 while let Some(Broadcast::Message(message)) = broadcasts.recv().await {
                     let text = message.decode().unwrap_or_else(|error| error.to_string());
@@ -123,7 +124,8 @@ impl Watched {
                     told.send_modify(|moved| *moved += 1);
                 }
             });
-            let (mut events, told) = (node.events(), moved.clone());
+            let mut events = node.events();
+            let told = moved.clone();
             tokio::spawn(async move {
                 while events.next().await.is_some() {
                     told.send_modify(|moved| *moved += 1);
@@ -165,7 +167,8 @@ impl Watched {
             neighbors.is_subset(nodes)
                 && neighbors.iter().all(|other| self.neighbors(*other).contains(node))
         };
-        let (mut reached, mut next) = (BTreeSet::from([*first]), vec![*first]);
+        let mut reached = BTreeSet::from([*first]);
+        let mut next = vec![*first];
         while let Some(node) = next.pop() {
             next.extend(self.neighbors(node).into_iter().filter(|other| reached.insert(*other)));
         }

@@ -134,7 +134,8 @@ async fn down(
     expected: &ExitReason,
     say: Say<'_>,
 ) -> Result<(), Failure> {
-    let (began, name) = (Instant::now(), Reference::from(*process).to_text(node));
+    let began = Instant::now();
+    let name = Reference::from(*process).to_text(node);
     let input = tokio::time::timeout(DEADLINE, watcher.receive()).await?;
     match input {
         Some(Input::Signal(Signal::Down { target, reason, .. }))

@@ -219,7 +219,8 @@ impl Cluster for Simulated {
 
     fn restart(&mut self, node: usize, how: Restart) {
         let seen = self.world.hosts()[node].observed();
-        let (deliveries, notifications) = (seen.deliveries.len(), seen.notifications.len());
+        let deliveries = seen.deliveries.len();
+        let notifications = seen.notifications.len();
         let broadcasts = seen.broadcasts.len();
         self.world.restart(node, how);
         let spec = self.living_spec(node);
@@ -251,7 +252,8 @@ impl Cluster for Simulated {
     /// Asks every millisecond at first, then less and less often: the answer can take longer than
     /// the run.
     fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
-        let (began, mut next) = (self.world.now(), self.world.now());
+        let began = self.world.now();
+        let mut next = self.world.now();
         let until = began.max(Instant::ZERO + TROUBLE) + DEADLINE;
         loop {
             let now = self.world.now();

@@ -212,7 +212,8 @@ impl Tcp {
         }
         for name in names {
             let mut broadcasts = node.broadcasts(name, Overflow::Wait).expect("it is configured");
-            let (seen, shared) = (Arc::clone(seen), Arc::clone(&self.shared));
+            let seen = Arc::clone(seen);
+            let shared = Arc::clone(&self.shared);
             tokio::spawn(async move {
                 while let Some(message) = broadcasts.next().await {
                     let told = Told { id: message.id(), payload: message.payload().clone() };
@@ -227,7 +228,8 @@ impl Tcp {
     fn observe(&self, node: &Node, seen: &Arc<Mutex<Seen>>) {
         self.listen(node, seen);
         let mut events = node.events();
-        let (notes, shared) = (Arc::clone(seen), Arc::clone(&self.shared));
+        let notes = Arc::clone(seen);
+        let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
                 match event {
@@ -242,7 +244,8 @@ impl Tcp {
         });
         let resting = Arc::clone(seen);
         let mut inbox = node.inbox().expect("nobody else took it");
-        let (seen, shared) = (Arc::clone(seen), Arc::clone(&self.shared));
+        let seen = Arc::clone(seen);
+        let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
             while let Some(message) = inbox.recv().await {
                 let delivery = Delivery {
@@ -257,14 +260,16 @@ impl Tcp {
             }
         });
         let mut rest = node.register(REST).expect("nobody else took it");
-        let (resting, shared) = (resting, Arc::clone(&self.shared));
+        let resting = resting;
+        let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
             while rest.recv().await.is_some() {
                 resting.lock().expect("sound").rested += 1;
                 shared.changed();
             }
         });
-        let (node, shared) = (node.clone(), Arc::clone(&self.shared));
+        let node = node.clone();
+        let shared = Arc::clone(&self.shared);
         tokio::spawn(async move {
             let nothing = |_: &partisan_tokio::View| {
                 shared.changed();
@@ -294,7 +299,8 @@ impl Cluster for Tcp {
     fn ask(&mut self, node: usize, command: Command) -> Asked {
         self.asked += 1;
         let asked = Asked { node, number: self.asked };
-        let (node, shared) = (self.nodes[node].node.clone(), Arc::clone(&self.shared));
+        let node = self.nodes[node].node.clone();
+        let shared = Arc::clone(&self.shared);
         let waits = matches!(command, Command::SyncJoin { .. } | Command::SendReliable(_));
         let task = async move {
             let answer = perform(&node, command).await;

@@ -36,7 +36,8 @@ pub struct House {
 impl House {
     /// Lets a node run its share of the servers. `main` and the simulator both call this.
     pub async fn open(service: &Service, store: Store) -> Result<Self> {
-        let (node, leases) = (service.node().clone(), service.leases()?);
+        let node = service.node().clone();
+        let leases = service.leases()?;
         node.trace_calls(telemetry::context_of, telemetry::set_parent);
         let options = |kind| {
             KeyedOptions::new(kind).map(|it| it.shared_concurrency("sqlite", MAX_CONCURRENCY))

@@ -106,7 +106,8 @@ impl<T: Default + Serialize + DeserializeOwned> Stored<T> {
 
     #[tracing::instrument(name = "sqlite", skip_all)]
     async fn write(&mut self, state: T, remind_at: Option<u64>) -> Result<()> {
-        let ((kind, key, fence), json) = (self.row.clone(), serde_json::to_string(&state)?);
+        let (kind, key, fence) = self.row.clone();
+        let json = serde_json::to_string(&state)?;
         let at = remind_at.map(i64::try_from).transpose()?;
         match self
             .store

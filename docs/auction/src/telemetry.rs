@@ -43,8 +43,8 @@ pub fn context_of(_: &Span) -> Option<TraceParent> {
 
 /// Makes a new span the child of a span in another process.
 pub fn set_parent(span: &Span, parent: TraceParent) {
-    let (trace, id) =
-        (TraceId::from_bytes(parent.trace_id()), SpanId::from_bytes(parent.span_id()));
+    let trace = TraceId::from_bytes(parent.trace_id());
+    let id = SpanId::from_bytes(parent.span_id());
     let remote =
         SpanContext::new(trace, id, TraceFlags::new(parent.flags()), true, Default::default());
     _ = span.set_parent(Context::new().with_remote_span_context(remote));

@@ -17,7 +17,9 @@ use tower::ServiceExt;
 
 /// Starts three nodes, and returns their routes.
 async fn cluster() -> Result<Vec<Router>> {
-    let (store, mut nodes, mut routes) = (Store::open(":memory:")?, Vec::<Node>::new(), Vec::new());
+    let store = Store::open(":memory:")?;
+    let mut nodes = Vec::<Node>::new();
+    let mut routes = Vec::new();
     for name in ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"] {
         let options = ServiceOptions::from(Settings::new(NodeName::new(name)?));
         let leases = "leases = { voters = ['a@127.0.0.1'], length = '3s' }";
@@ -73,7 +75,8 @@ async fn a_bid_over_three_nodes_is_one_trace() -> Result<()> {
     // The hash of a key decides on its node. Some lots and bidders are on the two other nodes.
     for number in 1..100 {
         let (lot, bidder) = (format!("lot-{number}"), format!("bidder-{number}"));
-        let (path, bid) = (format!("/lots/{lot}/bids"), json!({ "bidder": bidder, "amount": 5 }));
+        let path = format!("/lots/{lot}/bids");
+        let bid = json!({ "bidder": bidder, "amount": 5 });
         send(front, ("PUT", &format!("/lots/{lot}")), json!({ "seconds": 600 }), 0).await?;
         assert_eq!(send(front, ("POST", &path), bid, number).await?, StatusCode::OK);
 

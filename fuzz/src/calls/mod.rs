@@ -65,7 +65,8 @@ impl Step {
     fn draw(input: &mut Unstructured<'_>) -> arbitrary::Result<Self> {
         let [kind, a, b, c] = <[u8; 4]>::arbitrary(input)?.map(u64::from);
         let id = RequestId { owner: Serial(a % 2), number: a / 2 % 3 };
-        let (route, server) = (route(b % 4), Serial(b / 4 % 5));
+        let route = route(b % 4);
+        let server = Serial(b / 4 % 5);
         let span = Duration::from_secs(c / 3 % 4);
         let timeout = Some(span).filter(|_| !c.is_multiple_of(3));
         Ok(match kind % 20 {
@@ -159,7 +160,8 @@ struct Real {
 
 impl Real {
     fn perform(&mut self, step: Step) {
-        let (mut calls, payload) = (Calls(&mut *self), Bytes::new());
+        let mut calls = Calls(&mut *self);
+        let payload = Bytes::new();
         match step {
             Step::Call(id, None, server, timeout) if server <= BUSY => {
                 let deadline = timeout.map(Deadline::After);

@@ -29,7 +29,8 @@ impl Actor for Worker {
                 cx.reply(reply_to, Ok(payload));
             }
             Input::Message { from, payload, .. } if !payload.is_empty() => {
-                let (other, rest) = (Target::Name(from, name("worker")), payload.slice(1..));
+                let other = Target::Name(from, name("worker"));
+                let rest = payload.slice(1..);
                 match payload[0] % 8 {
                     0 => cx.send(&other, rest),
                     1 => _ = cx.call(Server::Process(other), rest, Some(Duration::from_secs(1))),

@@ -83,8 +83,11 @@ struct Echo;
 
 impl Cluster {
     pub(super) fn start(overlay: Overlay, has_keys: bool) -> Self {
-        let (network, keyed) = (Network::default(), KeyedOptions::new("echo").ok());
-        let (users, servers, keyed) = (Vec::new(), Vec::new(), keyed.filter(|_| has_keys));
+        let network = Network::default();
+        let keyed = KeyedOptions::new("echo").ok();
+        let users = Vec::new();
+        let servers = Vec::new();
+        let keyed = keyed.filter(|_| has_keys);
         let mut cluster = Self { network, overlay, users, servers, keyed, tap: Arc::default() };
         (0..NODES).for_each(|_| cluster.start_node());
         let tap = Arc::clone(&cluster.tap);
@@ -109,7 +112,8 @@ impl Cluster {
                 options.config.on_demand = OnDemandConfig::enabled();
             }
         });
-        let (node, now) = (node.unwrap(), self.network.now());
+        let node = node.unwrap();
+        let now = self.network.now();
         let endpoint = &mut self.network[node];
         for service in [Service::Groups, Service::Topics, Service::Leases(lease_options())] {
             self.servers.push(endpoint.start_service(now, service).unwrap());
@@ -167,7 +171,9 @@ impl Cluster {
 
     /// Gives a node a frame on its membership connection to the member.
     pub(super) fn forge(&mut self, node: usize, frame: &Frame) {
-        let (now, member, mut bytes) = (self.network.now(), self.id(MEMBER), Vec::new());
+        let now = self.network.now();
+        let member = self.id(MEMBER);
+        let mut bytes = Vec::new();
         encode(frame, &mut bytes);
         let endpoint = &mut self.network[node];
         if let Some(connection) = endpoint.node().routes().membership_connection(member)
@@ -180,13 +186,16 @@ impl Cluster {
 
     pub(super) fn end_sessions(&mut self) {
         for node in 0..MEMBER {
-            let (now, peer) = (self.network.now(), self.id(node));
+            let now = self.network.now();
+            let peer = self.id(node);
             self.network[MEMBER].command(now, Command::Disconnect(peer));
         }
     }
 
     pub(super) fn perform(&mut self, node: usize, what: Use) {
-        let (id, user, now) = (self.id(node), self.users[node], self.network.now());
+        let id = self.id(node);
+        let user = self.users[node];
+        let now = self.network.now();
         match what {
             Use::Subscribe(pick) => _ = self.subscribe(node, topic(pick)),
             Use::Publish(pick) => self.publish(node, &topic(pick)),
@@ -210,7 +219,8 @@ impl Cluster {
     /// Registers a cluster name for a new process, which ends if it loses a conflict. With the highest bit,
     /// it gives the name up again.
     pub(super) fn register_name(&mut self, node: usize, pick: u8) {
-        let (server, holder) = (GroupServer::on(self.id(node)), self.spare(node));
+        let server = GroupServer::on(self.id(node));
+        let holder = self.spare(node);
         self.ask(node, &server, &GroupCall::Register(name(pick), holder), Duration::ZERO);
         if pick >= 128 {
             self.ask(node, &server, &GroupCall::Unregister(name(pick), holder), Duration::ZERO);
@@ -233,8 +243,8 @@ impl Cluster {
     }
 
     fn send(&mut self, node: usize, group: ProcessName) {
-        let (server, request) =
-            (GroupServer::members_on(self.id(node)), MemberRequest::Recipients(group));
+        let server = GroupServer::members_on(self.id(node));
+        let request = MemberRequest::Recipients(group);
         if let Some(MemberReply::Recipients(all)) = self.ask(node, &server, &request.into(), SECOND)
         {
             let hello = Bytes::from_static(b"hello");
@@ -375,8 +385,8 @@ impl Cluster {
         (0..NODES).for_each(|node| self.perform(node, Use::Join(0)));
         self.run_for(SECOND);
         for node in 0..NODES {
-            let (server, values) =
-                (GroupServer::members_on(self.id(node)), MemberRequest::Values(name(0)));
+            let server = GroupServer::members_on(self.id(node));
+            let values = MemberRequest::Values(name(0));
             let known = self.ask(node, &server, &values.into(), SECOND);
             let Some(MemberReply::Values(known)) = known else { panic!("{known:?}") };
             let is_known = |user: &ProcessId| known.iter().any(|(member, _)| member == user);
@@ -406,7 +416,8 @@ impl Cluster {
 
     /// A used name is free or has a holder that runs, and a new one gets a fencing number.
     fn check_lease(&mut self, node: usize) {
-        let (server, holder) = (LeaseServer::on(self.id(node)), self.users[node]);
+        let server = LeaseServer::on(self.id(node));
+        let holder = self.users[node];
         let used = self.ask(node, &server, &LeaseCall::Acquire(name(0), holder), LEASE);
         assert!(matches!(used, Some(LeaseReply::Held(_) | LeaseReply::Taken(_))), "{used:?}");
         let name = ProcessName::new(&format!("new{node}")).unwrap();

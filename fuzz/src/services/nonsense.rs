@@ -96,7 +96,8 @@ impl Nonsense {
                 send(cluster, Way::Call(to), change.unwrap_or(Change::None).apply(&call));
             }
             Self::Lease { kind, name: pick, round, number, change } => {
-                let (holder, lease) = (cluster.process(MEMBER, pick), name(pick));
+                let holder = cluster.process(MEMBER, pick);
+                let lease = name(pick);
                 let content = match kind % 7 {
                     4 => write_whole(&(4_u8, 1_u8, number, vec![(lease, holder)])),
                     5 => write_whole(&(4_u8, 0_u8, holder)),
@@ -221,9 +222,12 @@ fn request(kind: u8, pick: u8, process: ProcessId) -> (Target, Bytes) {
     fn to<P: Protocol>(server: &ServerRef<P>, call: &P::Call) -> (Target, Bytes) {
         (server.target().clone(), ServerRef::<P>::write_call(call).unwrap())
     }
-    let (node, name, topic) = (process.node, name(pick), topic(pick));
-    let (groups, topics, leases) =
-        (GroupServer::on(node), TopicServer::on(node), LeaseServer::on(node));
+    let node = process.node;
+    let name = name(pick);
+    let topic = topic(pick);
+    let groups = GroupServer::on(node);
+    let topics = TopicServer::on(node);
+    let leases = LeaseServer::on(node);
     match kind % 8 {
         0 | 1 => to(&groups, &GroupCall::Join(name, process)),
         2 => to(&groups, &GroupCall::Leave(name, process)),
@@ -232,7 +236,9 @@ fn request(kind: u8, pick: u8, process: ProcessId) -> (Target, Bytes) {
         5 => to(&topics, &TopicCall::Unsubscribe(topic, process)),
         6 => to(&leases, &LeaseCall::Release(name, process)),
         _ => {
-            let (holder, attempt, options) = (process, u64::from(kind) << 56, lease_options());
+            let holder = process;
+            let attempt = u64::from(kind) << 56;
+            let options = lease_options();
             to(&leases, &LeaseCall::Vote(VoteRequest { name, holder, attempt, options }))
         }
     }

@@ -319,7 +319,8 @@ impl<'a> Arbitrary<'a> for Manners {
         let mut enter = BTreeMap::new();
         for state in [State::S, State::T, State::U] {
             if u.arbitrary()? {
-                let (repeats, stops) = (few(u)? / 3, u.ratio(1, 16)?);
+                let repeats = few(u)? / 3;
+                let stops = u.ratio(1, 16)?;
                 enter.insert(state, Entry { repeats, stops, deeds: draw_deeds(u, 1)? });
             }
         }

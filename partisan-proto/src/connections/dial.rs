@@ -98,7 +98,9 @@ impl Connections {
         let inside = peer.session.as_ref().filter(|session| session.standing == Standing::Inside);
         let has_session = inside.is_some();
         if let Some(session) = inside.filter(|session| session.goodbye.is_none()) {
-            let (instance, epoch, spec) = (session.instance, session.epoch, peer.spec.clone());
+            let instance = session.instance;
+            let epoch = session.epoch;
+            let spec = peer.spec.clone();
             return cx.change(Change::PeerUp { instance, spec, epoch, contact: None });
         }
         if peer.session.is_none() && instance.incarnation >= peer.incarnation {
@@ -278,7 +280,8 @@ impl Connections {
             None => &mut peer.failures,
         };
         *failures = failures.saturating_add(1);
-        let (failures, kept) = (*failures, peer.kept);
+        let failures = *failures;
+        let kept = peer.kept;
         cx.notify(Notification::DialFailed { node: Some(slot.node), error, failures });
         let in_session = peer.session.is_some();
         if slot.is_membership() && !kept && !in_session {
@@ -322,7 +325,9 @@ impl Connections {
         (lanes, failures): (bool, u32),
     ) {
         let target = target.clone();
-        let (dialling, reached, last_epoch) = (None, None, Epoch(0));
+        let dialling = None;
+        let reached = None;
+        let last_epoch = Epoch(0);
         let dial = ContactDial { target, dialling, reached, last_epoch, failures, lanes };
         self.contacts.insert(id, dial);
         match failures {

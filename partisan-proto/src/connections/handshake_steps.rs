@@ -56,13 +56,15 @@ impl Connections {
     /// The fields of this node's hello for this lane.
     fn opening(&self, slot: Slot) -> Opening {
         let epoch = self.peers.get(slot.node).map_or(Epoch(0), |peer| peer.last_epoch);
-        let (expected, tls) = (Some(slot.node), self.encryption.is_some());
+        let expected = Some(slot.node);
+        let tls = self.encryption.is_some();
         Opening { channel: slot.channel, lane: slot.lane, epoch, expected, tls, dial_kind: 0 }
     }
 
     /// The hello to a contact of which only the address is known.
     const fn opening_to_address(&self, epoch: Epoch) -> Opening {
-        let (channel, tls) = (ChannelId::MEMBERSHIP, self.encryption.is_some());
+        let channel = ChannelId::MEMBERSHIP;
+        let tls = self.encryption.is_some();
         Opening { channel, lane: 0, epoch, expected: None, tls, dial_kind: 0 }
     }
 
@@ -259,7 +261,8 @@ impl Connections {
         let confirm = |proof| Box::new(Confirm { proof, spec, known });
         let message = match previous {
             Some(previous) if prover.shown.binding.is_some() => {
-                let (confirm, previous) = (confirm(present), Box::new(previous));
+                let confirm = confirm(present);
+                let previous = Box::new(previous);
                 ControlMessage::ConfirmEither { confirm, previous }
             }
             Some(previous) if secret == 1 => ControlMessage::Confirm(confirm(Some(previous))),
@@ -296,7 +299,9 @@ impl Connections {
         if self.wins_simultaneous_dial(cx, slot.node) {
             return Err(Stop::Refuse(Refusal::SimultaneousDial));
         }
-        let (connection, instance, known) = (id, first.instance(), confirm.known);
+        let connection = id;
+        let instance = first.instance();
+        let known = confirm.known;
         if first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some() {
             let is_for_leases = first.dials(DIALS_VOTER);
             let can_relay = first.dials(DIALS_PREFERRED);

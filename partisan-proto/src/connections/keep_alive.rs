@@ -101,8 +101,8 @@ struct Timing {
 
 impl KeepAlive {
     pub(super) const fn new(now: Instant, dialled: bool, watch: Watch) -> Self {
-        let (flags, peer_pinged) =
-            (if dialled { DIALLED } else { 0 }, second(now).wrapping_add(128));
+        let flags = if dialled { DIALLED } else { 0 };
+        let peer_pinged = second(now).wrapping_add(128);
         Self { heard: now, pinged: now, last_ping: 0, attempts: 0, peer_pinged, watch, flags }
     }
 
@@ -150,8 +150,9 @@ impl KeepAlive {
     }
 
     fn timing(&self, config: &KeepAliveConfig) -> Timing {
-        let (idle, ping, attempts) =
-            (config.idle_timeout, config.ping_timeout, config.max_attempts);
+        let idle = config.idle_timeout;
+        let ping = config.ping_timeout;
+        let attempts = config.max_attempts;
         let longer = idle.max(config.lane_timeout / 3);
         match self.watch {
             Watch::Close | Watch::Alerted => Timing { idle, ping, attempts },
@@ -314,7 +315,8 @@ mod tests {
                 }
             }
             let silent = now.since(began);
-            let (least, most) = (Duration::from_secs(5), Duration::from_secs(10));
+            let least = Duration::from_secs(5);
+            let most = Duration::from_secs(10);
             assert!(silent > least && silent <= most, "{silent:?}");
         }
     }

@@ -135,7 +135,9 @@ impl Connections {
         let Some(open) = self.open_mut(id) else {
             return;
         };
-        let (trusted, slot, instance) = (open.keep_alive.heard(cx.now), open.slot, open.from());
+        let trusted = open.keep_alive.heard(cx.now);
+        let slot = open.slot;
+        let instance = open.from();
         if trusted && !self.is_outside(slot.node) {
             cx.notify(Notification::PeerTrusted { instance });
         }
@@ -260,7 +262,8 @@ impl Connections {
 
     pub(super) fn on_pong(&mut self, cx: &mut Context<'_>, id: ConnectionId, ping: u64) {
         let Some(open) = self.open(id) else { return };
-        let (slot, value) = (open.slot, open.keep_alive.pong(cx.now, ping));
+        let slot = open.slot;
+        let value = open.keep_alive.pong(cx.now, ping);
         let config = &cx.config.connections.keep_alive;
         match value {
             PongValue::RoundTrip(span) => {

@@ -320,7 +320,8 @@ impl Connections {
             // The number is taken: a mistake of the driver.
             return;
         }
-        let (max, timeout) = (limits.max_pending, limits.handshake_timeout);
+        let max = limits.max_pending;
+        let timeout = limits.handshake_timeout;
         self.table.insert(id, Connection::handshaking(Origin::Accepted, Step::ExpectFirstHello));
         cx.set_timer(Timer::EndHandshake(id), timeout);
         if let Some(overflow) = self.pending.admit(cx.now, id, from, max, timeout / 2) {
@@ -360,7 +361,8 @@ impl Connections {
             }
             Stage::Open(open) => {
                 let trusted = open.keep_alive.heard(cx.now);
-                let (slot, peer) = (open.slot, open.from());
+                let slot = open.slot;
+                let peer = open.from();
                 if trusted && !self.is_outside(peer.node) {
                     cx.notify(Notification::PeerTrusted { instance: peer });
                 }

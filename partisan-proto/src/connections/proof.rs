@@ -162,7 +162,8 @@ mod tests {
     const BINDING: Option<TlsBinding> = Some(TlsBinding([7; 32]));
 
     fn hello_of(name: &str, nonce: u8) -> Hello {
-        let (cluster, channel) = ("c".parse().unwrap(), "membership".parse().unwrap());
+        let cluster = "c".parse().unwrap();
+        let channel = "membership".parse().unwrap();
         Hello::of_stranger(cluster, name.parse().unwrap(), channel, [nonce; 32])
     }
 
@@ -209,7 +210,9 @@ mod tests {
         let keys = |keys: &[u8]| {
             Encryption::new(false, keys.iter().map(|key| StretchedKey([*key; 32])).collect())
         };
-        let (new, old, both) = (keys(&[2]), keys(&[1]), keys(&[2, 1]));
+        let new = keys(&[2]);
+        let old = keys(&[1]);
+        let both = keys(&[2, 1]);
         let proof = |of: &Encryption, number| {
             prover(&plain, Some(of)).proof(number, Role::Connector, &a, &b)
         };
@@ -240,7 +243,8 @@ mod tests {
         let secret = config(&["a shared secret!"]);
         let refusal = Refusal::DuplicateName;
         let terms = |required| Encryption::new(required, vec![StretchedKey([1; 32])]);
-        let (preferred, required) = (terms(false), terms(true));
+        let preferred = terms(false);
+        let required = terms(true);
         let refuse = |proof| Refuse { refusal, proof };
         let old = refuse(prover(&secret, None).refusal_proof(refusal, &ours));
         let plain = |encryption| Prover { config: &secret, encryption, shown: Shown::default() };
@@ -252,7 +256,8 @@ mod tests {
         let new = refuse(plain(Some(&preferred)).refusal_proof(refusal, &offers));
         assert!(plain(Some(&required)).is_proven(new, &offers));
         // Without a secret, certificates must show who refuses.
-        let (open, certified) = (config(&[]), Encryption::new(true, vec![]));
+        let open = config(&[]);
+        let certified = Encryption::new(true, vec![]);
         assert!(prover(&open, None).is_proven(refuse(None), &ours));
         assert!(prover(&open, Some(&certified)).is_proven(refuse(None), &ours));
         let unencrypted =

@@ -336,7 +336,8 @@ impl Connections {
         let Some(mut session) = peer.session.take() else {
             return;
         };
-        let (flush, spec) = (reason.is_on_purpose(), peer.spec.clone());
+        let flush = reason.is_on_purpose();
+        let spec = peer.spec.clone();
         cx.timers.cancel(Timer::EndGoodbye(node));
         for index in 0..session.lanes.len() {
             let lane = &session.lanes[index];
@@ -351,7 +352,8 @@ impl Connections {
             mark_lost(cx, &mut session, slot);
         }
         cx.routes.down(node);
-        let (instance, epoch) = (session.instance, session.epoch);
+        let instance = session.instance;
+        let epoch = session.epoch;
         let is_agreed = self.on_session_ended(cx, &session);
         if session.standing != Standing::Inside {
             let peer = interface::Peer { instance, spec, epoch };

@@ -95,7 +95,8 @@ impl LaneShares {
         while bytes > 0
             && let Some((share, left)) = self.earlier.front_mut()
         {
-            let (share, written) = (*share, bytes.min(*left));
+            let share = *share;
+            let written = bytes.min(*left);
             (*left, bytes) = (*left - written, bytes - written);
             if *left == 0 {
                 self.earlier.pop_front();
@@ -197,7 +198,8 @@ mod tests {
 
     #[test]
     fn a_lane_is_idle_from_the_first_question_after_its_last_write() {
-        let (mut shares, at) = (LaneShares::new(1000), |n| Instant::ZERO + Duration::from_secs(n));
+        let mut shares = LaneShares::new(1000);
+        let at = |n| Instant::ZERO + Duration::from_secs(n);
         assert_eq!(shares.idle_since(at(1)), None);
         shares.on_queued(Share::Messages, 10);
         assert_eq!([2, 3].map(|n| shares.idle_since(at(n))), [Some(at(2)); 2]);
@@ -206,27 +208,28 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn busy_shares_get_similar_parts_of_a_bounded_queue(
-            sizes in prop::collection::vec(10_usize..200, 1..=Share::COUNT),
-            step in 1_usize..2_000,
-        ) {
-            const LIMIT: usize = 10_000;
-            let (mut shares, mut sent) = (LaneShares::new(LIMIT), [0; Share::COUNT]);
-            for _ in 0..20 * LIMIT / step.max(100) {
-                for (share, size) in ALL.into_iter().zip(&sizes) {
-                    while !shares.is_full(share) {
-                        shares.on_queued(share, *size);
-                        sent[share as usize] += size;
+            #[test]
+            fn busy_shares_get_similar_parts_of_a_bounded_queue(
+                sizes in prop::collection::vec(10_usize..200, 1..=Share::COUNT),
+                step in 1_usize..2_000,
+            ) {
+                const LIMIT: usize = 10_000;
+                let mut shares = LaneShares::new(LIMIT);
+    let mut sent = [0; Share::COUNT];
+                for _ in 0..20 * LIMIT / step.max(100) {
+                    for (share, size) in ALL.into_iter().zip(&sizes) {
+                        while !shares.is_full(share) {
+                            shares.on_queued(share, *size);
+                            sent[share as usize] += size;
+                        }
                     }
+                    prop_assert!(shares.load < LIMIT * 28 / 10 + sizes.iter().sum::<usize>());
+                    shares.on_written(step.max(100));
                 }
-                prop_assert!(shares.load < LIMIT * 28 / 10 + sizes.iter().sum::<usize>());
-                shares.on_written(step.max(100));
+                let equal = sent.iter().sum::<usize>() / sizes.len();
+                prop_assert!(sent[..sizes.len()].iter().all(|sent| *sent >= equal / 2), "{sent:?}");
+                shares.on_written(usize::MAX);
+                prop_assert_eq!((shares.load, shares.full, shares.earlier.len()), (0, 0, 0));
             }
-            let equal = sent.iter().sum::<usize>() / sizes.len();
-            prop_assert!(sent[..sizes.len()].iter().all(|sent| *sent >= equal / 2), "{sent:?}");
-            shares.on_written(usize::MAX);
-            prop_assert_eq!((shares.load, shares.full, shares.earlier.len()), (0, 0, 0));
         }
-    }
 }

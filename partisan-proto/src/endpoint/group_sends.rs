@@ -218,13 +218,16 @@ impl Endpoint {
             return Err(ServiceError::Full);
         }
         let receipts = is_offer.then(|| self.attach(self.now, SpawnOptions::default()));
-        let (receipts, bytes) = (receipts.transpose()?, payload.len());
+        let receipts = receipts.transpose()?;
+        let bytes = payload.len();
         let fanout = match receipts {
             Some(receipts) => Fanout::offer(group.name(), receipts, payload),
             None => Fanout::send(group.name(), payload),
         };
-        let (request, group) = (fanout.request().into(), group.clone());
-        let (sends, deadline) = (&mut self.group_sends, self.now + OFFER_PATIENCE);
+        let request = fanout.request().into();
+        let group = group.clone();
+        let sends = &mut self.group_sends;
+        let deadline = self.now + OFFER_PATIENCE;
         sends.loads.insert(group.clone(), (count + 1, load + bytes));
         sends.offers.extend(receipts.map(|it| (it.serial, ticket)));
         let send = GroupSend { group, fanout, bytes, deadline, unsent: None, receipts };
@@ -237,9 +240,10 @@ impl Endpoint {
         let Some(GroupSend { fanout, group, .. }) = self.group_sends.all.get(&ticket) else {
             return true;
         };
-        let (to, destination) =
-            (recipient.process.node, Destination::of(&recipient.process.into()));
-        let (channel, payload) = (group.channel(), fanout.copy(recipient).clone());
+        let to = recipient.process.node;
+        let destination = Destination::of(&recipient.process.into());
+        let channel = group.channel();
+        let payload = fanout.copy(recipient).clone();
         let copy = Send { to, channel, key: None, destination, relay: true, payload };
         let sent =
             if is_behind { Err(CommandError::QueueFull(to)) } else { self.send(self.now, copy) };

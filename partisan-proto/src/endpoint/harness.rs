@@ -294,7 +294,8 @@ impl Run<'_> {
     }
 
     fn strike(&mut self, fault: Fault) -> Result<(), HarnessError> {
-        let (now, network) = (self.network.now(), &mut self.network);
+        let now = self.network.now();
+        let network = &mut self.network;
         let other = |node: bool| usize::from(!node);
         match fault {
             Fault::Exit(request, reason) => self.request(request, Verb::Exit(reason)),
@@ -308,7 +309,8 @@ impl Run<'_> {
                 }
             }
             Fault::Restart(node) => {
-                let (node, harness) = (usize::from(node), self.harness);
+                let node = usize::from(node);
+                let harness = self.harness;
                 network.restart(node, |options| harness.configure(node, options))?;
                 self.clients[node] = harness.spawn_all(network, node)?;
             }
@@ -336,7 +338,8 @@ impl Run<'_> {
         };
         let Some(payload) = draw(&mut self.data) else { return };
         let target = Target::Name(self.network[request.to.into()].id(), name.clone());
-        let (from, now) = (usize::from(request.from), self.network.now());
+        let from = usize::from(request.from);
+        let now = self.network.now();
         // A forged signal may have ended the client, and its lane may be full.
         _ = self.network[from].act(now, self.clients[from], |cx| match verb {
             Verb::Send => cx.send(&target, payload),

@@ -224,7 +224,8 @@ impl Endpoint {
             manager: None,
         };
         start.manager = manager(&start)?;
-        let (readiness, mut out) = (Readiness::new(&start), Outbox::default());
+        let readiness = Readiness::new(&start);
+        let mut out = Outbox::default();
         let mut node = Node::start(now, start, Arc::new(config), &mut out)?;
         node.set_process_grace(limits.process_grace);
         let time_of_day = options::time_of_day(options.clocks.as_ref(), now, options.since_1970);

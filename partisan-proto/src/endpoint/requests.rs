@@ -142,7 +142,8 @@ impl Endpoint {
         now: Instant,
         source: Source<E>,
     ) -> Result<Listener<E>, ServiceError> {
-        let (process, ticket) = (self.attach(now, SpawnOptions::default())?, self.ticket());
+        let process = self.attach(now, SpawnOptions::default())?;
+        let ticket = self.ticket();
         let owner = self.requests.handles.add(ticket, Some(Cleanup::End(process)));
         let feed = self.request(now, source.feed(process));
         Ok(Listener { process, source, feed, has_ended: false, _owner: owner })

@@ -73,7 +73,8 @@ impl Endpoint {
     /// [single node](LeaseOptions::single_node) needs no renewal.
     pub fn check_lease(&mut self, now: Instant, lease: &Lease) -> Result<Duration, ServiceError> {
         self.set_time(now);
-        let (trusted_from, holder) = (self.trusted_from(), lease.holder());
+        let trusted_from = self.trusted_from();
+        let holder = lease.holder();
         self.fire_timers();
         let kill_at =
             self.own(holder).ok().and_then(|it| self.node.kill_time(it, lease.wire_name()));

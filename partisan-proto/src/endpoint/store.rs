@@ -80,7 +80,8 @@ impl Endpoint {
     }
 
     fn store(&mut self) {
-        let (name, incarnation) = (self.node.spec().name(), self.node.instance().incarnation);
+        let name = self.node.spec().name();
+        let incarnation = self.node.instance().incarnation;
         let empty = || Snapshot {
             name: name.clone(),
             incarnation,
@@ -90,7 +91,8 @@ impl Endpoint {
         let with_fence = self.store.fence.and_then(|fence| {
             let membership = self.store.membership.as_deref();
             let mut snapshot = membership.map_or_else(|| Ok(empty()), Snapshot::decode).ok()?;
-            let (node, removed) = (mark_of(name.id()), Incarnation(fence));
+            let node = mark_of(name.id());
+            let removed = Incarnation(fence);
             snapshot.entries.push(Entry { node, removed, presence: None });
             Some(snapshot.encode())
         });

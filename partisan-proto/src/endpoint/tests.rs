@@ -59,13 +59,16 @@ fn small_pair() -> Network {
 }
 
 fn message(to: NodeId, payload: impl Into<Bytes>) -> Send {
-    let (channel, destination, payload) = (ChannelId::DEFAULT, Destination::Inbox, payload.into());
+    let channel = ChannelId::DEFAULT;
+    let destination = Destination::Inbox;
+    let payload = payload.into();
     Send { to, channel, key: None, destination, relay: false, payload }
 }
 
 /// Sends from endpoint 0 to the inbox of endpoint 1.
 fn send(net: &mut Network, payload: impl Into<Bytes>) -> Result<Answer, CommandError> {
-    let (now, to) = (net.now(), net[1].id());
+    let now = net.now();
+    let to = net[1].id();
     net[0].send(now, message(to, payload))
 }
 
@@ -107,7 +110,8 @@ impl Actor for Counting {
 #[ignore = "long tier"]
 fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
     let mut net = small_pair();
-    let (now, to) = (net.now(), net[1].id());
+    let now = net.now();
+    let to = net[1].id();
     net[0].spawn(now, Counting { to, next: 0, end: 60_000 }, SpawnOptions::default()).unwrap();
     let mut next = 0_u32;
     while next < 60_000 {
@@ -145,7 +149,8 @@ fn a_paused_receiver_holds_its_senders_and_no_other_mailbox() {
     net.run_for(Duration::ZERO);
     assert_eq!(net[1].blocked.len(), 1, "the socket is not read at first");
     net.run_for(SECOND);
-    let (now, to) = (net.now(), net[1].id());
+    let now = net.now();
+    let to = net[1].id();
     assert_eq!(send(&mut net, "held"), Err(CommandError::QueueFull(to)));
     net[0].send(now, Send { destination: other.clone(), ..message(to, "passes") }).unwrap();
     net.run_for(Duration::ZERO);
@@ -176,7 +181,8 @@ fn beyond_the_overflow_a_socket_is_not_read_until_there_is_room() {
 #[test]
 fn a_sender_waits_for_a_full_mailbox_of_its_own_node() {
     let mut net = small_pair();
-    let (now, me) = (net.now(), net[0].id());
+    let now = net.now();
+    let me = net[0].id();
     let sent = (0..).take_while(|_| net[0].send(now, message(me, "x")).is_ok()).count();
     let reliable = net[0].send_reliable(now, SendReliable::new(me, "x"));
     assert_eq!((sent, reliable), (100, Err(CommandError::QueueFull(me))));
@@ -194,7 +200,8 @@ fn a_message_for_a_process_of_an_earlier_incarnation_does_not_reach_the_new_one(
     assert!(old.serial == new.serial && old != new);
     net.run_for(10 * SECOND);
     net.events(0);
-    let (now, destination) = (net.now(), Destination::of(&old.into()));
+    let now = net.now();
+    let destination = Destination::of(&old.into());
     let plain = Send { destination: destination.clone(), ..message(old.node, "old") };
     net[0].send(now, plain).unwrap();
     let reliable = SendReliable { destination, ..SendReliable::new(old.node, "old") };
@@ -209,7 +216,9 @@ fn a_message_for_a_process_of_an_earlier_incarnation_does_not_reach_the_new_one(
 #[test]
 fn acknowledged_messages_and_broadcasts_arrive_and_are_announced() {
     let mut net = cluster(3, |_, _| {});
-    let (now, to, handler) = (net.now(), net[2].id(), HandlerId::of(&"default".parse().unwrap()));
+    let now = net.now();
+    let to = net[2].id();
+    let handler = HandlerId::of(&"default".parse().unwrap());
     let unknown = HandlerId::of(&"unknown".parse().unwrap());
     let queue = || Subscription::lossless(Load::MAILBOX);
     assert_eq!(net[2].subscribe(unknown, queue()), Err(CommandError::UnknownHandler(unknown)));
@@ -233,9 +242,12 @@ fn a_fast_broadcaster_waits_for_its_neighbors_and_loses_nothing() {
     let mut net = cluster(3, |_, _| {});
     let handler = HandlerId::of(&"default".parse().unwrap());
     net[2].subscribe(handler, Subscription::lossless(Load::MAILBOX)).unwrap();
-    let (mut ids, mut waits) = (Vec::new(), 0);
+    let mut ids = Vec::new();
+    let mut waits = 0;
     while ids.len() < 4_000 {
-        let (now, key, payload) = (net.now(), Bytes::new(), Bytes::new());
+        let now = net.now();
+        let key = Bytes::new();
+        let payload = Bytes::new();
         match net[0].broadcast(now, Broadcast { handler, key, payload }) {
             Ok(id) => ids.push(id),
             Err(error) => {
@@ -257,7 +269,9 @@ fn a_fast_broadcaster_waits_for_its_neighbors_and_loses_nothing() {
 #[test]
 fn functions_of_the_application_and_built_in_ones_answer() {
     let mut net = small_pair();
-    let (now, there, me) = (net.now(), net[1].id(), attach(&mut net, 0));
+    let now = net.now();
+    let there = net[1].id();
+    let me = attach(&mut net, 0);
     net[1].register_function(name("twice"), |text| Ok(text.repeat(2).into())).unwrap();
     for (function, argument, answer) in [("twice", "ab", "abab"), (built_in::TAGS, "", "\0")] {
         let server = Server::Function(there, name(function));
@@ -281,7 +295,9 @@ fn a_second_start_of_a_service_is_refused() {
 #[test]
 fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
     let mut net = small_pair();
-    let (now, writer, reader) = (net.now(), attach(&mut net, 0), attach(&mut net, 1));
+    let now = net.now();
+    let writer = attach(&mut net, 0);
+    let reader = attach(&mut net, 1);
     let open =
         |cx: &mut ActorContext<'_>| OutgoingStream::open(cx, reader, b"", Lane::default(), None);
     let mut outgoing = net[0].act(now, writer, open).unwrap();
@@ -290,7 +306,9 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
         panic!("no opening")
     };
     let mut incoming = net[1].act(now, reader, |cx| IncomingStream::accept(cx, reply_to)).unwrap();
-    let (mut pieces, mut received, mut progress) = (0, 0, None);
+    let mut pieces = 0;
+    let mut received = 0;
+    let mut progress = None;
     for _ in 0..100 {
         net.run_for(SECOND / 10);
         let now = net.now();
@@ -320,7 +338,9 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
 #[test]
 fn the_signals_of_a_process_wait_only_while_their_own_share_is_full() {
     let mut net = small_pair();
-    let (now, watcher, watched) = (net.now(), attach(&mut net, 0), attach(&mut net, 1));
+    let now = net.now();
+    let watcher = attach(&mut net, 0);
+    let watched = attach(&mut net, 1);
     while send(&mut net, vec![0; 1018]).is_ok() {}
     net[0].act(now, watcher, |cx| (0..1000).for_each(|_| _ = cx.monitor(watched))).unwrap();
     let set = net[0].node().process(watcher.serial).unwrap().monitors.len();
@@ -377,7 +397,8 @@ impl Actor for Polite {
 #[test]
 fn a_stop_ends_the_processes_and_writes_the_queues_before_the_sockets_close() {
     let mut net = cluster(2, |_, _| {});
-    let (now, listener) = (net.now(), attach(&mut net, 1));
+    let now = net.now();
+    let listener = attach(&mut net, 1);
     let traps = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
     net[0].spawn(now, Polite(listener.into()), traps).unwrap();
     send(&mut net, vec![0; 500_000]).unwrap();
@@ -408,7 +429,8 @@ fn a_stop_ends_at_the_flush_deadline_if_the_peer_does_not_read() {
 #[test]
 fn each_address_of_a_contact_is_dialed_for_a_limited_time() {
     let mut net = cluster(1, |_, _| {});
-    let (now, addresses) = (net.now(), vec![Network::address(7), Network::address(8)]);
+    let now = net.now();
+    let addresses = vec![Network::address(7), Network::address(8)];
     net[0].join(now, Contact { name: None, addresses: addresses.clone() }).unwrap();
     let mut tasks = |now| -> Vec<Io> {
         from_fn(|| net[0].poll_io(now)).filter(|io| !matches!(io, Io::Store(_))).collect()
@@ -428,7 +450,8 @@ fn each_address_of_a_contact_is_dialed_for_a_limited_time() {
 #[test]
 fn a_stranger_that_announces_a_long_frame_is_dropped_at_once() {
     let mut net = cluster(1, |_, _| {});
-    let (now, endpoint) = (net.now(), &mut net[0]);
+    let now = net.now();
+    let endpoint = &mut net[0];
     let id = endpoint.accept(now, None);
     assert!(from_fn(|| endpoint.poll_io(now)).eq([Io::Read(id)]));
     endpoint.read_buffer(id).unwrap()[..5].copy_from_slice(&[0, 0, 8, 0, 1]);
@@ -442,7 +465,8 @@ fn a_stranger_that_announces_a_long_frame_is_dropped_at_once() {
 #[test]
 fn a_busy_actor_leaves_time_for_the_sockets() {
     let mut net = small_pair();
-    let (now, me) = (net.now(), net[0].id());
+    let now = net.now();
+    let me = net[0].id();
     #[derive(Debug)]
     struct Busy;
     impl Actor for Busy {
@@ -466,7 +490,8 @@ fn discovery_joins_what_a_lookup_finds_and_makes_the_node_ready() {
     let discovery = net[0].discover();
     net.run_for(SECOND);
     assert!(matches!(net.events(0)[..], [EndpointEvent::LookUp { .. }]));
-    let (now, found) = (net.now(), [0, 1].map(|index| Contact::at(Network::address(index))));
+    let now = net.now();
+    let found = [0, 1].map(|index| Contact::at(Network::address(index)));
     assert_eq!(net[0].check_ready(now), Err(NotReady::Alone));
     net[0].on_lookup(now, discovery, Ok((found.into(), 60 * SECOND)));
     net.run_for(SECOND);
@@ -508,7 +533,8 @@ fn a_changed_secret_admits_the_nodes_that_have_it() {
 #[test]
 fn a_damaged_record_ends_its_connection_and_the_peer_is_told() {
     let mut net = cluster(2, |_, options| with_secret(options, EncryptionMode::Required));
-    let (now, lane) = (net.now(), net[1].node().connections()[1].connection);
+    let now = net.now();
+    let lane = net[1].node().connections()[1].connection;
     let record = [&[23, 3, 3, 0, 20][..], &[0; 20]].concat();
     net[1].read_buffer(lane).unwrap()[..25].copy_from_slice(&record);
     net[1].on_read(now, lane, 25);
@@ -545,7 +571,9 @@ fn a_subscriber_that_has_taken_the_last_broadcast_is_told_of_the_next() {
     let handler = HandlerId::of(&"default".parse().unwrap());
     net[1].subscribe(handler, Subscription::lossy(Load::MAILBOX)).unwrap();
     for _ in 0..2 {
-        let (now, key, payload) = (net.now(), Bytes::new(), Bytes::new());
+        let now = net.now();
+        let key = Bytes::new();
+        let payload = Bytes::new();
         net[0].broadcast(now, Broadcast { handler, key, payload }).unwrap();
         net.run_for(SECOND);
         assert!(net.events(1).contains(&EndpointEvent::Broadcasts(handler)));
@@ -557,7 +585,8 @@ fn a_subscriber_that_has_taken_the_last_broadcast_is_told_of_the_next() {
 fn the_events_of_an_application_that_only_receives_stay_bounded() {
     let mut net = cluster(1, |_, options| options.limits.events = 4);
     net.events(0);
-    let (now, endpoint) = (net.now(), &mut net[0]);
+    let now = net.now();
+    let endpoint = &mut net[0];
     for _ in 0..100 {
         endpoint.send(now, message(endpoint.id(), "x")).unwrap();
         assert!(endpoint.recv(INBOX).is_some());
@@ -569,7 +598,8 @@ fn the_events_of_an_application_that_only_receives_stay_bounded() {
 fn a_command_gives_no_process_the_name_of_a_mailbox() {
     let mut net = cluster(1, |_, _| {});
     net[0].open_mailbox(&Destination::name("mail").unwrap(), Load::MAILBOX).unwrap();
-    let (now, process) = (net.now(), attach(&mut net, 0).serial);
+    let now = net.now();
+    let process = attach(&mut net, 0).serial;
     net.events(0);
     let ticket = net[0].command(now, Command::Register { name: name("mail"), process });
     let result = Err(CommandError::NameTaken { name: name("mail"), holder: Serial::NODE });
@@ -614,9 +644,11 @@ fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
         }
     }
 
-    let (left, driver) = (Arc::new(OnceLock::new()), Arc::new(Woken(AtomicBool::new(false))));
+    let left = Arc::new(OnceLock::new());
+    let driver = Arc::new(Woken(AtomicBool::new(false)));
     let mut net = cluster(1, |_, options| options.waker = Some(Arc::clone(&driver).into()));
-    let (now, me) = (net.now(), attach(&mut net, 0));
+    let now = net.now();
+    let me = attach(&mut net, 0);
     let server = AsyncServerProcess::of_async(Waits(Arc::clone(&left)));
     let options = SpawnOptions { name: Some(name("waits")), ..SpawnOptions::default() };
     net[0].spawn(now, server, options).unwrap();

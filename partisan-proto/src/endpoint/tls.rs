@@ -44,7 +44,8 @@ impl Encryptor {
         theirs: &Hello,
         queue: &mut SendQueue,
     ) -> Result<Box<Session>, TlsError> {
-        let (credentials, greeting) = (&self.0, Greeting::new(ours, theirs));
+        let credentials = &self.0;
+        let greeting = Greeting::new(ours, theirs);
         let tls = match ours.role {
             Role::Connector => credentials
                 .client(Some(&greeting))

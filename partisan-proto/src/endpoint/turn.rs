@@ -149,7 +149,8 @@ impl Endpoint {
     /// Runs steps until none is left that may run, or the turn has reached a limit. The driver has just
     /// told the time.
     fn run_steps(&mut self, mut turn: Turn) {
-        let (mut is_stale, mut has_asked) = (false, false);
+        let mut is_stale = false;
+        let mut has_asked = false;
         loop {
             if self.clocks.is_some() {
                 self.read_clock();

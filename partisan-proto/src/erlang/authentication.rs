@@ -191,7 +191,8 @@ impl Step {
                 Self::Challenge(Challenge { methods, acceptor })
             }
             2 => {
-                let (method, (name, nonce)) = (fields.method()?, fields.identity()?);
+                let method = fields.method()?;
+                let (name, nonce) = fields.identity()?;
                 let proof = fields.bytes()?.to_vec();
                 let connector = Party { name, nonce, binds: fields.flag()? };
                 Self::Response { method, connector, proof }

@@ -63,7 +63,8 @@ mod tests {
         let bytes = lengths.map(frame).concat();
         for chunk in [1, 3, 104, 5000, bytes.len()] {
             let mut reader = FrameReader::new(ConnectionId::accepted(1));
-            let (mut received, mut seen) = (BytesMut::new(), Vec::new());
+            let mut received = BytesMut::new();
+            let mut seen = Vec::new();
             for part in bytes.chunks(chunk) {
                 received.extend_from_slice(part);
                 while let Some(event) = reader.take(&mut received, 100) {

@@ -81,7 +81,8 @@ pub(super) struct Relayed {
 
 impl Relayed {
     pub(super) fn to_term(&self) -> Term {
-        let (kind, node) = (Term::atom("relay_message"), name_term(&self.node));
+        let kind = Term::atom("relay_message");
+        let node = name_term(&self.node);
         Term::tuple([kind, node, self.frame.clone(), self.hops.into()])
     }
 }
@@ -108,7 +109,9 @@ impl Incoming {
             }
             ("state", [_, _]) => return Ok(Self::State(last(term))),
             ("ping", [sender, id, time @ ..]) if time.len() <= 1 => {
-                let (sender, id, time) = (sender.clone(), id.clone(), time.first().cloned());
+                let sender = sender.clone();
+                let id = id.clone();
+                let time = time.first().cloned();
                 Some(Self::Ping { sender, id, time })
             }
             ("pong", [_, _] | [_, _, _]) => Some(Self::Pong),

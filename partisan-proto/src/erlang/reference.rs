@@ -83,7 +83,9 @@ impl RemoteRef {
     fn from_uri(text: &str) -> Option<Self> {
         let text = text.trim_end_matches('\u{19}').strip_prefix("partisan:")?;
         let mut parts = text.split(':');
-        let (kind, node, id) = (parts.next()?, parts.next()?, parts.next()?);
+        let kind = parts.next()?;
+        let node = parts.next()?;
+        let id = parts.next()?;
         let kind = match kind {
             "pid" => RefKind::Pid(format!("<{id}>")),
             "ref" => RefKind::Reference(format!("<{id}>")),

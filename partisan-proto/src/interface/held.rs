@@ -123,7 +123,8 @@ impl<W: Default> HeldSenders<W> {
 
     fn update(&mut self, held: &HeldReceivers) {
         let known = core::mem::replace(&mut self.known, held.clone());
-        let (before, mut now) = (known.as_slice(), held.as_slice());
+        let before = known.as_slice();
+        let mut now = held.as_slice();
         if self.waiting.is_empty() || core::ptr::eq(before, now) {
             return;
         }
@@ -145,7 +146,8 @@ mod tests {
 
     #[test]
     fn receivers_are_held_until_they_resume_or_the_session_ends() {
-        let (a, b) = (NodeId::from_u64(1), NodeId::from_u64(2));
+        let a = NodeId::from_u64(1);
+        let b = NodeId::from_u64(2);
         let (x, y) = (ReceiverId(7), ReceiverId(8));
         let mut held = HeldReceivers::default();
         assert!(held.hold(a, x) && held.hold(a, y) && held.hold(b, x));

@@ -393,7 +393,8 @@ impl SpawnOptions {
     /// spawn. The driver gives them to the actor. The first one reports the refusal. If the actor
     /// asked for a monitor, a second one reports that there is no such process.
     pub fn refused(self, process: ProcessId, error: CommandError) -> impl Iterator<Item = Signal> {
-        let (target, reason) = (process.into(), ExitReason::NoProcess);
+        let target = process.into();
+        let reason = ExitReason::NoProcess;
         let down = self.monitor.map(|monitor| Signal::Down {
             number: monitor.number,
             target,

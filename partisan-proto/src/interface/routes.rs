@@ -406,9 +406,12 @@ impl Routes {
 
     /// Adds the routes of a new session. `features` are those of the peer's hello.
     pub(crate) fn up(&mut self, routes: PeerRoutes, features: u64) {
-        let (node, anchor) = (routes.instance.node, routes.anchor);
+        let node = routes.instance.node;
+        let anchor = routes.anchor;
         self.held.forget(node);
-        let (features, was_full, routes) = (features as u16, routes.is_full(), Arc::new(routes));
+        let features = features as u16;
+        let was_full = routes.is_full();
+        let routes = Arc::new(routes);
         self.set(node, Route::Up { features, is_overlay: true, was_full, anchor, routes });
     }
 
@@ -567,8 +570,10 @@ mod tests {
         let channels =
             vec![vec![Some(connection(0))], vec![Some(connection(1))], lanes, Vec::new()];
         let channels = channels.into();
-        let (epoch, anchor) = (Epoch(1), connection(0));
-        let (max_frame, reads_lz4) = (1024, false);
+        let epoch = Epoch(1);
+        let anchor = connection(0);
+        let max_frame = 1024;
+        let reads_lz4 = false;
         routes.up(
             PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels },
             FEATURE_FLOW,
@@ -658,8 +663,10 @@ mod tests {
         let mut routes = Routes::new(true);
         let instance = Instance { node: node(1), incarnation: Incarnation(1) };
         let channels = vec![vec![Some(connection(0))], Vec::new(), Vec::new()].into();
-        let (epoch, anchor) = (Epoch(1), connection(0));
-        let (max_frame, reads_lz4) = (1024, false);
+        let epoch = Epoch(1);
+        let anchor = connection(0);
+        let max_frame = 1024;
+        let reads_lz4 = false;
         routes.up(
             PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels },
             FEATURE_FLOW,
@@ -675,7 +682,8 @@ mod tests {
     #[test]
     fn a_receiver_is_held_until_it_resumes_or_its_session_ends() {
         let mut routes = routes(vec![None]);
-        let (inbox, named) = (Destination::Inbox, Destination::name("n").unwrap());
+        let inbox = Destination::Inbox;
+        let named = Destination::name("n").unwrap();
         routes.hold(node(1), ReceiverId::of(&named));
         assert!(routes.is_held(node(1), &named) && !routes.is_held(node(1), &inbox));
         assert!(routes.resume(node(1), ReceiverId::of(&named)));

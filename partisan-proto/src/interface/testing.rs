@@ -48,7 +48,9 @@ impl Environment {
         lane: Option<ConnectionId>,
     ) {
         let channels = vec![vec![Some(anchor)], vec![lane]].into();
-        let (epoch, max_frame, reads_lz4) = (Epoch(1), 1 << 20, false);
+        let epoch = Epoch(1);
+        let max_frame = 1 << 20;
+        let reads_lz4 = false;
         let routes = PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels };
         self.routes.up(routes, FEATURE_FLOW);
     }

@@ -216,7 +216,8 @@ impl Timers {
                 self.index = None;
             }
         }
-        let (few, room) = (self.index.is_none(), self.queue.capacity() - self.queue.len());
+        let few = self.index.is_none();
+        let room = self.queue.capacity() - self.queue.len();
         if few && room > 2 * GROWTH {
             self.queue.shrink_to(self.queue.len() + GROWTH);
         }

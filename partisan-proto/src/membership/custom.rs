@@ -65,7 +65,8 @@ impl Context<'_> {
     /// # Errors
     /// [`CustomError`] `TooLarge` beyond [`MAX_CUSTOM_STATE`], or `Encode`. The former state stays.
     pub fn store_custom<T: Custom>(&mut self, state: &T) -> Result<(), CustomError> {
-        let (name, incarnation) = (self.me.spec.name().clone(), self.me.instance.incarnation);
+        let name = self.me.spec.name().clone();
+        let incarnation = self.me.instance.incarnation;
         let snapshot = Snapshot { name, incarnation, joined: incarnation, entries: pack(state)? };
         self.act(Action::Persist(snapshot.encode()));
         Ok(())
@@ -109,7 +110,8 @@ const fn word(word: u64) -> Entry {
 }
 
 fn pack<T: Custom>(state: &T) -> Result<Vec<Entry>, CustomError> {
-    let (name, content) = (T::NAME.as_bytes(), write_custom(state, MAX_CUSTOM_STATE)?);
+    let name = T::NAME.as_bytes();
+    let content = write_custom(state, MAX_CUSTOM_STATE)?;
     let bytes = [&[name.len() as u8][..], name, &content[..]].concat();
     let words = bytes.chunks(8).map(|chunk| {
         let mut padded = [0; 8];
@@ -165,7 +167,8 @@ mod tests {
     }
 
     fn snapshot(entries: Vec<Entry>) -> Snapshot {
-        let (name, incarnation) = (NodeName::new("a@h").unwrap(), Incarnation(1));
+        let name = NodeName::new("a@h").unwrap();
+        let incarnation = Incarnation(1);
         let written = Snapshot { name, incarnation, joined: incarnation, entries };
         Snapshot::decode(&written.encode()).unwrap()
     }
@@ -203,7 +206,8 @@ mod tests {
 
     #[test]
     fn state_beyond_the_bound_is_refused() {
-        let (mut saved, max) = (Saved::default(), MAX_CUSTOM_STATE);
+        let mut saved = Saved::default();
+        let max = MAX_CUSTOM_STATE;
         let result = saved.put_custom(&List(vec![0; max]));
         assert_eq!(result, Err(CustomError::TooLarge { len: max + 3, max }));
         assert_eq!(saved, Saved::default());

@@ -383,7 +383,8 @@ mod tests {
 
     fn knock(machine: &mut Machine<Pluggable>, name: &str) -> Vec<Change> {
         let spec = spec_at(name, 9);
-        let (connection, instance) = (ConnectionId::accepted(9), instance(&spec, 1));
+        let connection = ConnectionId::accepted(9);
+        let instance = instance(&spec, 1);
         machine.change(Change::Knock { connection, instance, spec, known: None }).changes
     }
 
@@ -453,7 +454,8 @@ mod tests {
         let spec = spec_at("x", 9);
         machine.up(&spec, 1, ConnectionId::accepted(9), None);
         machine.command(1, Command::Join(Contact::at(spec.addresses()[0].clone())));
-        let (contact, node) = (ContactId(0), spec.id());
+        let contact = ContactId(0);
+        let node = spec.id();
         let output = machine.change(Change::ContactReached { contact, node });
         assert_eq!(machine.names(), ["m", "x"]);
         assert!(output.notifications().contains(&&Notification::JoinEnded { result: Ok(node) }));
@@ -492,7 +494,8 @@ mod tests {
     #[test]
     fn earlier_state_keeps_and_reports_the_peers_that_may_have_been_joined() {
         let entry = |(name, incarnation)| {
-            let (spec, incarnation) = (spec_at(name, 2), Incarnation(incarnation));
+            let spec = spec_at(name, 2);
+            let incarnation = Incarnation(incarnation);
             let presence = Presence { incarnation, joined: incarnation, spec: spec.clone() };
             Entry { node: spec.id(), removed: Incarnation::NONE, presence: Some(presence) }
         };

@@ -31,7 +31,8 @@ impl Former {
 
     /// Appends the entry, if the other entries name a node that may know this one.
     pub(crate) fn store(&self, me: &Me, entries: &mut Vec<Entry>) {
-        let (node, incarnation) = (me.instance.node, me.instance.incarnation);
+        let node = me.instance.node;
+        let incarnation = me.instance.incarnation;
         if entries.iter().any(|entry| entry.node != node && entry.presence.is_some()) {
             let spec = self.0.as_ref().unwrap_or(&me.spec).clone();
             let presence = Some(Presence { incarnation, joined: incarnation, spec });

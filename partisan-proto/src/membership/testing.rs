@@ -205,7 +205,8 @@ impl<M: Manager> Machine<M> {
 
     pub(crate) fn down_for(&mut self, instance: Instance, reason: CloseReason) -> Output {
         self.routes.down(instance.node);
-        let (spec, epoch) = (self.me.spec.clone(), Epoch(1));
+        let spec = self.me.spec.clone();
+        let epoch = Epoch(1);
         self.change(Change::PeerDown { instance, spec, epoch, reason })
     }
 
@@ -284,7 +285,8 @@ impl<M: Manager> Mesh<M> {
     pub(crate) fn disconnect(&mut self, a: usize, b: usize) {
         self.in_flight.retain(|it| ![(a, b), (b, a)].contains(&(it.from, it.to)));
         for (one, other) in [(a, b), (b, a)] {
-            let (now, peer) = (self.machines[one].now, self.name(other));
+            let now = self.machines[one].now;
+            let peer = self.name(other);
             self.machines[one].on_link_down(now, &peer);
         }
         [a, b].into_iter().for_each(|node| self.drive(node, |_, _| {}));
@@ -343,7 +345,8 @@ impl<M: Manager> Mesh<M> {
     }
 
     fn arrive(&mut self, InFlight { from, to, bytes, frame }: &InFlight) {
-        let (now, peer) = (self.machines[*to].now, self.name(*from));
+        let now = self.machines[*to].now;
+        let peer = self.name(*from);
         let is_pong = matches!(frame, Some(Frame::Control(ControlMessage::Pong { .. })));
         let delay = if is_pong { (self.round_trip)(*to, *from) } else { Duration::ZERO };
         self.machines[*to].on_message(now + delay, &peer, bytes).unwrap();

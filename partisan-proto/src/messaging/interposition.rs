@@ -241,7 +241,9 @@ impl Interposers {
 
     /// Shows a message to all interposers, until one drops it.
     pub fn judge(&mut self, passing: &Passing<'_>) -> Fate {
-        let (mut rewritten, mut delay, mut copies) = (None::<Bytes>, Duration::ZERO, 0_u8);
+        let mut rewritten = None::<Bytes>;
+        let mut delay = Duration::ZERO;
+        let mut copies = 0_u8;
         for (_, interposer) in &mut self.0 {
             let payload = rewritten.as_deref().unwrap_or(passing.payload);
             match interposer.judge(&Passing { payload, ..*passing }) {
@@ -299,9 +301,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn passing(payload: &[u8]) -> Passing<'_> {
-        let (at, side) = (Instant::ZERO, Side::Sending);
-        let (peer, channel, kind) =
-            (NodeId::from_u64(1), ChannelId::DEFAULT, Kind::Message(&Destination::Inbox));
+        let at = Instant::ZERO;
+        let side = Side::Sending;
+        let peer = NodeId::from_u64(1);
+        let channel = ChannelId::DEFAULT;
+        let kind = Kind::Message(&Destination::Inbox);
         Passing { at, side, peer, channel, kind, payload }
     }
 

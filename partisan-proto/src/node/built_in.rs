@@ -203,7 +203,8 @@ impl SpawnRequest {
     /// The options with which the driver spawns the process.
     #[must_use]
     pub fn options(&self) -> SpawnOptions {
-        let (name, trap_exit) = (self.name.clone(), self.trap_exit || self.held);
+        let name = self.name.clone();
+        let trap_exit = self.trap_exit || self.held;
         SpawnOptions { name, trap_exit, ..SpawnOptions::default() }
     }
 
@@ -256,8 +257,9 @@ impl RemoteSpawn {
     /// The node has spawned the process. Returns the events to give it next.
     pub fn on_spawned(&self, process: ProcessId) -> impl Iterator<Item = Event> + use<> {
         let answer = write_whole(&process).map_err(|_| Failure::AnswerTooLarge);
-        let (number, target, lane) =
-            (SPAWNER_MONITOR, self.reply_to.caller().into(), Lane::default());
+        let number = SPAWNER_MONITOR;
+        let target = self.reply_to.caller().into();
+        let lane = Lane::default();
         let monitor = ProcessAct::Monitor { number, target, lane, tag: 0, alias: None };
         let monitor = self.is_held.then(|| act(process.serial, monitor));
         [reply(self.reply_to, answer)].into_iter().chain(monitor)

@@ -74,7 +74,8 @@ impl Parts<'_> {
         let Some(table) = table.filter(|table| table.blocked_routes().next().is_some()) else {
             return true;
         };
-        let (peer, share) = (send.to, Share::of_message(&send.destination, &send.payload));
+        let peer = send.to;
+        let share = Share::of_message(&send.destination, &send.payload);
         let load = |connection| self.transport.connections.load(connection, share);
         let lane = cx.routes.lane(peer, send.channel, send.key, 0, load).ok();
         lane.is_none_or(|connection| table.has_room_behind(CallRoute { peer, connection }, share))

@@ -124,7 +124,8 @@ impl Parts<'_> {
     /// Takes the steps that are due.
     pub(super) fn continue_departure(&mut self, cx: &mut Context<'_>) {
         let parts = self.services.get_or_create(cx);
-        let (departure, processes) = (&mut parts.departure, &parts.processes);
+        let departure = &mut parts.departure;
+        let processes = &parts.processes;
         let Some(phase) = departure.phase else { return };
         departure.unconfirmed.retain(|router| processes.lives(*router));
         let is_confirmed = departure.unconfirmed.is_empty();
@@ -187,7 +188,8 @@ impl Parts<'_> {
     }
 
     fn tell(&mut self, cx: &mut Context<'_>, notice: Notice) {
-        let (node, birth) = (cx.me.instance.node, self.services.birth());
+        let node = cx.me.instance.node;
+        let birth = self.services.birth();
         for process in self.servers(notice != Notice::HandOver) {
             if notice == Notice::HandOver {
                 let sessions = cx.routes.on_demand().map(|it| ReachNews::Session(it.instance.node));

@@ -188,7 +188,9 @@ impl Node {
         let Self { connections, manager, broadcast, services, .. } = self;
         let transport = NodeTransport { connections, manager: manager.as_mut() };
         let mut parts = Parts { transport, broadcast, services };
-        let (now, actions, changes) = (*now, &mut out.actions, &mut out.changes);
+        let now = *now;
+        let actions = &mut out.actions;
+        let changes = &mut out.changes;
         let receivers = receivers.map(AssertUnwindSafe);
         let mut cx = Context {
             now,
@@ -338,11 +340,14 @@ impl Node {
         message: &BroadcastMessage,
     ) -> impl Iterator<Item = Delivery> {
         let BroadcastMessage { id, handler, payload, .. } = message;
-        let (from, channel) = (id.origin.node, self.broadcast.channel(*handler));
-        let (handler, payload) = (*handler, payload.clone());
+        let from = id.origin.node;
+        let channel = self.broadcast.channel(*handler);
+        let handler = *handler;
+        let payload = payload.clone();
         let parts = self.services.get().into_iter();
         parts.flat_map(move |parts| parts.processes.listeners(handler)).map(move |process| {
-            let (destination, payload) = (Destination::Process(process), payload.clone());
+            let destination = Destination::Process(process);
+            let payload = payload.clone();
             Delivery { from, channel, relayed: true, destination, payload }
         })
     }
@@ -355,7 +360,8 @@ impl Node {
 
     /// All processes of this node, by number (`processes/0`).
     pub fn processes(&self) -> impl Iterator<Item = ProcessId> {
-        let (node, birth) = (self.me.instance.node, self.services.birth());
+        let node = self.me.instance.node;
+        let birth = self.services.birth();
         let serials = self.services.get().into_iter().flat_map(|parts| parts.processes.list());
         serials.map(move |serial| ProcessId { node, birth, serial })
     }
@@ -364,7 +370,8 @@ impl Node {
     /// in their numbers.
     #[must_use]
     pub const fn own_process(&self) -> ProcessId {
-        let (node, birth) = (self.me.instance.node, self.services.birth());
+        let node = self.me.instance.node;
+        let birth = self.services.birth();
         ProcessId { node, birth, serial: Serial::NODE }
     }
 
@@ -384,7 +391,8 @@ impl Node {
     /// The process that is registered at this node under this name (`whereis/1`).
     #[must_use]
     pub fn whereis(&self, name: &ProcessName) -> Option<ProcessId> {
-        let (node, birth) = (self.me.instance.node, self.services.birth());
+        let node = self.me.instance.node;
+        let birth = self.services.birth();
         let serial = self.services.get()?.processes.named(name)?;
         Some(ProcessId { node, birth, serial })
     }

@@ -262,7 +262,8 @@ impl Parts<'_> {
         ticket: Ticket,
         send: SendReliable,
     ) {
-        let (config, parts) = (&cx.config.delivery, self.services.get_or_create(cx));
+        let config = &cx.config.delivery;
+        let parts = self.services.get_or_create(cx);
         let Waiting { causal, causal_bytes, .. } = &mut parts.waiting;
         if send.label.is_none() || (causal.is_empty() && !awaits_session(cx, send.to)) {
             return parts.deliveries.send(cx, &mut self.transport, ticket, send);

@@ -154,7 +154,8 @@ impl Parts<'_> {
         match frame {
             Frame::Control(message) => self.control(cx, peer, message),
             Frame::App { destination, payload } => {
-                let (from, relayed) = (peer.node, false);
+                let from = peer.node;
+                let relayed = false;
                 cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
             }
             Frame::Broadcast(message) => broadcast.receive_messages(cx, peer, &[message]),
@@ -336,7 +337,8 @@ impl Parts<'_> {
         cx: &mut Context<'_>,
         mut send: Send,
     ) -> Result<Answer, CommandError> {
-        let (to, channel) = (send.to, send.channel);
+        let to = send.to;
+        let channel = send.channel;
         match SendPath::of(cx.me.instance.node, to, channel, &cx.config.channels)? {
             SendPath::Local => {
                 let Send { destination, payload, .. } = send;
@@ -477,7 +479,8 @@ impl Parts<'_> {
     /// Sends a message whose delay has passed, as if the process sent it now.
     fn send_late(&mut self, cx: &mut Context<'_>, Late { target, payload }: Late) {
         let destination = Destination::of(&target);
-        let (to, channel) = (target.node(), ChannelId::DEFAULT);
+        let to = target.node();
+        let channel = ChannelId::DEFAULT;
         let send = Send { to, channel, key: None, destination, relay: false, payload };
         // Best effort, as for every plain message.
         _ = self.send(cx, send);

@@ -197,7 +197,8 @@ mod tests {
 
     fn start() -> (Node, Readiness) {
         let config = Arc::new(Config::default());
-        let (spec, incarnation) = (spec(0, &config), Incarnation(1));
+        let spec = spec(0, &config);
+        let incarnation = Incarnation(1);
         let options =
             NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
         let readiness = Readiness::new(&options);
@@ -244,7 +245,8 @@ mod tests {
         let discovery = readiness.begin_discovery();
         readiness.on_finding(discovery, failed());
         assert!(readiness.is_seeking(&node));
-        let (instance, spec) = (node.instance(), Arc::clone(node.spec()));
+        let instance = node.instance();
+        let spec = Arc::clone(node.spec());
         readiness.on_notification(&node, &Notification::NodeUp { instance, spec, epoch: Epoch(1) });
         assert_eq!(readiness.check_ready(&node, Instant::ZERO), Ok(()));
         assert!(!readiness.is_seeking(&node));
@@ -265,7 +267,8 @@ mod tests {
     fn a_node_whose_join_fails_is_not_ready_and_names_the_contact() {
         let (mut node, readiness) = start();
         assert_eq!(readiness.check_ready(&node, Instant::ZERO), Ok(()));
-        let (command, mut out) = (Command::Join(Contact::at(address(1))), Outbox::default());
+        let command = Command::Join(Contact::at(address(1)));
+        let mut out = Outbox::default();
         node.handle(Instant::ZERO, Event::Command { ticket: Ticket(1), command }, &mut out);
         let opened = out.actions.drain(..).find_map(|action| match action {
             Action::Open { connection, .. } => Some(connection),

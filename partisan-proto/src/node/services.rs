@@ -75,7 +75,8 @@ impl Services {
 
     /// The parts; creates them if necessary.
     pub(super) fn get_or_create(&mut self, cx: &Context<'_>) -> &mut OptionalParts {
-        let (birth, seed) = (self.birth, &mut self.seed);
+        let birth = self.birth;
+        let seed = &mut self.seed;
         self.parts.get_or_insert_with(|| {
             let mut parts = Box::new(OptionalParts::new(birth, cx.config));
             if let Some(seed) = seed.take() {

@@ -105,7 +105,8 @@ impl Description {
     /// A behavior with this protocol.
     #[must_use]
     pub fn of_protocol<P: Protocol>() -> Self {
-        let (call, reply) = (Decoder::of::<P::Call>(), Decoder::of::<P::Reply>());
+        let call = Decoder::of::<P::Call>();
+        let reply = Decoder::of::<P::Reply>();
         let protocol = Some(Decoders { call, reply, cast: Decoder::of::<P::Cast>() });
         Self { protocol, ..Self::default() }
     }
@@ -270,9 +271,11 @@ mod tests {
 
     #[test]
     fn system_requests_their_answers_and_marked_messages_belong_to_the_library() {
-        let (server, plain) = (Description::of_protocol::<Counter>(), Description::default());
+        let server = Description::of_protocol::<Counter>();
+        let plain = Description::default();
         let request = &SystemRequest::Suspend.write().unwrap();
-        let (call, reply) = (Payload::Request(request), Payload::Reply { request, reply: &[1] });
+        let call = Payload::Request(request);
+        let reply = Payload::Reply { request, reply: &[1] };
         assert_eq!(read(&server, call), (MessageKind::Call, true, "Suspend".into()));
         assert_eq!(read(&server, reply), (MessageKind::Reply, true, "".into()));
         assert!(!read(&plain, call).1, "only behaviors take system requests");

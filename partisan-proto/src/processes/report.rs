@@ -468,7 +468,8 @@ mod tests {
     #[test]
     fn an_orderly_end_is_not_an_error() {
         let ended = |reason| {
-            let (node, birth) = (NodeId::from_u64(1), Incarnation(1));
+            let node = NodeId::from_u64(1);
+            let birth = Incarnation(1);
             let process = ProcessId { node, birth, serial: Serial(1) };
             Report::ChildEnded { child: "a".into(), process, reason }.severity()
         };

@@ -65,7 +65,8 @@ impl<A: Actor> Solo<A> {
 
     /// As [`Solo::start`], at this [time of day](super::ActorContext::time_of_day).
     pub fn start_at(time_of_day: Duration, actor: A) -> Self {
-        let (node, birth) = (NodeId::from_u64(1), Incarnation(1));
+        let node = NodeId::from_u64(1);
+        let birth = Incarnation(1);
         let me = ProcessId { node, birth, serial: Serial(1) };
         let mut solo = Self {
             runner: Runner::new(Box::new(actor), me, None),
@@ -122,7 +123,8 @@ impl<A: Actor> Solo<A> {
 
     /// Puts a message from the actor's own node into the mailbox.
     pub fn message(&mut self, payload: impl Into<Bytes>) {
-        let (from, channel) = (self.me.node, ChannelId::DEFAULT);
+        let from = self.me.node;
+        let channel = ChannelId::DEFAULT;
         self.put(Input::Message { from, channel, payload: payload.into() });
     }
 
@@ -258,7 +260,9 @@ impl<A: Actor> Solo<A> {
                 self.replies.entry(reply_to).or_insert(result);
             }
             Effect::Send(send) if send.destination == self.here() && send.to == self.me.node => {
-                let (from, channel, payload) = (self.me.node, send.channel, send.payload);
+                let from = self.me.node;
+                let channel = send.channel;
+                let payload = send.payload;
                 self.put(Input::Message { from, channel, payload });
             }
             Effect::End(reason) => self.ended = Some(reason),

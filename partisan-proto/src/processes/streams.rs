@@ -447,7 +447,8 @@ impl IncomingStream {
                     cx.reply(*reply_to, Err(Failure::Overloaded));
                     return Some(Arrival::Refused);
                 }
-                let (bytes, receipt) = (payload.slice(OFFSET..), Receipt(*reply_to));
+                let bytes = payload.slice(OFFSET..);
+                let receipt = Receipt(*reply_to);
                 self.received += bytes.len() as u64;
                 Some(match bytes.is_empty() {
                     true => Arrival::End(receipt),
@@ -614,7 +615,8 @@ mod tests {
 
     #[test]
     fn refusals_lengthen_the_pause_and_halve_the_pieces_until_some_are_taken() {
-        let (mut sender, full) = (accepted(16), Err(CallError::Failed(Failure::Overloaded)));
+        let mut sender = accepted(16);
+        let full = Err(CallError::Failed(Failure::Overloaded));
         let mut sent = calls(&mut sender);
         for (pause, pieces) in [(1, 8), (2, 4), (4, 2), (8, 1), (16, 1)] {
             answer(&mut sender, &sent, &full);
@@ -653,7 +655,8 @@ mod tests {
     fn a_sender_that_ends_early_is_reported_to_the_receiver() {
         let (_, mut receiver) = talk(&[7; 100], StreamWindow::default(), || false);
         let monitor = receiver.actor().stream.as_ref().unwrap().monitor;
-        let (target, reason) = (receiver.me().into(), ExitReason::Killed);
+        let target = receiver.me().into();
+        let reason = ExitReason::Killed;
         receiver.signal(Signal::Down { number: monitor, target, reason, tag: 0 });
         receiver.run();
         assert_eq!(receiver.actor().end, Some(Arrival::Lost(ExitReason::Killed)));
@@ -672,9 +675,11 @@ mod tests {
 
     #[test]
     fn a_pool_uses_the_memory_of_a_piece_again_once_that_is_dropped() {
-        let (mut pool, mut piece) = (PiecePool::default(), Piece::default());
+        let mut pool = PiecePool::default();
+        let mut piece = Piece::default();
         assert!(pool.take(&mut piece).is_empty());
-        let (mut sent, mut places) = (VecDeque::new(), Vec::new());
+        let mut sent = VecDeque::new();
+        let mut places = Vec::new();
         for number in 0..20 {
             assert!(piece.is_empty());
             piece.add(&[number; 10]);
@@ -689,7 +694,8 @@ mod tests {
 
     #[test]
     fn a_pool_gives_up_a_piece_that_its_receiver_keeps() {
-        let (mut pool, mut piece) = (PiecePool::new(2), Piece::default());
+        let mut pool = PiecePool::new(2);
+        let mut piece = Piece::default();
         let mut send = || {
             piece.add(b"piece");
             pool.take(&mut piece)

@@ -26,7 +26,9 @@ impl Bench {
     pub(crate) const ME: ProcessId = process(1, 1);
 
     pub(crate) fn new() -> Self {
-        let (full, effects, offered) = (BTreeSet::new(), Vec::new(), Vec::new());
+        let full = BTreeSet::new();
+        let effects = Vec::new();
+        let offered = Vec::new();
         Self { full, effects, offered, numbers: 0, serials: 100 }
     }
 
@@ -40,7 +42,8 @@ impl Bench {
             self.offered.extend(has_room.then_some(offer));
             has_room
         };
-        let (numbers, effects) = (&mut self.numbers, &mut self.effects);
+        let numbers = &mut self.numbers;
+        let effects = &mut self.effects;
         let cx = ActorContext::new(Instant::ZERO, Self::ME, numbers, &mut serials, effects);
         run(&mut cx.offering(&mut mailboxes))
     }

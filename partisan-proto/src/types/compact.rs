@@ -21,7 +21,8 @@ pub(crate) fn make_room<T>(items: &mut Vec<T>) {
 
 /// Returns unused capacity. Call it after removing items.
 pub(crate) fn give_back<T>(items: &mut Vec<T>) {
-    let (len, capacity) = (items.len(), items.capacity());
+    let len = items.len();
+    let capacity = items.capacity();
     if len == 0 {
         *items = Vec::new();
     } else if len < MAX_SHORT && capacity > len + 2 * GROWTH {
@@ -141,34 +142,35 @@ mod tests {
     }
 
     proptest! {
-        /// Compares the map with a `BTreeMap`.
-        #[test]
-        fn behaves_like_a_map(steps in proptest::collection::vec(step(), 0..400)) {
-            let (mut sorted, mut map) = (Sorted::new(), BTreeMap::new());
-            for (number, step) in steps.into_iter().enumerate() {
-                match step {
-                    Step::Insert(key) => {
-                        sorted.insert(key, number);
-                        map.insert(key, number);
+            /// Compares the map with a `BTreeMap`.
+            #[test]
+            fn behaves_like_a_map(steps in proptest::collection::vec(step(), 0..400)) {
+                let mut sorted = Sorted::new();
+    let mut map = BTreeMap::new();
+                for (number, step) in steps.into_iter().enumerate() {
+                    match step {
+                        Step::Insert(key) => {
+                            sorted.insert(key, number);
+                            map.insert(key, number);
+                        }
+                        Step::Make(key) => {
+                            let made = *sorted.get_or_insert_with(key, || number);
+                            prop_assert_eq!(made, *map.entry(key).or_insert(number));
+                        }
+                        Step::Remove(key) => prop_assert_eq!(sorted.remove(key), map.remove(&key)),
                     }
-                    Step::Make(key) => {
-                        let made = *sorted.get_or_insert_with(key, || number);
-                        prop_assert_eq!(made, *map.entry(key).or_insert(number));
-                    }
-                    Step::Remove(key) => prop_assert_eq!(sorted.remove(key), map.remove(&key)),
+                    prop_assert!(sorted.iter().eq(map.iter()));
+                    prop_assert!(sorted.keys().eq(map.keys()) && sorted.values().eq(map.values()));
+                    prop_assert_eq!(sorted.first(), map.keys().next().copied());
+                    prop_assert_eq!((sorted.len(), sorted.is_empty()), (map.len(), map.is_empty()));
                 }
-                prop_assert!(sorted.iter().eq(map.iter()));
-                prop_assert!(sorted.keys().eq(map.keys()) && sorted.values().eq(map.values()));
-                prop_assert_eq!(sorted.first(), map.keys().next().copied());
-                prop_assert_eq!((sorted.len(), sorted.is_empty()), (map.len(), map.is_empty()));
-            }
-            for key in 0..=u8::MAX {
-                prop_assert_eq!(sorted.get(key), map.get(&key));
-                prop_assert_eq!(sorted.get_mut(key), map.get_mut(&key));
-                prop_assert_eq!(sorted.contains(key), map.contains_key(&key));
+                for key in 0..=u8::MAX {
+                    prop_assert_eq!(sorted.get(key), map.get(&key));
+                    prop_assert_eq!(sorted.get_mut(key), map.get_mut(&key));
+                    prop_assert_eq!(sorted.contains(key), map.contains_key(&key));
+                }
             }
         }
-    }
 
     #[test]
     fn a_short_list_has_little_spare_capacity() {

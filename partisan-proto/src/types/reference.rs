@@ -265,7 +265,8 @@ fn unescape(text: &str) -> Option<String> {
         match byte {
             b'%' => {
                 let mut digit = || char::from(rest.next()?).to_digit(16);
-                let (high, low) = (digit()?, digit()?);
+                let high = digit()?;
+                let low = digit()?;
                 bytes.push((high * 16 + low) as u8);
             }
             plain => bytes.push(plain),
@@ -332,18 +333,21 @@ impl FromStr for Reference {
         }
         match parts.0.next() {
             Some("pid") => {
-                let (node, birth) = (parts.node()?, parts.birth()?);
+                let node = parts.node()?;
+                let birth = parts.birth()?;
                 let serial = Serial(parts.number("serial number")?);
                 Ok(Self::Process(ProcessId { node, birth, serial }))
             }
             Some("name") => {
-                let (node, given) = (parts.node()?, parts.next("name")?);
+                let node = parts.node()?;
+                let given = parts.next("name")?;
                 let name = unescape(given).and_then(|name| ProcessName::new(&name).ok());
                 let bad = || ParseReferenceError::Bad { part: "name", given: given.into() };
                 Ok(Self::Name { node, name: name.ok_or_else(bad)? })
             }
             Some("ref") => {
-                let (node, birth) = (parts.node()?, parts.birth()?);
+                let node = parts.node()?;
+                let birth = parts.birth()?;
                 let owner = Serial(parts.number("owner")?);
                 let request = RequestId { owner, number: parts.number("number")? };
                 Ok(Self::Request(ReplyTo { node, birth, request }))
@@ -370,7 +374,8 @@ mod tests {
         let numbers = (0..=Incarnation::MAX.0, any::<u64>(), any::<u64>(), 0..3u8);
         (name(), name(), numbers).prop_map(|(node, name, (birth, first, second, kind))| {
             let node = NodeName::new(&node).unwrap();
-            let (id, birth) = (node.id(), Incarnation(birth));
+            let id = node.id();
+            let birth = Incarnation(birth);
             let reference = match kind {
                 0 => Reference::Process(ProcessId { node: id, birth, serial: Serial(first) }),
                 1 => Reference::Name { node: id, name: ProcessName::new(&name).unwrap() },
@@ -458,7 +463,9 @@ mod tests {
 
     #[test]
     fn a_reference_of_another_node_or_an_earlier_start_is_not_local() {
-        let (alice, bob, birth) = (node("alice").id(), node("bob").id(), Incarnation(5));
+        let alice = node("alice").id();
+        let bob = node("bob").id();
+        let birth = Incarnation(5);
         let pid = |node, birth| Reference::from(ProcessId { node, birth, serial: Serial(1) });
         assert_eq!(pid(alice, birth).check_local(alice, birth), Ok(()));
         let elsewhere = pid(bob, birth).check_local(alice, birth);

@@ -17,7 +17,8 @@ const SHORT: usize = 256;
 
 /// Each byte behind a zero.
 static BEHIND_ZERO: [[u8; 2]; 256] = {
-    let (mut pairs, mut byte) = ([[0; 2]; 256], 0);
+    let mut pairs = [[0; 2]; 256];
+    let mut byte = 0;
     while byte < pairs.len() {
         pairs[byte][1] = byte as u8;
         byte += 1;

@@ -252,7 +252,9 @@ impl NodeSpec {
             return Err(SpecError::BadChannels);
         }
         let most_bytes = most_bytes(&name, &addresses, &channels, &tags);
-        let (addresses, channels, tags) = (addresses.into(), channels.into(), tags.into());
+        let addresses = addresses.into();
+        let channels = channels.into();
+        let tags = tags.into();
         Ok(Self { name, addresses, channels, tags, most_bytes })
     }
 

@@ -35,7 +35,8 @@ impl TraceParent {
     pub fn parse(header: &str) -> Option<Self> {
         let mut fields = header.split('-');
         let [version] = hex(fields.next()?)?;
-        let (trace_id, span_id) = (hex(fields.next()?)?, hex(fields.next()?)?);
+        let trace_id = hex(fields.next()?)?;
+        let span_id = hex(fields.next()?)?;
         let [flags] = hex(fields.next()?)?;
         let is_valid = version != 0xFF && (version > 0 || fields.next().is_none());
         Self::new(trace_id, span_id, flags).filter(|_| is_valid)
@@ -74,7 +75,8 @@ impl TraceParent {
 /// The value of a `traceparent` header.
 impl fmt::Display for TraceParent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (trace, span) = (u128::from_be_bytes(self.trace_id), u64::from_be_bytes(self.span_id));
+        let trace = u128::from_be_bytes(self.trace_id);
+        let span = u64::from_be_bytes(self.span_id);
         write!(f, "00-{trace:032x}-{span:016x}-{:02x}", self.flags)
     }
 }

@@ -128,7 +128,8 @@ impl RequestHeader {
     #[inline]
     pub fn take_trace(&self, payload: &mut Bytes) -> Option<TraceParent> {
         let (request, trace) = self.split_trace(payload);
-        let (length, trace) = (request.len(), TraceParent::from_bytes(trace));
+        let length = request.len();
+        let trace = TraceParent::from_bytes(trace);
         payload.truncate(length);
         trace
     }
@@ -161,8 +162,8 @@ mod tests {
 
     #[test]
     fn a_timeout_is_rounded_up_and_leaves_the_identifier_as_it_was() {
-        let (micros, plain) =
-            (|it| Some(Duration::from_micros(it)), header((1 << 40) - 1, (1 << 48) - 1));
+        let micros = |it| Some(Duration::from_micros(it));
+        let plain = header((1 << 40) - 1, (1 << 48) - 1);
         for (sent, read) in
             [(None, None), (micros(0), micros(0)), (micros(1_000_001), micros(1_001_000))]
         {

@@ -88,7 +88,8 @@ mod tests {
     }
 
     fn compressed(frame: &Frame) -> Option<Vec<u8>> {
-        let (mut encoded, mut out) = (Vec::new(), vec![9]);
+        let mut encoded = Vec::new();
+        let mut out = vec![9];
         encode(frame, &mut encoded);
         let shorter = compress_frame(&encoded, &mut out);
         assert_eq!(out[0], 9, "earlier bytes of the output are kept");

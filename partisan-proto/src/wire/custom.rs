@@ -172,7 +172,8 @@ mod tests {
     fn the_longest_value_fits_a_control_frame_and_a_longer_one_is_refused() {
         // The length of the list takes three bytes.
         let message = |len: usize| ControlMessage::custom(&List(vec![7; len - 3]));
-        let (max, mut body) = (MAX_CUSTOM_MESSAGE, Vec::new());
+        let max = MAX_CUSTOM_MESSAGE;
+        let mut body = Vec::new();
         message(max).unwrap().encode(&mut body);
         assert!(body.len() + MAX_CUSTOM_NAME < MAX_CONTROL_FRAME as usize);
         assert_eq!(ControlMessage::decode(&body).ok(), message(max).ok());

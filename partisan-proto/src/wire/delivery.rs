@@ -119,7 +119,8 @@ impl Terms {
             return Err(DecodeError::BadHeader);
         }
         let mut number = |flag| (flags & flag != 0).then(|| rest.try_get_u64()).transpose();
-        let (order, after) = (number(ORDER).map_err(short)?, number(AFTER).map_err(short)?);
+        let order = number(ORDER).map_err(short)?;
+        let after = number(AFTER).map_err(short)?;
         let id = (flags & ID != 0).then(|| rest.try_get_u128()).transpose().map_err(short)?;
         if after.is_some_and(|after| after == 0 || after >= sequence) {
             return Err(DecodeError::BadHeader);

@@ -239,7 +239,8 @@ mod tests {
     use crate::wire::{ProcessAt, ReliableHeader, Terms, encode};
 
     fn message(name: &str, bytes: usize) -> Frame {
-        let (destination, terms) = (Destination::name(name).unwrap_or_default(), Terms::default());
+        let destination = Destination::name(name).unwrap_or_default();
+        let terms = Terms::default();
         let header = ReliableHeader { sequence: 1, floor: 1, causal: None, terms, destination };
         Frame::Reliable { header: Box::new(header), payload: vec![0; bytes].into() }
     }
@@ -252,7 +253,9 @@ mod tests {
 
     /// The lengths of the runs of at most three frames and 100 bytes, and 0 for each other frame.
     fn runs(frames: &[Frame]) -> Vec<usize> {
-        let (mut rest, mut lengths, mut decoded) = (read(frames), Vec::new(), Vec::new());
+        let mut rest = read(frames);
+        let mut lengths = Vec::new();
+        let mut decoded = Vec::new();
         while !rest.is_empty() {
             let run = rest.take_reliable(3, 100);
             lengths.push(run.as_ref().map_or(0, |run| run.count));

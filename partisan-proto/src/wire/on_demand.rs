@@ -118,7 +118,8 @@ mod tests {
 
     #[test]
     fn the_news_of_an_address_keep_their_bytes() {
-        let (name, address) = (NodeName::new("a").unwrap(), "10.0.0.1:7".parse().unwrap());
+        let name = NodeName::new("a").unwrap();
+        let address = "10.0.0.1:7".parse().unwrap();
         let spec =
             Arc::new(NodeSpec::new(name, vec![address], &Channels::default(), vec![]).unwrap());
         let sought = Bounded::from_first([NodeId::from_u64(5)]);

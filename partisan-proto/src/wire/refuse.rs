@@ -100,7 +100,8 @@ impl<'a> arbitrary::Arbitrary<'a> for Refuse {
         // Encodes and decodes the value, so that a code known to this version never appears as
         // `Other`.
         let mut body = Vec::new();
-        let (refusal, proof) = (u.arbitrary()?, u.arbitrary()?);
+        let refusal = u.arbitrary()?;
+        let proof = u.arbitrary()?;
         Self { refusal, proof }.encode(&mut body);
         Self::decode(&body).map_err(|_| arbitrary::Error::IncorrectFormat)
     }

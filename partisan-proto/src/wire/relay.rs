@@ -145,7 +145,8 @@ impl RelayedFrame {
         match flags & (RELIABLE | ACKNOWLEDGEMENT | TERMS) {
             0 => Ok(Self::Message),
             reliable if reliable & !TERMS == RELIABLE => {
-                let (sequence, floor) = (number()?, number()?);
+                let sequence = number()?;
+                let floor = number()?;
                 if floor == 0 || floor > sequence {
                     return Err(DecodeError::BadHeader);
                 }
@@ -204,7 +205,9 @@ impl RelayHeader {
         let incarnation = Incarnation(rest.get_u64());
         let sequence = rest.get_u64();
         let target = NodeId::from_u64(rest.get_u64());
-        let (ttl, hops, flags) = (rest.get_u8(), rest.get_u8(), rest.get_u8());
+        let ttl = rest.get_u8();
+        let hops = rest.get_u8();
+        let flags = rest.get_u8();
         let impossible = incarnation == Incarnation::NONE
             || incarnation > Incarnation::MAX
             || sequence == 0

@@ -285,7 +285,8 @@ fn reliable() -> BoxedStrategy<Frame> {
     let header = (number(), number(), option::of(causal));
     let header = header.prop_flat_map(|(sequence, floor, causal)| {
         terms(sequence).prop_map(move |terms| {
-            let (causal, destination) = (causal.clone(), Destination::Inbox);
+            let causal = causal.clone();
+            let destination = Destination::Inbox;
             ReliableHeader { sequence, floor, causal, terms, destination }
         })
     });
@@ -452,7 +453,8 @@ fn control() -> BoxedStrategy<ControlMessage> {
                 ControlMessage::Lease(Box::new(LeaseMessage { round, is_answer, content }))
             }),
             any::<(Vec<u8>, Vec<u8>)>().prop_map(|(name, content)| {
-                let (name, content) = (Bounded::from_first(name), Bounded::from_first(content));
+                let name = Bounded::from_first(name);
+                let content = Bounded::from_first(content);
                 ControlMessage::Custom(Box::new(CustomMessage { name, content }))
             }),
             any::<u64>().prop_map(|id| ControlMessage::Silent { node: NodeId::from_u64(id) }),
@@ -497,7 +499,8 @@ fn broadcast() -> impl Strategy<Value = Frame> {
     let flags = (any::<u8>(), any::<bool>(), any::<bool>());
     let parts = (message_id(), flags, handler_id(), key, payload);
     parts.prop_map(|(id, (hops, own, stored), handler, key, payload)| {
-        let (key, payload) = (key.into(), payload.into());
+        let key = key.into();
+        let payload = payload.into();
         Frame::Broadcast(Arc::new(BroadcastMessage {
             id,
             hops,

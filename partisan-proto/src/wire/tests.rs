@@ -44,7 +44,8 @@ fn decode_frame(bytes: &[u8]) -> Result<Frame, DecodeError> {
 }
 
 fn hello() -> Hello {
-    let (cluster, channel) = ("c".parse().unwrap(), "membership".parse().unwrap());
+    let cluster = "c".parse().unwrap();
+    let channel = "membership".parse().unwrap();
     let name = NodeName::new("a@h").unwrap();
     Hello { max_frame: LIMIT, ..Hello::of_stranger(cluster, name, channel, [7; 32]) }
 }

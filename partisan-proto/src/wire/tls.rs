@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn the_protocol_name_covers_both_hellos_and_stays_the_same_in_all_versions() {
         let hello = |name: &str| {
-            let (cluster, channel) = ("c".parse().unwrap(), "membership".parse().unwrap());
+            let cluster = "c".parse().unwrap();
+            let channel = "membership".parse().unwrap();
             Hello::of_stranger(cluster, name.parse().unwrap(), channel, [7; 32])
         };
         let (a, b) = (hello("a"), hello("b"));

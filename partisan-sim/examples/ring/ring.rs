@@ -239,7 +239,8 @@ impl Ring {
     }
 
     fn on_peer_up(&mut self, cx: &mut Context<'_>, instance: Instance, member: Member) {
-        let (Instance { node, incarnation }, spec) = (instance, member.spec.clone());
+        let Instance { node, incarnation } = instance;
+        let spec = member.spec.clone();
         self.remember(member.clone());
         self.peers.insert(node, Peer { member, table: None });
         cx.notify(Notification::MemberJoined { spec: spec.clone(), incarnation });

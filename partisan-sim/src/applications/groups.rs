@@ -63,7 +63,8 @@ impl Application for Trial {
     }
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let (what, dice) = (dice % 5, dice / 5);
+        let what = dice % 5;
+        let dice = dice / 5;
         match what {
             0 | 1 => self.join(world, node, dice),
             2 => self.leave(world, node, dice),
@@ -156,7 +157,8 @@ impl Trial {
 
     /// Checks that a node knows its own processes at any time.
     fn look(self: Rc<Self>, world: &mut World, node: usize, group: &ProcessName) {
-        let (server, name) = (server_of::<GroupServer>(world, node, &server_name()), group.clone());
+        let server = server_of::<GroupServer>(world, node, &server_name());
+        let name = group.clone();
         let call = GroupCall::Processes(group.clone());
         world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| {
             let Ok(GroupReply::Processes(found)) = reply else { return };

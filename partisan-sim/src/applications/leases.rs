@@ -106,7 +106,8 @@ impl Application for Trial {
                     break;
                 }
                 if world.now() >= end {
-                    let (kind, text) = (ViolationKind::Undelivered, "cannot get a free lease");
+                    let kind = ViolationKind::Undelivered;
+                    let text = "cannot get a free lease";
                     world.report(Violation::new(kind, world.now(), Some(node), text.to_owned()));
                 }
             }

@@ -85,7 +85,9 @@ pub fn ask_all<P: Protocol>(
     let answers: Rc<RefCell<BTreeMap<usize, P::Reply>>> = Rc::default();
     let nodes: Vec<usize> = world.live().collect();
     for node in &nodes {
-        let (server, answers, node) = (server_of::<P>(world, *node, name), answers.clone(), *node);
+        let server = server_of::<P>(world, *node, name);
+        let answers = answers.clone();
+        let node = *node;
         world.ask(node, &server, call, Some(within), move |_, reply| {
             if let Ok(reply) = reply {
                 answers.borrow_mut().insert(node, reply);

@@ -104,7 +104,8 @@ impl Application for Trial {
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
         let to = dice as usize % world.hosts().len();
-        let (dice, id) = (dice / 64, world.hosts()[to].name().id());
+        let dice = dice / 64;
+        let id = world.hosts()[to].name().id();
         let length = [0, 1, 3_000, 60_000][dice as usize % 4] + dice / 4 % 1_000;
         let pause = Duration::from_millis([0, 0, 10, 500][dice as usize / 16 % 4]);
         let quits = (dice / 64).is_multiple_of(5).then_some(length / 2);

@@ -99,7 +99,8 @@ mod the_store {
     use super::*;
 
     fn put(value: &str, copies: u8) -> KvCall {
-        let (key, value) = (b"k".to_vec(), Some(value.as_bytes().to_vec()));
+        let key = b"k".to_vec();
+        let value = Some(value.as_bytes().to_vec());
         KvCall::Put { key, known: Context::default(), value, copies }
     }
 
@@ -112,7 +113,8 @@ mod the_store {
         assert_eq!((dot.writer, holders), (here.me(), vec![here.me()]));
         let told = broadcasts(here.take_effects()).remove(0);
         let mut there = start(Kv::new(Limits::default()));
-        let (key, payload) = (told.key.to_vec(), told.payload.to_vec());
+        let key = told.key.to_vec();
+        let payload = told.payload.to_vec();
         let mut about = |question| ask(&mut there, &KvCall::Store(question));
         let stale = |key: &[u8]| StoreQuestion::IsStale { key: key.to_vec() };
         assert_eq!(about(stale(&key)), KvReply::Store(StoreAnswer::Missing));
@@ -163,7 +165,8 @@ mod the_store {
         answer(&mut kv, number, &KvReply::Step(Default::default()));
         assert_eq!(reply(&mut kv, asked), Some(KvReply::Store(StoreAnswer::Done)));
         let asked = request(&mut kv, &exchange);
-        let (number, result) = (calls(&kv.take_effects())[0], Err(no_connection()));
+        let number = calls(&kv.take_effects())[0];
+        let result = Err(no_connection());
         signal(&mut kv, Signal::Answer { number, result });
         assert_eq!(reply(&mut kv, asked), Some(KvReply::Store(StoreAnswer::Failed)));
         assert_eq!(ask(&mut kv, &KvCall::Get(b"x".to_vec())), KvReply::Found(Object::default()));
@@ -246,7 +249,8 @@ mod the_router {
         let event: Event = postcard::from_bytes(&sent[0].payload).unwrap();
         assert_eq!((sent.len(), event.number, event.payload), (1, 2, b"y".to_vec()));
         let [number] = monitors[..] else { panic!("{monitors:?}") };
-        let (target, reason) = (Target::Process(subscriber), ExitReason::Normal);
+        let target = Target::Process(subscriber);
+        let reason = ExitReason::Normal;
         signal(&mut router, Signal::Down { number, target, reason, tag: 0 });
         publish(&mut router, "a");
         assert_eq!(sends(router.take_effects()).len(), 0);
@@ -275,7 +279,8 @@ mod the_silo {
     /// A silo of three voters, its own node among them, that has run long enough to vote.
     fn silo() -> Server<Silo<Counter>> {
         let voters = (1..=3).map(NodeId::from_u64).collect();
-        let (lease, idle) = (Duration::from_secs(4), Duration::from_secs(60));
+        let lease = Duration::from_secs(4);
+        let idle = Duration::from_secs(60);
         let mut silo = start(Silo::new(SiloOptions { voters, lease, idle }));
         silo.advance(Duration::from_secs(5));
         silo.take_effects();
@@ -352,7 +357,8 @@ mod the_room {
     use super::*;
 
     fn merge(room: &mut Server<Room>, line: &Line) -> ChatReply {
-        let (key, payload) = (vec![], postcard::to_allocvec(line).unwrap());
+        let key = vec![];
+        let payload = postcard::to_allocvec(line).unwrap();
         ask(room, &ChatCall::Store(StoreQuestion::Merge { key, payload }))
     }
 
@@ -404,7 +410,8 @@ mod the_room {
 
     #[test]
     fn copies_exchange_missing_lines() {
-        let (mut here, mut there) = (start(Room::default()), start(Room::default()));
+        let mut here = start(Room::default());
+        let mut there = start(Room::default());
         ask(&mut here, &ChatCall::Say("x".into(), "hello".into()));
         let exchange = ChatCall::Store(StoreQuestion::Exchange { peer: instance(2) });
         let asked = request(&mut here, &exchange);

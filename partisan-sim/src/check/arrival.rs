@@ -48,7 +48,9 @@ impl Checker for Arrivals {
             match action {
                 Action::Send { connection, frame: Frame::App { payload, .. } } => {
                     if let Some(stamp) = Stamp::read_any(payload) {
-                        let (at, from, connection) = (step.now, step.node, *connection);
+                        let at = step.now;
+                        let from = step.node;
+                        let connection = *connection;
                         self.sent.insert(stamp.number, Sent { at, from, connection });
                     }
                 }

@@ -156,7 +156,8 @@ impl Known {
         message: &BroadcastMessage,
         stored: bool,
     ) -> Option<String> {
-        let (id, payload) = (message.id, &message.payload);
+        let id = message.id;
+        let payload = &message.payload;
         let kept = message.handler == store::handler();
         if stored != message.stored || (kept && !stored) {
             return Some(format!("{id} came to the wrong handler, {}", message.handler));
@@ -253,7 +254,8 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
         let first = part.first().copied().unwrap_or_default();
         let other = part.iter().find(|node| world.store(**node) != world.store(first));
         if let Some(node) = other.filter(|_| keeps(world, first)) {
-            let (mine, theirs) = (world.store(*node), world.store(first));
+            let mine = world.store(*node);
+            let theirs = world.store(first);
             return violation(
                 *node,
                 format!("stores {mine:?}, but node {first} stores {theirs:?}"),

@@ -59,7 +59,8 @@ fn config_of(host: &NodeHost) -> Option<&HyParViewConfig> {
 
 /// Describes what is wrong with the views of a node, if anything is.
 fn unsound(node: &Node, config: &HyParViewConfig) -> Option<String> {
-    let (views, me) = (node.views(), node.instance().node);
+    let views = node.views();
+    let me = node.instance().node;
     if views.active.contains(&me) || views.passive.contains(&me) {
         return Some("is in one of its own views".into());
     }
@@ -158,7 +159,8 @@ pub fn problem_of(world: &World, node: usize, alone: &[usize]) -> Option<Violati
     let host = &world.hosts()[node];
     let (live, config) = host.node().zip(config_of(host))?;
     let views = live.views();
-    let (active, passive) = (numbers(world, &views.active), numbers(world, &views.passive));
+    let active = numbers(world, &views.active);
+    let passive = numbers(world, &views.passive);
     if let Some(text) = astray(world, live, &active) {
         return Some(violation(ViolationKind::Membership, text));
     }

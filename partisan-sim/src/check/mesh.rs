@@ -55,7 +55,8 @@ pub fn connections(world: &World, groups: &Groups) -> Option<Violation> {
 
 /// Checks that two nodes have the same session, with every lane open.
 pub(super) fn session(world: &World, node: usize, peer: usize) -> Result<(), String> {
-    let (here, there) = (live(world, node)?, live(world, peer)?);
+    let here = live(world, node)?;
+    let there = live(world, peer)?;
     let mine = here.routes().peer(there.instance().node);
     let mine = mine.ok_or_else(|| format!("has no session with node {peer}"))?;
     let theirs = there.routes().peer(here.instance().node);

@@ -85,11 +85,15 @@ impl Stamp {
         if bytes.len() != STAMP || bytes.get_u32() != MAGIC {
             return None;
         }
-        let (from, to, life) = (bytes.get_u32(), bytes.get_u32(), bytes.get_u32());
+        let from = bytes.get_u32();
+        let to = bytes.get_u32();
+        let life = bytes.get_u32();
         let channel = ChannelId(bytes.get_u8());
         let flags = bytes.get_u8();
-        let (key, number) = (bytes.get_u64(), bytes.get_u64());
-        let (key, relay) = ((flags & KEYED != 0).then_some(key), flags & RELAY != 0);
+        let key = bytes.get_u64();
+        let number = bytes.get_u64();
+        let key = (flags & KEYED != 0).then_some(key);
+        let relay = flags & RELAY != 0;
         (bytes.get_u64() == sum).then_some(Self { from, to, life, channel, key, relay, number })
     }
 

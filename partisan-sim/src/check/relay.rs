@@ -98,7 +98,8 @@ impl Relays {
         header: &RelayHeader,
         peer: Option<usize>,
     ) -> Problem {
-        let (node, host) = (step.node, &world.hosts()[step.node]);
+        let node = step.node;
+        let host = &world.hosts()[step.node];
         let life = (node, host.starts(), header.id);
         let passed = self.passed.entry(life).or_default();
         if peer.is_some_and(|peer| !passed.insert(peer)) {
@@ -127,7 +128,8 @@ impl Relays {
 
     fn failure(&mut self, node: usize, world: &World, to: NodeId, sequence: u64) -> Problem {
         let instance = world.hosts()[node].node()?.instance();
-        let (origin, incarnation) = (instance.node, instance.incarnation);
+        let origin = instance.node;
+        let incarnation = instance.incarnation;
         let id = RelayId { origin, incarnation, sequence };
         let problem = |what: &str| {
             Some((ViolationKind::FalseFailure, format!("the failure of {id:?} to {to} {what}")))

@@ -31,7 +31,8 @@ pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
     let mut left: BTreeSet<usize> = world.live().collect();
     let mut parts = Vec::new();
     while let Some(first) = left.pop_first() {
-        let (mut part, mut border) = (BTreeSet::from([first]), vec![first]);
+        let mut part = BTreeSet::from([first]);
+        let mut border = vec![first];
         while let Some(node) = border.pop() {
             for peer in links.get(&node).into_iter().flatten() {
                 if part.insert(*peer) {

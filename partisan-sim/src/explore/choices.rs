@@ -102,7 +102,8 @@ fn next_timers(state: &State, scope: &Scope) -> usize {
 
 /// The messages that can arrive next without a fault.
 fn arrivals<'a>(state: &'a State, scope: &Scope) -> impl Iterator<Item = usize> + 'a {
-    let (flight, order) = (&state.flight, scope.order);
+    let flight = &state.flight;
+    let order = scope.order;
     let can_arrive = move |place: &usize| {
         let message = flight[*place];
         let mut earlier = earlier(state, *place, order);

@@ -40,7 +40,8 @@ impl Independence {
         choices: &[Choice],
     ) -> u32 {
         let mut count = [0; MAX_NODES];
-        let (mut active, mut can_step) = (0u32, 0u32);
+        let mut active = 0u32;
+        let mut can_step = 0u32;
         for choice in choices {
             let node = choice.node(state);
             count[node] += 1;
@@ -107,7 +108,8 @@ fn can_get_more<M: Machine>(
     steps: &mut Steps<'_, M>,
 ) -> bool {
     let mut seen: HashSet<u64, FixedState> = HashSet::default();
-    let (mut waiting, mut choices) = (vec![others], Vec::new());
+    let mut waiting = vec![others];
+    let mut choices = Vec::new();
     while let Some(state) = waiting.pop() {
         add_choices(&state, scope, &mut choices);
         for choice in choices.drain(..) {

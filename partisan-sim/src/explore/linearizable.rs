@@ -39,7 +39,8 @@ pub fn is_linearizable(history: &[Operation]) -> bool {
     assert!(history.len() <= MAX_OPERATIONS, "at most {MAX_OPERATIONS} operations");
     let answered = history.iter().enumerate().filter(|(_, one)| one.answered.is_some());
     let needed = answered.fold(0u64, |all, (place, _)| all | 1 << place);
-    let (mut waiting, mut seen) = (vec![(0u64, 0u64)], HashSet::new());
+    let mut waiting = vec![(0u64, 0u64)];
+    let mut seen = HashSet::new();
     while let Some((done, value)) = waiting.pop() {
         if done & needed == needed {
             return true;
@@ -77,7 +78,8 @@ mod tests {
     #[test]
     fn a_value_that_was_read_does_not_vanish() {
         let write = operation(1, 9, Access::Write(5));
-        let (new, old) = (operation(2, 3, Access::Read(5)), operation(4, 5, Access::Read(0)));
+        let new = operation(2, 3, Access::Read(5));
+        let old = operation(4, 5, Access::Read(0));
         assert!(is_linearizable(&[write, new]) && is_linearizable(&[write, old]));
         assert!(!is_linearizable(&[write, new, old]));
         let unanswered = operation(1, 0, Access::Write(5));
@@ -111,7 +113,8 @@ mod tests {
         for seed in 0..2_000u64 {
             let draw = |place: u64, bound: u64| mix(seed << 8 | place) % bound;
             let operations = (0..5).map(|number| {
-                let (asked, lasts) = (draw(4 * number, 8), draw(4 * number + 1, 5));
+                let asked = draw(4 * number, 8);
+                let lasts = draw(4 * number + 1, 5);
                 let value = draw(4 * number + 2, 3);
                 let writes = draw(4 * number + 3, 2) == 0;
                 let access = if writes { Access::Write(value) } else { Access::Read(value) };

@@ -168,7 +168,8 @@ impl<T> Default for Numbered<T> {
 impl<T: Eq + Hash> Numbered<T> {
     pub(super) fn number(&mut self, value: T) -> u32 {
         let hasher = FixedState::default();
-        let (values, hash) = (&mut self.values, hasher.hash_one(&value));
+        let values = &mut self.values;
+        let hash = hasher.hash_one(&value);
         if let Some(number) = self.index.find(hash, |number| values[*number as usize] == value) {
             return *number;
         }

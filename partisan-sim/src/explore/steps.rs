@@ -43,7 +43,8 @@ pub(super) struct Steps<'a, M: Machine> {
 
 impl<'a, M: Machine> Steps<'a, M> {
     pub(super) fn new(machine: &'a M, order: Order) -> Self {
-        let (nodes, messages) = (Numbered::default(), Numbered::default());
+        let nodes = Numbered::default();
+        let messages = Numbered::default();
         Self { machine, order, nodes, messages, known: HashMap::default(), effects: Vec::new() }
     }
 
@@ -85,7 +86,8 @@ impl<'a, M: Machine> Steps<'a, M> {
     fn compute(&mut self, now: u64, me: usize, node: u32, input: Input) -> Effect {
         let mut out = Output::new(me, Instant::from_nanos(now));
         let machine = self.machine;
-        let (nodes, messages) = (&self.nodes, &self.messages);
+        let nodes = &self.nodes;
+        let messages = &self.messages;
         let step = AssertUnwindSafe(|| {
             if input == Input::Start {
                 return machine.start(&mut out);
@@ -116,7 +118,8 @@ impl<'a, M: Machine> Steps<'a, M> {
         };
         let canceled = out.canceled.into_iter().map(|message| self.messages.number(message));
         let canceled = canceled.collect();
-        let (set, sent) = (self.due(me, out.set), self.on_lanes(me, out.sent));
+        let set = self.due(me, out.set);
+        let sent = self.on_lanes(me, out.sent);
         Effect { node, sent, set, canceled, failure: out.failure }
     }
 

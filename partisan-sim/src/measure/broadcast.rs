@@ -107,7 +107,9 @@ impl Cost {
         nodes: usize,
         payloads: u64,
     ) -> Self {
-        let (mut cost, mut elsewhere, mut hops) = (Self::default(), 0, 0);
+        let mut cost = Self::default();
+        let mut elsewhere = 0;
+        let mut hops = 0;
         for spread in spreads {
             cost.messages += 1;
             cost.missed += (nodes as u64).saturating_sub(spread.deliveries);
@@ -148,7 +150,8 @@ pub fn sum(world: &World, what: impl Fn(&BroadcastCounters) -> u64) -> u64 {
 pub fn flood(overlay: &Overlay, latency: &Latency, seed: u64, from: usize) -> (u8, Duration) {
     let mut best = vec![None; overlay.len()];
     let mut front = BinaryHeap::from([Reverse((Duration::ZERO, 0_u8, from))]);
-    let (mut last_hop, mut last) = (0, Duration::ZERO);
+    let mut last_hop = 0;
+    let mut last = Duration::ZERO;
     while let Some(Reverse((at, hops, place))) = front.pop() {
         if best[place].is_some() {
             continue;

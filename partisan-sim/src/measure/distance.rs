@@ -121,7 +121,8 @@ impl Overlay {
                     next[*to as usize] |= bits;
                 }
             }
-            let (mut found, mut active) = (0_u64, 0_u64);
+            let mut found = 0_u64;
+            let mut active = 0_u64;
             for (next, seen) in next.iter_mut().zip(&mut seen) {
                 *next &= !*seen;
                 *seen |= *next;
@@ -149,7 +150,9 @@ impl Overlay {
         let mut parents = vec![None; self.len()];
         hops[from] = Some(0);
         let mut order = vec![from];
-        let (mut copies, mut last_hop, mut next) = (0, 0, 0);
+        let mut copies = 0;
+        let mut last_hop = 0;
+        let mut next = 0;
         while let Some(place) = order.get(next).copied() {
             next += 1;
             let hop = hops[place].unwrap_or(0) + 1;

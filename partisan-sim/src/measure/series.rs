@@ -143,7 +143,9 @@ impl Sample {
 
 /// The mean size of the passive views, and the share of their entries that are live.
 fn passive(world: &World) -> Option<(f64, f64)> {
-    let (mut nodes, mut entries, mut live) = (0_usize, 0_usize, 0_usize);
+    let mut nodes = 0_usize;
+    let mut entries = 0_usize;
+    let mut live = 0_usize;
     for node in world.hosts().iter().filter_map(|host| host.node()) {
         let views = node.views();
         nodes += 1;
@@ -170,7 +172,8 @@ mod tests {
         let mut told = Vec::new();
         let until = Instant::ZERO + Duration::from_secs(20);
         recorder.run(&mut world, until, &mut |now| told.push(now));
-        let (first, last) = (&recorder.samples[0], recorder.samples.last().unwrap());
+        let first = &recorder.samples[0];
+        let last = recorder.samples.last().unwrap();
         assert_eq!((first.components, first.cut_off, first.degrees.2), (5, 4, 0));
         assert_eq!((last.components, last.cut_off, last.degrees), (1, 0, (4, 4.0, 4)));
         assert_eq!((recorder.samples.len(), recorder.snapshots.len(), told.len()), (21, 21, 20));

@@ -189,7 +189,8 @@ impl Overlay {
     pub fn component_of_each(&self) -> Vec<u32> {
         let mut roots: Vec<u32> = (0..self.len() as u32).collect();
         for (from, to) in self.links() {
-            let (a, b) = (root(&mut roots, from as u32), root(&mut roots, to as u32));
+            let a = root(&mut roots, from as u32);
+            let b = root(&mut roots, to as u32);
             roots[a.max(b) as usize] = a.min(b);
         }
         (0..self.len() as u32).map(|place| root(&mut roots, place)).collect()

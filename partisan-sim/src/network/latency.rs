@@ -83,8 +83,10 @@ impl Latency {
         let unit = most.trim_start_matches(|c: char| c.is_ascii_digit());
         let bare = least.ends_with(|c: char| c.is_ascii_digit());
         let least = if bare { format!("{least}{unit}") } else { least.to_owned() };
-        let (least, most) = (duration_text::parse(&least)?, duration_text::parse(most)?);
-        let (least, most) = (least.as_nanos() as u64, most.as_nanos() as u64);
+        let least = duration_text::parse(&least)?;
+        let most = duration_text::parse(most)?;
+        let least = least.as_nanos() as u64;
+        let most = most.as_nanos() as u64;
         (least <= most).then_some(Self::Links(least, most))
     }
 
@@ -114,13 +116,15 @@ impl Latency {
             Self::Uniform(least, _) => *least,
             Self::Regions(rows) => u64::from(rows[from % rows.len()][to % rows.len()]) * 1_000_000,
             Self::Links(least, most) => {
-                let (low, high) = (from.min(to) as u64, from.max(to) as u64);
+                let low = from.min(to) as u64;
+                let high = from.max(to) as u64;
                 let number = draw(seed, Label::Place, low, high);
                 least + scale(number, most - least + 1)
             }
             Self::Plane(side) => {
                 let place = |node| self.position(seed, node).unwrap_or_default();
-                let ((a, b), (x, y)) = (place(from), place(to));
+                let (a, b) = place(from);
+                let (x, y) = place(to);
                 let way = ((a - x).powi(2) + (b - y).powi(2)).sqrt();
                 PLANE_LEAST + (way * *side as f64) as u64
             }
@@ -158,7 +162,8 @@ impl fmt::Display for Latency {
             }
             Self::Regions(rows) => write!(f, "by {} regions", rows.len()),
             Self::Links(least, most) => {
-                let (least, most) = (milliseconds(*least), milliseconds(*most));
+                let least = milliseconds(*least);
+                let most = milliseconds(*most);
                 write!(f, "{least} to {most} ms, one for each link")
             }
             Self::Plane(side) => write!(f, "by distance on a square of {} ms", milliseconds(*side)),
@@ -202,7 +207,8 @@ mod tests {
     #[test]
     fn latency_on_a_plane_follows_the_distance() {
         let plane = Latency::parse("plane").unwrap();
-        let (a, b) = (plane.position(1, 0).unwrap(), plane.position(1, 1).unwrap());
+        let a = plane.position(1, 0).unwrap();
+        let b = plane.position(1, 1).unwrap();
         let way = ((a.0 - b.0).powi(2) + (a.1 - b.1).powi(2)).sqrt();
         let expected = (way * 50_000_000.0) as u64 + PLANE_LEAST;
         let least = plane.sample(1, 0, 1, 0);

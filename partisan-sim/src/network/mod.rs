@@ -186,7 +186,8 @@ impl Network {
     pub fn links(&self, node: usize) -> impl Iterator<Item = LinkView> {
         self.stations[node].links.iter().map(|(place, mine)| {
             let link = &self.links[place as usize];
-            let (own, other) = (link.end(mine), link.end(mine.other()));
+            let own = link.end(mine);
+            let other = link.end(mine.other());
             let open = other.state == EndState::Open && own.state == EndState::Open;
             LinkView {
                 id: own.id,
@@ -273,7 +274,8 @@ impl Network {
             return;
         }
         end.state = EndState::Closed;
-        let (node, id) = (end.node as usize, end.id);
+        let node = end.node as usize;
+        let id = end.id;
         if found.is_over() {
             found.rare = None;
             self.free.push(link.place);
@@ -292,7 +294,8 @@ impl Network {
         let Some(found) = self.link(link) else {
             return;
         };
-        let (from, key) = (found.end(Side::Dialler).node, found.key);
+        let from = found.end(Side::Dialler).node;
+        let key = found.key;
         let Some(dial) = found.dial_mut() else {
             return;
         };
@@ -322,9 +325,11 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
         let found = self.link(link)?;
-        let (from, key) = (found.end(Side::Dialler).node, found.key);
+        let from = found.end(Side::Dialler).node;
+        let key = found.key;
         let dial = found.dial()?;
-        let (began, timeout) = (dial.began, dial.timeout);
+        let began = dial.began;
+        let timeout = dial.timeout;
         let address = dial.addresses.get(dial.attempt)?.clone();
         let (to, listens) = self.resolve(&address, key)?;
         let back = self.travel_time(link, to, from);
@@ -359,7 +364,8 @@ impl Network {
             return None;
         }
         end.state = EndState::Open;
-        let (node, connection) = (end.node as usize, end.id);
+        let node = end.node as usize;
+        let connection = end.id;
         self.links[link.place as usize].end_dial();
         Some((node, Event::Opened { connection }))
     }
@@ -379,7 +385,8 @@ impl Network {
             return None;
         }
         let end = found.end(Side::Dialler);
-        let (node, connection) = (end.node as usize, end.id);
+        let node = end.node as usize;
+        let connection = end.id;
         self.end(link, Side::Dialler);
         Some((node, Event::OpenFailed { connection, error }))
     }

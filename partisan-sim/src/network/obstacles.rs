@@ -50,7 +50,8 @@ impl Obstacles {
             return false;
         };
         let group = |node: u32| groups.get(node as usize).copied().unwrap_or(u8::MAX);
-        let (from, to) = (group(from), group(to));
+        let from = group(from);
+        let to = group(to);
         from != to && from != u8::MAX && to != u8::MAX && (*symmetric || from == 0)
     }
 

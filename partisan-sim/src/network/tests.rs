@@ -76,7 +76,8 @@ impl Lab {
 
     /// The numbers that arrived at node 1, and the reason if its end was closed.
     fn arrived(&mut self) -> (Vec<u32>, Option<CloseReason>) {
-        let (mut numbers, mut end) = (Vec::new(), None);
+        let mut numbers = Vec::new();
+        let mut end = None;
         for (node, event) in self.take() {
             match event {
                 Event::Received { frame: Frame::App { payload, .. }, .. } if node == 1 => {
@@ -128,7 +129,8 @@ fn the_cluster_name_resolves_to_any_node_including_the_dialing_one() {
     let mut reached = [0, 0];
     for number in 0..40 {
         let addresses = [cluster_address()].into();
-        let (id, timeout) = (ConnectionId::dialled(number), Duration::from_secs(1));
+        let id = ConnectionId::dialled(number);
+        let timeout = Duration::from_secs(1);
         lab.network.dial(lab.now, 0, id, addresses, timeout, &mut lab.queue);
         lab.run(Duration::from_millis(10));
         for (node, event) in lab.take() {

@@ -67,7 +67,8 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) {
         let found = &self.links[link.place as usize];
-        let (from, to) = (found.end(side).node, found.end(side.other()).node);
+        let from = found.end(side).node;
+        let to = found.end(side.other()).node;
         let span = self.travel_time(link, from, to);
         let speed = self.obstacles.speed(from, to);
         let capacity = self.options.capacity;
@@ -85,7 +86,8 @@ impl Network {
             let left = self.obstacles.leave_narrow((from, to), link.place, size, times);
             *line_free = left.unwrap_or(times.1);
             ready = ready.max(*line_free);
-            let (first, until) = (times.1.max(now) + PART_EVERY, ready + span);
+            let first = times.1.max(now) + PART_EVERY;
+            let until = ready + span;
             if first < until {
                 queue.push(first, Happening::Net(Signal::Part { link, from: side, until }));
             }
@@ -101,7 +103,8 @@ impl Network {
         let number = way.sent;
         way.sent += 1;
         way.in_flight = way.in_flight.saturating_add(size);
-        let (in_flight, congested) = (way.in_flight, way.congested);
+        let in_flight = way.in_flight;
+        let congested = way.congested;
         if in_flight > capacity && !congested {
             way.congested = true;
             queue.push(now, Happening::Net(Signal::Congested(link, side)));
@@ -130,8 +133,10 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
         let found = self.link(link)?;
-        let (sender, receiver) = (found.end(from).node, found.end(from.other()).node);
-        let (cut, is_held) = (found.way_mut(from).cut, found.is_held(from));
+        let sender = found.end(from).node;
+        let receiver = found.end(from.other()).node;
+        let cut = found.way_mut(from).cut;
+        let is_held = found.is_held(from);
         if number >= cut {
             self.start_give_up_timer(now, link, from, queue);
             return None;
@@ -161,7 +166,8 @@ impl Network {
             return None;
         }
         let found = self.link(link)?;
-        let (sender, receiver) = (found.end(from).node, found.end(from.other()).node);
+        let sender = found.end(from).node;
+        let receiver = found.end(from.other()).node;
         let is_stuck = found.is_held(from) || found.way_mut(from).cut != u32::MAX;
         queue.push(now + PART_EVERY, Happening::Net(Signal::Part { link, from, until }));
         if is_stuck || self.obstacles.hold_up(sender, receiver) {
@@ -191,7 +197,8 @@ impl Network {
             queue.push(now, Happening::Net(Signal::Drained(link, from)));
         }
         let end = found.end(from.other());
-        let (node, connection) = (end.node as usize, end.id);
+        let node = end.node as usize;
+        let connection = end.id;
         match end.state {
             EndState::Open => Some((node, Event::Received { connection, frame })),
             EndState::Dialling => None,
@@ -212,7 +219,8 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) {
         let end = self.links[link.place as usize].end(from.other());
-        let (dead, sender) = (end.node, self.links[link.place as usize].end(from).node);
+        let dead = end.node;
+        let sender = self.links[link.place as usize].end(from).node;
         if dead != u32::MAX && self.stations[dead as usize].alive {
             let span = self.travel_time(link, dead, sender);
             // The other end was not told when the connection ended. This answer is a new packet, so
@@ -255,8 +263,11 @@ impl Network {
         let found = self.link(link)?;
         let other = found.end(side.other()).state;
         let end = found.end(side);
-        let (sender, receiver) = (end.node, found.end(side.other()).node);
-        let (node, connection, state) = (end.node as usize, end.id, end.state);
+        let sender = end.node;
+        let receiver = found.end(side.other()).node;
+        let node = end.node as usize;
+        let connection = end.id;
+        let state = end.state;
         let held = found.is_held(side);
         let way = found.way_mut(side);
         way.giving_up = false;
@@ -280,7 +291,8 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
         let found = self.link(link)?;
-        let (sender, receiver) = (found.end(from).node, found.end(from.other()).node);
+        let sender = found.end(from).node;
+        let receiver = found.end(from.other()).node;
         found.way_mut(from).releasing = false;
         if self.obstacles.hold_up(sender, receiver) {
             return None;
@@ -362,7 +374,8 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) {
         let found = &self.links[link.place as usize];
-        let (from, to) = (found.end(side).node, found.end(side.other()).node);
+        let from = found.end(side).node;
+        let to = found.end(side.other()).node;
         if found.end(side.other()).state == EndState::Closed || to == u32::MAX {
             return;
         }
@@ -383,7 +396,8 @@ impl Network {
         _queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
         let found = self.link(link)?;
-        let (sender, receiver) = (found.end(from).node, found.end(from.other()).node);
+        let sender = found.end(from).node;
+        let receiver = found.end(from.other()).node;
         // An end learns of a stalled connection from its own system, without the network.
         let local = reason == CloseReason::Stalled;
         if found.way_mut(from).void && !local {
@@ -405,7 +419,9 @@ impl Network {
         reason: CloseReason,
     ) -> Option<(usize, Event)> {
         let end = self.link(link)?.end(side);
-        let (node, connection, state) = (end.node as usize, end.id, end.state);
+        let node = end.node as usize;
+        let connection = end.id;
+        let state = end.state;
         self.end(link, side);
         match state {
             EndState::Open => Some((node, Event::Closed { connection, reason })),

@@ -193,7 +193,8 @@ impl Network {
                 let found = &mut self.links[place];
                 if found.is_held(side) && !found.way_mut(side).releasing {
                     found.way_mut(side).releasing = true;
-                    let (from, to) = (found.end(side).node, found.end(side.other()).node);
+                    let from = found.end(side).node;
+                    let to = found.end(side.other()).node;
                     let span = self.travel_time(link, from, to);
                     queue.push(now + span, Happening::Net(Signal::Release(link, side)));
                 }

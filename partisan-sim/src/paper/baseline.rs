@@ -55,7 +55,8 @@ pub(super) fn draw(findings: &mut Findings) {
     let names = ["reached", "theory"];
     let curves = names.map(|name| Curve { name: name.into(), points: points(name) });
     let title = "Reliability without healing";
-    let (axis, marks) = ("percent killed", Vec::new());
+    let axis = "percent killed";
+    let marks = Vec::new();
     let chart = Chart { title, axis, curves: curves.into(), range: (0.0, 1.0), marks };
     findings.chart("the share of the survivors that a flood reaches, on average", &chart);
 }
@@ -82,7 +83,8 @@ pub fn at_rest(seed: u64, nodes: usize, findings: &mut Findings) {
     let violations = lab.world.violations().len() as f64;
     findings.add(name, "violations", "0", Some(Gate::AtMost(0.0)), violations);
     let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
-    let (ours, ideal) = (from(&shape.distances), from(&distances.pairs));
+    let ours = from(&shape.distances);
+    let ideal = from(&distances.pairs);
     let bars = Bars {
         title: "Distances",
         axis: "hops",

@@ -155,7 +155,8 @@ impl TestBed {
         let sender = members[self.lab.stream().below(members.len())];
         let number = self.sent;
         self.sent += 1;
-        let (sent, delivered) = (self.lab.world.now(), BTreeMap::new());
+        let sent = self.lab.world.now();
+        let delivered = BTreeMap::new();
         let message = Message { sent, sender, members, delivered };
         self.messages.0.borrow_mut().insert(number, message);
         self.lab.world.broadcast(sender.0, number.to_be_bytes().to_vec());
@@ -196,7 +197,8 @@ pub fn churn(seed: u64, nodes: usize, percent: u8, minutes: u32, findings: &mut 
         dead.push((minute, bed.lab.dead_passive_share()));
     }
     let name = &format!("{percent} % of {nodes} replaced a minute, {minutes} minutes");
-    let (most, least) = (|value| Some(Gate::AtMost(value)), |value| Some(Gate::AtLeast(value)));
+    let most = |value| Some(Gate::AtMost(value));
+    let least = |value| Some(Gate::AtLeast(value));
     let share = dead[dead.len() / 2..].iter().map(|point| point.1).fold(0.0, f64::max);
     findings.keep("dead", Curve { name: format!("{percent} %"), points: dead });
     bed.lab.run_for(REPAIR);

@@ -173,7 +173,8 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
     findings.figure("the number of nodes by their number of neighbors (Figure 5)", bars.picture());
     let ideal = Shape::of(&Overlay::random(seed, nodes, ACTIVE), seed);
     let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
-    let (ours, ideal) = (from(&shape.distances), from(&ideal.distances));
+    let ours = from(&shape.distances);
+    let ideal = from(&ideal.distances);
     let bars = Bars {
         title: "Distances",
         axis: "hops",
@@ -191,7 +192,8 @@ pub fn flash_crowd(subject: &Subject, seed: u64, nodes: usize, findings: &mut Fi
     let name = &format!("{nodes} nodes join one contact at once");
     let ideal = Shape::of(&Overlay::random(seed, nodes, ACTIVE), seed);
     let path = if nodes == 10_000 { 6.6 } else { ideal.path * 1.038 };
-    let (mut clustering, mut paths) = (Vec::new(), Vec::new());
+    let mut clustering = Vec::new();
+    let mut paths = Vec::new();
     let mut last = Shape::default();
     for cycle in 1..=10 {
         lab.cycles(1);

@@ -128,7 +128,8 @@ impl Lab {
     /// of their last hops.
     pub(super) fn floods(&mut self, count: usize) -> (f64, f64) {
         let overlay = Overlay::of(&self.world);
-        let (mut reached, mut hops) = (0.0, 0.0);
+        let mut reached = 0.0;
+        let mut hops = 0.0;
         for _ in 0..count {
             let flood = overlay.flood(self.stream.below(overlay.len()));
             reached += flood.reliability();
@@ -173,7 +174,8 @@ impl Lab {
             let number = self.world.number(entry);
             number.is_some_and(|number| hosts[number].node().is_some())
         });
-        let (mut dead, mut all) = (0, 0);
+        let mut dead = 0;
+        let mut all = 0;
         lives.for_each(|lives| {
             all += 1;
             dead += usize::from(!lives);

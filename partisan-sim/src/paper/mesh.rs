@@ -78,7 +78,8 @@ fn measure(lab: &mut Lab, tally: &Tally, name: &str, is_formed: bool, findings: 
     let cost = Cost::of(&spreads, lab.world.live().count(), copies);
     let mean = |of: fn(&Spread) -> f64| spreads.iter().map(of).sum::<f64>() / spreads.len() as f64;
     let gate = |limit| is_formed.then_some(Gate::AtMost(limit));
-    let (last_hop, fewest) = (mean(|spread| f64::from(spread.last_hop)), fewest_hops(lab));
+    let last_hop = mean(|spread| f64::from(spread.last_hop));
+    let fewest = fewest_hops(lab);
     findings.add(name, "last hop, mean", "–", None, last_hop);
     findings.add(name, "last hop, worst", "–", None, f64::from(cost.last_hop));
     findings.add(name, "last hop beyond that of a flood, mean", "–", gate(0.5), last_hop - fewest);

@@ -45,7 +45,8 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
 pub fn views(seed: u64, nodes: usize, version: u8, copies: usize, findings: &mut Findings) {
     let name = &format!("{nodes} nodes, version {version}, c = {copies}");
     let mut all = Histogram::default();
-    let (mut components, mut violations) = (0, 0);
+    let mut components = 0;
+    let mut violations = 0;
     let clusters = if copies == 0 { CLUSTERS.0 } else { CLUSTERS.1 };
     for cluster in 0..clusters {
         let config = config::scamp(version, copies);

@@ -78,7 +78,8 @@ pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
     if kind != Storm::Even {
         bed.slow_down();
     }
-    let (quick, before) = (bed.quick(kind), payloads(&bed.lab.world));
+    let quick = bed.quick(kind);
+    let before = payloads(&bed.lab.world);
     bed.send(kind, messages);
     bed.lab.run_for(SOON);
     let name = &format!("{NODES} nodes, {messages} {}", kind.name());
@@ -147,9 +148,11 @@ impl TestBed {
 
     /// Limits what the slow node receives from now on.
     fn slow_down(&mut self) {
-        let (now, span) = (self.lab.world.now(), LATE * 2);
+        let now = self.lab.world.now();
+        let span = LATE * 2;
         for from in (0..NODES).filter(|node| *node != SLOW) {
-            let (to, bytes_per_second) = (SLOW, SPEED);
+            let to = SLOW;
+            let bytes_per_second = SPEED;
             self.lab.world.plan_fault(now, Fault::Slow { from, to, bytes_per_second, span });
         }
     }

@@ -83,7 +83,8 @@ impl Pair {
     /// Checks what must hold on every map: the numbers of neighbors stay the same, no node is cut
     /// off, and paths grow at most by the factor `growth`.
     fn judge(&self, name: &str, growth: f64, findings: &mut Findings) {
-        let (plain, optimized) = (self.plain.shape(), self.optimized.shape());
+        let plain = self.plain.shape();
+        let optimized = self.optimized.shape();
         let most = |value| Some(Gate::AtMost(value));
         let least = |value| Some(Gate::AtLeast(value));
         let ratio = optimized.path / plain.path;

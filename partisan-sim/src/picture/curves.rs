@@ -49,7 +49,8 @@ impl Frame {
     fn at(&self, (x, y): (f64, f64)) -> (f64, f64) {
         let across = (x - self.x.0) / (self.x.1 - self.x.0).max(1e-9);
         let up = (y - self.y.0) / (self.y.1 - self.y.0).max(1e-9);
-        let (width, height) = (WIDTH - LEFT - RIGHT, HEIGHT - TOP - BOTTOM);
+        let width = WIDTH - LEFT - RIGHT;
+        let height = HEIGHT - TOP - BOTTOM;
         (LEFT + across * width, HEIGHT - BOTTOM - up * height)
     }
 }

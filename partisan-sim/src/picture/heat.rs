@@ -23,7 +23,8 @@ pub fn heat_map(overlay: &Overlay) -> Picture {
     let most = counts.iter().copied().max().unwrap_or(0).max(1) as f64;
     let side = (WIDTH - 24.0) / cells as f64;
     for (cell, count) in counts.iter().enumerate() {
-        let (row, column) = (cell / cells, cell % cells);
+        let row = cell / cells;
+        let column = cell % cells;
         let place = |block: usize| (block * overlay.len()).div_ceil(cells);
         let text = format!(
             "nodes {}–{} to {}–{}: {count} links",

@@ -61,7 +61,8 @@ impl Layout {
             let heat = heat * (1.0 - round as f64 / rounds as f64).powi(2) + 0.001;
             let mut forces = repulsion(&points, ideal);
             for (from, to) in overlay.links() {
-                let (dx, dy) = (points[to].0 - points[from].0, points[to].1 - points[from].1);
+                let dx = points[to].0 - points[from].0;
+                let dy = points[to].1 - points[from].1;
                 let pull = (dx * dx + dy * dy).sqrt() / ideal / 2.0;
                 for (place, sign) in [(from, 1.0), (to, -1.0)] {
                     forces[place].0 += sign * dx * pull;
@@ -73,8 +74,8 @@ impl Layout {
                 force.1 -= COMPONENT_GRAVITY * center.1 / ideal;
             }
             for (point, force) in points.iter_mut().zip(&forces) {
-                let (x, y) =
-                    (force.0 - GRAVITY * point.0 / ideal, force.1 - GRAVITY * point.1 / ideal);
+                let x = force.0 - GRAVITY * point.0 / ideal;
+                let y = force.1 - GRAVITY * point.1 / ideal;
                 let size = (x * x + y * y).sqrt().max(1e-12);
                 let step = size.min(heat);
                 *point = (point.0 + x / size * step, point.1 + y / size * step);
@@ -129,7 +130,8 @@ fn bounds(points: impl Iterator<Item = (f64, f64)>) -> ((f64, f64), (f64, f64)) 
 fn repulsion(points: &[(f64, f64)], ideal: f64) -> Vec<(f64, f64)> {
     let grid = Grid::new(points);
     let push = |to: (f64, f64), from: (f64, f64), mass: f64| {
-        let (dx, dy) = (to.0 - from.0, to.1 - from.1);
+        let dx = to.0 - from.0;
+        let dy = to.1 - from.1;
         let square = (dx * dx + dy * dy).max(1e-9);
         let force = mass * ideal * ideal / square;
         (dx * force, dy * force)
@@ -168,7 +170,8 @@ impl Grid {
         let side = ((points.len() as f64).sqrt() / 2.0).ceil().max(1.0) as usize;
         let (least, most) = bounds(points.iter().copied());
         let size = (most.0 - least.0).max(most.1 - least.1).max(1e-9) / side as f64;
-        let (cells, centers) = (vec![Vec::new(); side * side], vec![(0.0, 0.0); side * side]);
+        let cells = vec![Vec::new(); side * side];
+        let centers = vec![(0.0, 0.0); side * side];
         let mut grid = Self { side, corner: least, size, cells, centers };
         for (place, point) in points.iter().enumerate() {
             let (column, row) = grid.cell(*point);

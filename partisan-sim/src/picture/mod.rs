@@ -211,7 +211,8 @@ mod tests {
     fn a_standalone_picture_contains_its_style() {
         let mut picture = Picture::new("a < b", 10.0, 10.0);
         picture.text((1.0, 2.0), "label", "5 > 3 & more");
-        let (alone, inline) = (picture.standalone(), picture.inline());
+        let alone = picture.standalone();
+        let inline = picture.inline();
         assert!(alone.contains("prefers-color-scheme") && !inline.contains("<style"));
         assert!(alone.contains(".f0 { fill: #2a6fdb; }") && !alone.contains("var("), "{alone}");
         for text in [alone, inline] {

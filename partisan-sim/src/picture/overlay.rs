@@ -52,7 +52,8 @@ pub fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Pictu
         .map(|(x, y)| (12.0 + x * (WIDTH - 24.0), 12.0 + y * (WIDTH - 24.0)))
         .collect();
     let point = |place: usize| points[overlay.node(place)];
-    let (mut links, mut broken) = (Group::new(), Group::new());
+    let mut links = Group::new();
+    let mut broken = Group::new();
     for (from, to) in overlay.links() {
         if !overlay.has_link(to, from) {
             broken.append(line(point(from), point(to), "one-way"));
@@ -63,7 +64,8 @@ pub fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Pictu
     picture.add(links);
     picture.add(broken);
     for place in 0..overlay.len() {
-        let (node, degree) = (overlay.node(place), overlay.neighbors(place).len());
+        let node = overlay.node(place);
+        let degree = overlay.neighbors(place).len();
         let (x, y) = point(place);
         let circle = Circle::new()
             .set("cx", short(x))

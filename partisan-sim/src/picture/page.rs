@@ -43,7 +43,8 @@ pub(crate) fn page(
 
 /// A card with a heading, a short description and a body in HTML.
 pub(crate) fn card(class: &str, title: &str, note: &str, body: &str) -> String {
-    let (title, note) = (escape(title), escape(note));
+    let title = escape(title);
+    let note = escape(note);
     format!(
         "<div class=\"card {class}\"><h2>{title}</h2><p class=\"quiet\">{note}</p>{body}</div>\n"
     )

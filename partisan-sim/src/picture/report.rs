@@ -170,7 +170,8 @@ impl Recording {
     }
 
     fn numbers(&self) -> String {
-        let (shape, ideal) = (&self.shape, &self.ideal);
+        let shape = &self.shape;
+        let ideal = &self.ideal;
         let percent = |share: f64| format!("{} %", number((share * 1e4).round() / 100.0));
         let good = |good: bool| if good { "good" } else { "bad" };
         let last = self.recorder.samples.iter().rev().take(10);
@@ -304,7 +305,8 @@ impl Recording {
 
     fn distance_bars(&self) -> Picture {
         let from = |pairs: &[u64]| Histogram { counts: [&[0], pairs].concat() };
-        let (ours, ideal) = (from(&self.shape.distances), from(&self.ideal.distances));
+        let ours = from(&self.shape.distances);
+        let ideal = from(&self.ideal.distances);
         let bars = Bars {
             title: "Distances between nodes",
             axis: "hops",
@@ -411,7 +413,8 @@ impl Recording {
 
     /// The layouts of the snapshots. Each one continues from the previous one.
     fn layouts(&self) -> Vec<Layout> {
-        let (scenario, snapshots) = (&self.scenario, &self.recorder.snapshots);
+        let scenario = &self.scenario;
+        let snapshots = &self.recorder.snapshots;
         if let Latency::Plane(_) = scenario.latency {
             let place = |node| scenario.latency.position(scenario.seed, node);
             let points: Vec<_> = (0..scenario.nodes).filter_map(place).collect();
@@ -453,7 +456,8 @@ impl Recording {
             .into_iter()
             .flat_map(|(x, y)| [(x * 1000.0).round() as u32, (y * 1000.0).round() as u32])
             .collect();
-        let (mut links, mut broken) = (Vec::new(), Vec::new());
+        let mut links = Vec::new();
+        let mut broken = Vec::new();
         for (from, to) in graph.links() {
             let pair = [graph.node(from), graph.node(to)];
             if !graph.has_link(to, from) {
@@ -493,7 +497,8 @@ struct Probe {
 impl Probe {
     fn of(world: &mut World) -> Option<Self> {
         let root = world.live().next()?;
-        let (mut stops, mut cost) = (Vec::new(), 0);
+        let mut stops = Vec::new();
+        let mut cost = 0;
         for _ in 0..PROBES {
             let trail = Trail::default();
             world.check(trail.clone());

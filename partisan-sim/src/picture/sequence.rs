@@ -177,7 +177,8 @@ impl Sequence {
 }
 
 fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
-    let (y, (stroke, fill)) = (grid.y(number), row.tone.classes());
+    let y = grid.y(number);
+    let (stroke, fill) = row.tone.classes();
     let dot = |node, radius: f64| {
         let dot = Circle::new().set("cx", short(grid.x(node))).set("cy", short(y));
         dot.set("r", radius).set("class", fill)

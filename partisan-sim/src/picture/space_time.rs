@@ -61,7 +61,8 @@ impl SpaceTime {
     #[must_use]
     pub fn new(most: usize) -> (Self, Rc<RefCell<Seen>>) {
         let seen = Rc::new(RefCell::new(Seen::default()));
-        let (under_way, now) = (OrderedMap::new(), Instant::ZERO);
+        let under_way = OrderedMap::new();
+        let now = Instant::ZERO;
         (Self { most, seen: seen.clone(), under_way, now }, seen)
     }
 }
@@ -91,7 +92,9 @@ impl Checker for SpaceTime {
                 continue;
             };
             if seen.messages.len() < self.most {
-                let (from, sent, name) = (step.node, step.now, name(frame));
+                let from = step.node;
+                let sent = step.now;
+                let name = name(frame);
                 let key = (from, *connection);
                 self.under_way.entry(key).or_default().push_back(seen.messages.len());
                 seen.messages.push(Message { from, sent, arrived: None, name });
@@ -278,10 +281,13 @@ impl Axis {
 
 /// The head of an arrow.
 pub(super) fn head(from: (f64, f64), to: (f64, f64), size: f64) -> Polygon {
-    let (dx, dy) = (to.0 - from.0, to.1 - from.1);
+    let dx = to.0 - from.0;
+    let dy = to.1 - from.1;
     let length = (dx * dx + dy * dy).sqrt().max(1e-9);
-    let (dx, dy) = (dx / length * size, dy / length * size);
-    let (base_x, base_y) = (to.0 - dx, to.1 - dy);
+    let dx = dx / length * size;
+    let dy = dy / length * size;
+    let base_x = to.0 - dx;
+    let base_y = to.1 - dy;
     let corners =
         [to, (base_x - dy / 2.5, base_y + dx / 2.5), (base_x + dy / 2.5, base_y - dx / 2.5)];
     let points = corners.map(|(x, y)| format!("{},{}", short(x), short(y)));

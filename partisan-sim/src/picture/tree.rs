@@ -81,7 +81,8 @@ impl Tree {
     pub fn picture(&self, overlay: &Overlay) -> Picture {
         let mut picture = Picture::new("A broadcast, hop by hop", WIDTH, WIDTH);
         let (_, deepest, _) = self.extent();
-        let (angles, center) = (self.angles(), WIDTH / 2.0);
+        let angles = self.angles();
+        let center = WIDTH / 2.0;
         let radius = |hop: u32| f64::from(hop) * (center - 14.0) / f64::from(deepest.max(1));
         let points: Vec<Option<(f64, f64)>> = angles
             .iter()
@@ -106,7 +107,8 @@ impl Tree {
     }
 
     fn draw_links(&self, picture: &mut Picture, overlay: &Overlay, points: &[Option<(f64, f64)>]) {
-        let (mut lazy, mut eager) = (Group::new(), Group::new());
+        let mut lazy = Group::new();
+        let mut eager = Group::new();
         for (from, to) in overlay.links() {
             let (Some(a), Some(b)) = (points[from], points[to]) else {
                 continue;
@@ -169,7 +171,8 @@ impl Tree {
 
     /// The color of each place, given by the neighbor of the source through which the message came.
     fn branches(&self) -> Vec<usize> {
-        let (mut branches, mut count) = (vec![0; self.hops.len()], 0);
+        let mut branches = vec![0; self.hops.len()];
+        let mut count = 0;
         for place in self.order() {
             branches[place] = match self.parents[place].map(|parent| parent as usize) {
                 Some(parent) if self.hops[parent] != Some(0) => branches[parent],

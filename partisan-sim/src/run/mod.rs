@@ -434,7 +434,9 @@ impl Scenario {
         formed: impl FnOnce(),
     ) {
         let end = Instant::ZERO + self.span;
-        let (mut count, mut formed, mut look) = (0_u32, Some(formed), Instant::ZERO);
+        let mut count = 0_u32;
+        let mut formed = Some(formed);
+        let mut look = Instant::ZERO;
         while world.violations().is_empty() && world.advance(end) {
             count = count.wrapping_add(1);
             if count.is_multiple_of(100_000) {

@@ -84,7 +84,8 @@ impl Sparse {
         });
         let graph: Arc<[Box<[u32]>]> = graph(self.seed, self.nodes).into();
         for node in 0..self.nodes {
-            let (graph, seed) = (graph.clone(), self.seed);
+            let graph = graph.clone();
+            let seed = self.seed;
             let maker = move || -> Box<dyn Manager> {
                 let stream = Stream::new(seed, Label::Work, node as u64);
                 let graph = graph.clone();
@@ -149,7 +150,8 @@ impl FixedPeers {
 
 impl Manager for FixedPeers {
     fn start(&mut self, cx: &mut Context<'_>) {
-        let (incarnation, spec) = (cx.me.instance.incarnation, cx.me.spec.clone());
+        let incarnation = cx.me.instance.incarnation;
+        let spec = cx.me.spec.clone();
         self.me = Some(Member { incarnation, spec });
         for peer in self.graph.clone()[self.node].iter() {
             self.keep(cx, *peer);

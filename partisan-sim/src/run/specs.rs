@@ -67,7 +67,8 @@ fn useless(stream: &mut Stream, number: usize) -> Address {
 /// Makes nodes forget removed and unreachable members before an absence ends, but not within the
 /// longest pause or partition.
 pub(super) fn shorten_memories(manager: &mut ManagerConfig) {
-    let (spread, memory) = (Duration::from_secs(5), Duration::from_secs(22));
+    let spread = Duration::from_secs(5);
+    let memory = Duration::from_secs(22);
     match manager {
         ManagerConfig::Pluggable(config) => {
             (config.removal_spread, config.removal_memory) = (spread, memory);

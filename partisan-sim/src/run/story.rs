@@ -118,7 +118,8 @@ pub(crate) fn churn(
         let contact = (node + 1 + stream.below(nodes - 1)) % nodes;
         let away = stream.span(Duration::from_secs(1), Duration::from_secs(5));
         let restart = Restart { keep_state: false, new_address: false };
-        let (death, restart) = (Death::Process, Some((away, restart)));
+        let death = Death::Process;
+        let restart = Some((away, restart));
         plan.faults.push((Instant::ZERO + at, Fault::Crash { node, death, restart }));
         let soon = Instant::ZERO + at + away + Duration::from_millis(1);
         plan.work.push((soon, Work::Join { node, contact }));

@@ -35,7 +35,8 @@ pub struct Swept {
 /// If that variable is no number.
 pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync) -> Swept {
     let seeds = selected(seeds);
-    let (began, next) = (time::Instant::now(), AtomicU64::new(seeds.start));
+    let began = time::Instant::now();
+    let next = AtomicU64::new(seeds.start);
     let work = || {
         let mut part = Swept::default();
         while let Some(seed) = Some(next.fetch_add(1, Relaxed)).filter(|seed| *seed < seeds.end) {
@@ -114,7 +115,8 @@ impl fmt::Display for Swept {
         }
         if let Some((seed, report)) = helped.first() {
             let deed = report.help().next().unwrap_or_default().split_whitespace();
-            let (count, deed) = (helped.len(), deed.collect::<Vec<_>>().join(" "));
+            let count = helped.len();
+            let deed = deed.collect::<Vec<_>>().join(" ");
             write!(f, "\n{count} passed only with help, such as seed {seed}: {deed}")?;
         }
         Ok(())

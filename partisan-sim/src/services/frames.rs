@@ -10,7 +10,8 @@ use partisan_tokio::{NetworkEvent, SimulatedNetwork};
 pub(super) fn count_frames(network: &SimulatedNetwork) -> Arc<AtomicU64> {
     let frames = Arc::<AtomicU64>::default();
     // Only the directions whose last write has ended within a frame.
-    let (counted, mut unfinished) = (frames.clone(), OrderedMap::<u64, Place>::new());
+    let counted = frames.clone();
+    let mut unfinished = OrderedMap::<u64, Place>::new();
     network.observe(move |_, event| {
         if let NetworkEvent::Sent { direction, data, .. } = event {
             let mut place = unfinished.remove(&direction).unwrap_or_default();

@@ -191,7 +191,8 @@ impl Simulation {
         let network = self.0.network.clone();
         let running = tokio::spawn(async move { network.pausable(node, running).await });
         machine.running = Some(running.abort_handle());
-        let (name, failed) = (machine.settings.name.clone(), self.0.machines.failed.clone());
+        let name = machine.settings.name.clone();
+        let failed = self.0.machines.failed.clone();
         tokio::spawn(async move {
             let failure = match running.await {
                 Ok(Err(error)) => (FailureKind::Error, format!("{name} ended: {error}")),

@@ -97,7 +97,8 @@ impl Rush {
     /// Lets new callers arrive evenly until `end`. Returns them, since some still wait.
     pub(super) async fn arrive(&self, times: u32, end: Instant) -> JoinSet<Caller> {
         let interval = Duration::from_secs(1) / self.capacity.saturating_mul(times.max(1));
-        let (mut callers, mut next) = (JoinSet::new(), Instant::now());
+        let mut callers = JoinSet::new();
+        let mut next = Instant::now();
         while next < end {
             sleep_until(next).await;
             callers.spawn(self.clone().call(end));
@@ -123,9 +124,12 @@ impl Rush {
 
     /// Asks for half of the capacity. Returns after which time all requests were answered again.
     async fn recover(&self, mut is_rush_over: impl FnMut() -> bool) -> Option<Duration> {
-        let (began, interval) = (Instant::now(), Duration::from_secs(2) / self.capacity);
+        let began = Instant::now();
+        let interval = Duration::from_secs(2) / self.capacity;
         let interval = interval.max(Duration::from_millis(1));
-        let (mut probes, mut answered, mut recovered) = (JoinSet::new(), Vec::new(), began);
+        let mut probes = JoinSet::new();
+        let mut answered = Vec::new();
+        let mut recovered = began;
         while began.elapsed() < PATIENCE {
             while let Some(probe) = probes.try_join_next() {
                 match resumed(probe) {
@@ -135,7 +139,8 @@ impl Rush {
             }
             answered.retain(|asked| *asked >= recovered);
             if !is_rush_over() || answered.len() < STREAK {
-                let (asked, answer) = (Instant::now(), (self.request)());
+                let asked = Instant::now();
+                let answer = (self.request)();
                 probes.spawn(async move { (asked, answer.await) });
             } else if probes.is_empty() {
                 return Some(recovered - began);
@@ -220,7 +225,8 @@ impl Simulation {
     pub async fn rush(&self, rush: &Rush, times: u32, span: Duration) -> RushReport {
         let text = rush.describe(times);
         self.0.recorder.with(|it| it.add_text(self.elapsed(), None, Tone::Fault, text));
-        let (end, frames) = (Instant::now() + span, self.frames());
+        let end = Instant::now() + span;
+        let frames = self.frames();
         let mut callers = rush.arrive(times, end).await;
         let mut report = RushReport { frames: self.frames() - frames, ..RushReport::default() };
         let is_over = || {

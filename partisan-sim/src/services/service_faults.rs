@@ -95,7 +95,8 @@ pub(super) fn draw_service_faults(
             _ => 1 + stream.below(1 + (span.as_secs() / 15) as usize),
         };
         for _ in 0..strikes {
-            let (at, node) = (stream.span(Duration::ZERO, span), stream.below(nodes));
+            let at = stream.span(Duration::ZERO, span);
+            let node = stream.below(nodes);
             let lasts = stream.span(Duration::from_millis(10), Duration::from_secs(20));
             let random = Stream::new(stream.next_u64(), Label::Faults, 0);
             plan.push((at, Planned { class, node, lasts: lasts.min(span - at), random }));
@@ -107,7 +108,9 @@ pub(super) fn draw_service_faults(
 impl Planned {
     /// Lets the fault strike, and heals it. The machines are the first of `nodes`.
     pub(super) async fn run(mut self, simulation: Simulation, nodes: Vec<NodeName>) {
-        let (name, lasts, network) = (&nodes[self.node], self.lasts, simulation.network());
+        let name = &nodes[self.node];
+        let lasts = self.lasts;
+        let network = simulation.network();
         let id = name.id();
         let class = self.class;
         let note = |what: &str| {

@@ -292,7 +292,8 @@ where
         let other = self.run_once(seed, Mode::default());
         let since = one.simulation.network().first_difference(other.simulation.network());
         let differs = since.is_some() || one.verdict != other.verdict;
-        let (kind, explanation) = (FailureKind::Difference, String::new());
+        let kind = FailureKind::Difference;
+        let explanation = String::new();
         let difference = since.map(|at| Verdict { kind, at, explanation });
         let verdict = one.verdict.or(other.verdict).or(difference)?;
         Some(Finding { seed, verdict, differs })
@@ -303,7 +304,8 @@ where
             true => self.compare(seed, &mut verdict),
             false => self.shrink(seed, &mut verdict),
         };
-        let (narrator, faults) = (Narrator::new(&run.recording), run.simulation.0.faults.struck());
+        let narrator = Narrator::new(&run.recording);
+        let faults = run.simulation.0.faults.struck();
         // Decoding runs code of the application, whose panics are not printed.
         panics::listen(
             None,
@@ -334,7 +336,8 @@ where
         let recorded = || self.run_once(seed, Mode { only: None, records: true, compares: true });
         let is_failure = verdict.kind != FailureKind::Difference;
         let repeats = |run: &Run| run.verdict.as_ref().is_some_and(|own| own.kind == verdict.kind);
-        let (mut kept, mut difference) = (recorded(), None);
+        let mut kept = recorded();
+        let mut difference = None;
         for _ in 0..ATTEMPTS {
             let other = recorded();
             difference =

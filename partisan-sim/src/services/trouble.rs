@@ -156,7 +156,8 @@ impl Simulation {
         classes: &[FaultClass],
         more: &[ServiceFault],
     ) {
-        let (began, mut nodes) = (Instant::now(), self.0.machines.nodes());
+        let began = Instant::now();
+        let mut nodes = self.0.machines.nodes();
         // Nodes of the test itself. The machines may not have started theirs yet.
         let others = self.network().nodes().into_iter();
         nodes.extend(others.filter(|node| !nodes.contains(node)).collect::<Vec<_>>());
@@ -197,7 +198,8 @@ impl Simulation {
             Fault::Crash { node, death, restart } => {
                 let machines = self.0.machines.nodes();
                 let name = machines.get(node % machines.len().max(1))?;
-                let (id, lasts) = (name.id(), restart.map_or(FOREVER, |(span, _)| span));
+                let id = name.id();
+                let lasts = restart.map_or(FOREVER, |(span, _)| span);
                 let how = if death == Death::Process {
                     self.kill(id);
                     "is killed"
@@ -214,7 +216,8 @@ impl Simulation {
                 Some((text, Duration::ZERO, Box::new(|_| ())))
             }
             Fault::Slow { from, to, bytes_per_second, span } => {
-                let (from, to) = (&nodes[from], &nodes[to]);
+                let from = &nodes[from];
+                let to = &nodes[to];
                 self.network().slow(from.id(), to.id(), Some(bytes_per_second));
                 let text = format!("{bytes_per_second} bytes/s from {from} to {to}");
                 let link = (from.id(), to.id());
@@ -244,7 +247,8 @@ impl Simulation {
     ) -> Option<(String, Duration, Cure)> {
         let mut links: Vec<(NodeId, NodeId)> = Vec::new();
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (from, to))) {
-            let (from, to) = (nodes[*from].id(), nodes[*to].id());
+            let from = nodes[*from].id();
+            let to = nodes[*to].id();
             links.push((from, to));
             links.extend(both.then_some((to, from)));
         }
@@ -256,7 +260,8 @@ impl Simulation {
             let names: Vec<_> = some.iter().map(|node| nodes[*node].as_str()).collect();
             names.join(", ")
         };
-        let (from, to) = (list(from), list(to));
+        let from = list(from);
+        let to = list(to);
         let text = match both {
             true => format!("nothing passes between {from} and {to}"),
             false => format!("nothing passes from {from} to {to}"),

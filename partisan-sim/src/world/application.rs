@@ -45,7 +45,8 @@ impl World {
         self.hosts[node].node.as_ref()?;
         let entry = Entry { version: self.next_message(), key };
         self.hosts[node].rest.store.put(entry);
-        let (handler, payload) = (store::handler(), entry.payload());
+        let handler = store::handler();
+        let payload = entry.payload();
         let broadcast = Broadcast { handler, key: entry.subject(), payload };
         Some(self.command(node, Command::Broadcast(broadcast)))
     }
@@ -124,7 +125,8 @@ impl World {
             relay: false,
             payload: message.write(),
         };
-        let (ticket, command) = (self.next_ticket(), Command::Send(send));
+        let ticket = self.next_ticket();
+        let command = Command::Send(send);
         self.application_does(from, Event::Command { ticket, command }, after);
     }
 
@@ -132,7 +134,8 @@ impl World {
     pub(super) fn application_does(&mut self, number: usize, event: Event, after: Duration) {
         let rest = &mut self.hosts[number].rest;
         rest.intentions += 1;
-        let (node, intention) = (number as u32, rest.intentions);
+        let node = number as u32;
+        let intention = rest.intentions;
         rest.intended.insert(intention, event);
         self.queue.push(self.now + after, Happening::Application { node, intention });
     }

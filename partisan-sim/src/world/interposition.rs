@@ -97,11 +97,14 @@ impl World {
         frame: &Frame,
     ) -> Option<(Fate, usize)> {
         let host = &mut self.hosts[number];
-        let (interposers, node) = (host.rest.interposers.as_mut()?, host.node.as_ref()?);
+        let interposers = host.rest.interposers.as_mut()?;
+        let node = host.node.as_ref()?;
         let (kind, payload) = Kind::of(frame)?;
         // Interposers do not see handshakes.
         let found = node.connections().into_iter().find(|one| one.connection == connection)?;
-        let (at, peer, channel) = (self.now, found.peer, found.channel);
+        let at = self.now;
+        let peer = found.peer;
+        let channel = found.channel;
         let session = node.routes().session(peer).filter(|_| side == Side::Sending);
         let max_frame = session.map_or(usize::MAX, |session| session.max_frame as usize);
         Some((interposers.judge(&Passing { at, side, peer, channel, kind, payload }), max_frame))

@@ -455,7 +455,8 @@ impl World {
     /// many independent reads as long as for one. Changes nothing. Returns for how many events it
     /// read.
     fn look_ahead(&self) -> u32 {
-        let (mut nodes, mut count) = ([u32::MAX; AHEAD], 0);
+        let mut nodes = [u32::MAX; AHEAD];
+        let mut count = 0;
         for (node, happening) in nodes.iter_mut().zip(self.queue.upcoming(AHEAD)) {
             count += 1;
             match happening {

@@ -203,7 +203,8 @@ impl World {
     }
 
     fn plan_at(&mut self, at: Instant, number: usize, process: Serial) {
-        let (node, life) = (number as u32, self.hosts[number].rest.starts);
+        let node = number as u32;
+        let life = self.hosts[number].rest.starts;
         self.queue.push(at, Happening::Process { node, life, serial: process.0 });
     }
 
@@ -233,7 +234,8 @@ impl World {
         if host.paused || processes.paused.contains(&serial) {
             return processes.overdue.push(serial);
         }
-        let (now, process) = (self.now, ProcessId { serial, ..node.own_process() });
+        let now = self.now;
+        let process = ProcessId { serial, ..node.own_process() };
         if !self.checkers.is_empty()
             && let Some(input) = processes.host.peek(serial)
         {

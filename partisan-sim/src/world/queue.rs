@@ -122,7 +122,8 @@ impl<T> Queue<T> {
         if self.current.is_empty() && self.late.is_empty() {
             self.open_next();
         }
-        let (first, late) = (self.current.last(), self.late.peek().map(|Reverse(key)| key));
+        let first = self.current.last();
+        let late = self.late.peek().map(|Reverse(key)| key);
         let is_late = late.is_some_and(|late| first.is_none_or(|first| late < first));
         let key = *if is_late { late } else { first }?;
         if key.at > until.as_nanos() {

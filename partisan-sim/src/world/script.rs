@@ -31,7 +31,8 @@ impl World {
     /// Starts a dead node with the state on its disk.
     pub(super) fn start(&mut self, number: usize, new_address: bool) {
         self.network.start(number, new_address);
-        let (now, clock) = (self.time_at(number), self.wall_clock(number));
+        let now = self.time_at(number);
+        let clock = self.wall_clock(number);
         let addresses = self.told_addresses(number);
         let host = &mut self.hosts[number];
         host.rest.starts += 1;
@@ -263,7 +264,8 @@ impl World {
         (channel, key, relay): (ChannelId, Option<u64>, bool),
         payload: Bytes,
     ) -> Ticket {
-        let (to, destination) = (self.hosts[to].rest.name.id(), Destination::Inbox);
+        let to = self.hosts[to].rest.name.id();
+        let destination = Destination::Inbox;
         self.command(from, Command::Send(Send { to, channel, key, destination, relay, payload }))
     }
 

@@ -221,7 +221,9 @@ impl World {
         (happened, told): (Happened, Option<&Event>),
         out: &Outbox,
     ) {
-        let (now, actions, wake_at) = (self.now, &out.actions[..], out.wake_at);
+        let now = self.now;
+        let actions = &out.actions[..];
+        let wake_at = out.wake_at;
         let step = Step { now, node, happened, told, actions, wake_at };
         let mut checkers = std::mem::take(&mut self.checkers);
         let mut found = Vec::new();
@@ -349,7 +351,8 @@ impl World {
         {
             host.wake = at;
             host.wake_generation = host.wake_generation.wrapping_add(1);
-            let (node, generation) = (number as u32, host.wake_generation);
+            let node = number as u32;
+            let generation = host.wake_generation;
             self.queue.push(at, Happening::Wake { node, generation });
         }
     }

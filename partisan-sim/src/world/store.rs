@@ -166,7 +166,8 @@ impl StoreMessage {
         if bytes.len() < HEADER || bytes.get_u32() != MAGIC {
             return None;
         }
-        let (tag, exchange) = (bytes.get_u8(), ExchangeId(bytes.get_u64()));
+        let tag = bytes.get_u8();
+        let exchange = ExchangeId(bytes.get_u64());
         let entries: Option<Vec<_>> = bytes.chunks(ENTRY).map(Entry::of_subject).collect();
         match tag {
             0 => Some(Self::Holdings(exchange, entries?)),

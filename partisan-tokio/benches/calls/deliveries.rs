@@ -105,12 +105,14 @@ pub(crate) fn deliveries(plan: &Plan, bench: &Bench) {
 
 /// The number of messages that arrived in a second.
 fn rate(plan: &Plan, bench: &Bench, how: How, senders: usize, size: usize) -> f64 {
-    let (began, before) = (Instant::now(), bench.arrived.load(Ordering::Relaxed));
+    let began = Instant::now();
+    let before = bench.arrived.load(Ordering::Relaxed);
     let until = began + plan.time;
     let sent: u64 = bench.here.block_on(async {
         let mut running = JoinSet::new();
         for _ in 0..senders {
-            let (client, to) = (bench.client.clone(), bench.server.id());
+            let client = bench.client.clone();
+            let to = bench.server.id();
             // About as compressible as text.
             let payload: Bytes = (0..size).map(|at| b"plain words "[at % 12]).collect();
             running.spawn(async move {

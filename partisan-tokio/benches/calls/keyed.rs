@@ -127,7 +127,8 @@ impl Pair {
     /// Calls each key once.
     fn call_each(&self, keys: &Arc<[String]>) {
         let call_share = |first: usize| {
-            let (rooms, keys) = (self.rooms[0].clone(), Arc::clone(keys));
+            let rooms = self.rooms[0].clone();
+            let keys = Arc::clone(keys);
             async move {
                 for key in keys.iter().skip(first).step_by(CALLERS) {
                     rooms.call_with(key, &(), TIMEOUT).await.expect("an answer");
@@ -188,7 +189,9 @@ pub(super) fn growth() {
     // Both sizes take each step in turn, so that neither gets memory that the other has freed.
     let mut step = |name: &str, step: fn(&Pair, &Arc<[String]>)| {
         let [small, large] = sizes.each_ref().map(|(pair, keys)| {
-            let (began, cpu, memory) = (Instant::now(), usage::cpu(), usage::memory());
+            let began = Instant::now();
+            let cpu = usage::cpu();
+            let memory = usage::memory();
             step(pair, keys);
             let [cpu, clock] = [usage::cpu() - cpu, began.elapsed()].map(|it| it.as_secs_f64());
             [cpu * 1e3, clock * 1e3, usage::memory().saturating_sub(memory) as f64 / 1e6]

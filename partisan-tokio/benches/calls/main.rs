@@ -194,7 +194,9 @@ fn calls(plan: &Plan, bench: &Bench) {
 fn monitors(plan: &Plan, bench: &Bench) {
     const COUNT: usize = 2_000;
     println!("\nMonitors of processes of the other node, in us");
-    let (mut set_up, mut down, mut bare) = (Vec::new(), Vec::new(), Vec::new());
+    let mut set_up = Vec::new();
+    let mut down = Vec::new();
+    let mut bare = Vec::new();
     bench.here.block_on(async {
         let mut watcher = bench.client.attach(SpawnOptions::default()).await.expect("room for one");
         for _ in 0..plan.rounds {

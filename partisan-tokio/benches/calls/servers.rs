@@ -159,7 +159,8 @@ pub(super) fn statem(plan: &Plan) {
     ] {
         let rates = plan.measure(|| {
             let mut machine = Solo::start(StatemProcess::new(Pendulum));
-            let (began, mut events) = (Instant::now(), 0_u64);
+            let began = Instant::now();
+            let mut events = 0_u64;
             while began.elapsed() < plan.time {
                 for _ in 0..500 {
                     casts.iter().for_each(|cast| machine.message(cast.clone()));

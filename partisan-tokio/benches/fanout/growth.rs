@@ -58,7 +58,8 @@ fn run_alone(kind: &str, count: usize) -> Vec<(String, f64)> {
 /// Prints a line for each step.
 pub(crate) fn one_size(kind: &str, count: usize) {
     let bench = Bench::start(1);
-    let (here, there) = (bench.receivers[0].clone(), bench.sender.clone());
+    let here = bench.receivers[0].clone();
+    let there = bench.sender.clone();
     match kind {
         "topics" => run_on(&bench.there, topics(here, there, count)),
         _ => run_on(&bench.there, members(here, there, count)),
@@ -102,8 +103,10 @@ async fn topics(here: Node, there: Node, count: usize) {
 
 /// All members of one group run `here`, and have a value.
 async fn members(here: Node, there: Node, count: usize) {
-    let (near, far) = (&group(&here).await, &group(&there).await);
-    let (followed, before) = (far.follow().await.expect("room for one"), memory());
+    let near = &group(&here).await;
+    let far = &group(&there).await;
+    let followed = far.follow().await.expect("room for one");
+    let before = memory();
     let join = |number: usize| {
         let here = &here;
         async move {
@@ -142,7 +145,8 @@ async fn members(here: Node, there: Node, count: usize) {
     step("leave, all at once", async {
         let mut leaving = JoinSet::new();
         for member in &members {
-            let (near, member) = (near.clone(), member.id());
+            let near = near.clone();
+            let member = member.id();
             leaving.spawn(async move { near.leave(member).await.expect("it leaves") });
         }
         leaving.join_all().await;

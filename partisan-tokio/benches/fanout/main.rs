@@ -136,7 +136,8 @@ impl Bench {
             repeat_until(began + time, BATCH, || sender.send(&message)).await
         });
         let (arrived, missed) = arrivals.take(sent * self.receivers.len() as u64);
-        let (rate, cpu) = (arrived as f64 / began.elapsed().as_secs_f64(), self.cpu());
+        let rate = arrived as f64 / began.elapsed().as_secs_f64();
+        let cpu = self.cpu();
         let each = |side: usize| (cpu[side] - cpu_before[side]).as_nanos() as f64 / arrived as f64;
         Cell { rate, cpu: [each(0), each(1)], missed }
     }

@@ -114,7 +114,8 @@ impl Bench {
 
     fn flood(&mut self, link: &impl Link, cell: Cell) -> Rate {
         let theirs = self.peer.begin().cpu;
-        let (ours, start) = (cpu(), Instant::now());
+        let ours = cpu();
+        let start = Instant::now();
         let until = start + cell.time;
         let mut senders = JoinSet::new();
         let sent = self.runtime.block_on(async {
@@ -132,8 +133,10 @@ impl Bench {
     /// One sender writes a stream of bytes as fast as it can.
     pub(crate) fn stream(&mut self, pipe: Pipe, time: Duration) -> Rate {
         let theirs = self.peer.begin().cpu;
-        let (ours, start) = (cpu(), Instant::now());
-        let (runtime, until) = (&self.runtime, start + time);
+        let ours = cpu();
+        let start = Instant::now();
+        let runtime = &self.runtime;
+        let until = start + time;
         let sending = match pipe {
             Pipe::Bare => {
                 runtime.spawn(stream::send_bare(self.peer.raw, self.connector.clone(), until))
@@ -163,7 +166,8 @@ impl Bench {
 
     fn rally(&mut self, pings: Vec<impl Ping>, cell: Cell) -> Rate {
         let theirs = self.peer.begin().cpu;
-        let (ours, start) = (cpu(), Instant::now());
+        let ours = cpu();
+        let start = Instant::now();
         let until = start + cell.time;
         let mut players = JoinSet::new();
         let rounds = self.runtime.block_on(async {
@@ -214,7 +218,8 @@ impl Bench {
     pub(crate) fn stall(&mut self, mailbox: &str, size: usize, patience: Duration) -> Stall {
         let payload = plain(size);
         let lanes = self.lanes(Some(mailbox)).to(mailbox);
-        let (here, there) = (memory(), self.peer.used().memory);
+        let here = memory();
+        let there = self.peer.used().memory;
         let (mut accepted, mut refused) = (0, 0_u64);
         let mut last = Instant::now();
         let mut most = here;

@@ -116,7 +116,9 @@ impl Peer {
         from.read_line(&mut line).expect("the second process tells its addresses");
         let mut words = line.split_whitespace();
         let mut word = || words.next().expect("three addresses");
-        let (node, bare, raw) = (word(), word(), word());
+        let node = word();
+        let bare = word();
+        let raw = word();
         Self {
             node: node.parse().expect("an address"),
             bare: bare.parse().expect("an address"),

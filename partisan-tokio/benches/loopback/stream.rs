@@ -61,7 +61,8 @@ pub(crate) async fn send_bare(
 }
 
 async fn write_until(mut to: impl AsyncWrite + Unpin, until: Instant) -> io::Result<u64> {
-    let (block, mut written) = (vec![7; BLOCK], 0);
+    let block = vec![7; BLOCK];
+    let mut written = 0;
     while Instant::now() < until {
         to.write_all(&block).await?;
         written += BLOCK as u64;

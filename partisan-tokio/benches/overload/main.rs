@@ -81,9 +81,11 @@ async fn row(
 ) -> Outcome {
     let caller = Caller::connect(server, bottleneck).await?;
     let capacity = caller.capacity().await?;
-    let (began, mut calls) = (Instant::now(), JoinSet::<Call>::new());
+    let began = Instant::now();
+    let mut calls = JoinSet::<Call>::new();
     caller.offer(&mut calls, load * capacity, span).await;
-    let (end, mut probes) = (Instant::now(), JoinSet::new());
+    let end = Instant::now();
+    let mut probes = JoinSet::new();
     let mut recovered = end;
     while recovered.elapsed() < bottleneck.timeout + CALM && end.elapsed() < PATIENCE {
         caller.offer(&mut probes, capacity / 2.0, CALM / 10).await;
@@ -140,7 +142,8 @@ impl Caller {
     /// How many calls are answered in a second, if a few always wait.
     async fn capacity(&self) -> Outcome<f64> {
         const CALLS: u32 = 200;
-        let (began, mut calls) = (Instant::now(), JoinSet::<Call>::new());
+        let began = Instant::now();
+        let mut calls = JoinSet::<Call>::new();
         for _ in 0..CALLS {
             if calls.len() == 8 {
                 calls.join_next().await.transpose()?.and_then(|it| it.1).ok_or("a call failed")?;

@@ -51,7 +51,8 @@ pub(crate) async fn run(speed: Option<u64>) -> Outcome {
     let link = TcpListener::bind("127.0.0.1:0").await?;
     let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     let [inner, outer] = [port, link.local_addr()?].map(|at| at.to_string().parse::<Address>());
-    let (inner, outer) = (inner?, outer?);
+    let inner = inner?;
+    let outer = outer?;
     let address = if speed.is_some() { outer } else { inner.clone() };
     let settings = Settings::new(node_name(NAME)).listen([inner]).advertise([address.clone()]);
     let node = Node::start(settings).await?;
@@ -70,10 +71,11 @@ async fn carry(mut caller: TcpStream, node: SocketAddr, speed: u64) -> std::io::
     let mut node = socket.connect(node).await?;
     caller.set_nodelay(true)?;
     node.set_nodelay(true)?;
-    let ((mut requests, mut to_caller), (mut answers, mut to_node)) =
-        (caller.split(), node.split());
+    let (mut requests, mut to_caller) = caller.split();
+    let (mut answers, mut to_node) = node.split();
     let slowly = async {
-        let (mut buffer, mut due) = (vec![0; LINK_BUFFER / 2], Instant::now());
+        let mut buffer = vec![0; LINK_BUFFER / 2];
+        let mut due = Instant::now();
         while let count @ 1.. = answers.read(&mut buffer).await? {
             // A timer is up to 2 ms late, and the link makes up for that.
             due = due.max(Instant::now() - Duration::from_millis(2));

@@ -40,7 +40,8 @@ impl Journal {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             read => read?,
         };
-        let (mut greatest, mut lines) = (0, Vec::new());
+        let mut greatest = 0;
+        let mut lines = Vec::new();
         // Another process may be in the middle of the last record.
         for record in bytes.split_inclusive(|byte| *byte == b'\n').filter(|it| it.ends_with(b"\n"))
         {

@@ -44,20 +44,27 @@ impl GenServer for Score {
 
 /// Runs the game until the last player has left. Returns the number of ticks.
 pub(crate) fn play(sockets: &mut Sockets, voters: LeaseOptions) -> Result<u32> {
-    let (began, node) = (sockets.now(), &mut sockets.endpoint);
+    let began = sockets.now();
+    let node = &mut sockets.endpoint;
     let leases = node.leases(began, voters)?;
     let kind = KeyedOptions::new("scores")?;
     let scores = node.start_keyed(began, kind, |_| ServerProcess::new(Score(0)))?;
-    let (players, rounds) = (Group::new("players")?, Topic::<u64>::new("rounds")?);
+    let players = Group::new("players")?;
+    let rounds = Topic::<u64>::new("rounds")?;
     let mut changes = node.listen(began, players.changes())?;
     let mut moves = node.listen(began, Topic::<String>::new("moves")?.events(WhenFull::Wait))?;
     let mut bid = node.request(began, leases.hold("referee", moves.id()));
-    let (mut lease, mut fence, mut round) = (None, None, None);
-    let (mut points, mut present, mut ticks) = (Vec::new(), 0, 0);
+    let mut lease = None;
+    let mut fence = None;
+    let mut round = None;
+    let mut points = Vec::new();
+    let mut present = 0;
+    let mut ticks = 0;
     loop {
         ticks += 1;
         sockets.run_until(began + TICK * ticks)?;
-        let (now, node) = (sockets.now(), &mut sockets.endpoint);
+        let now = sockets.now();
+        let node = &mut sockets.endpoint;
         match node.take_outcome(&bid) {
             Some(Ok(won)) => fence = Some(node.request(now, lease.insert(won).fence())),
             // The voters have just started, or another referee runs.

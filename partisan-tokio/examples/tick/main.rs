@@ -28,10 +28,11 @@ async fn main() -> Result<()> {
 
 /// Plays one game. Returns the scores of the two players, and the number of ticks.
 pub(crate) async fn run() -> Result<([u64; 2], u32)> {
-    let (cluster, directory) = (LocalCluster::start(2).await?, tempfile::tempdir()?);
+    let cluster = LocalCluster::start(2).await?;
+    let directory = tempfile::tempdir()?;
     cluster.join_all(Duration::from_secs(10)).await?;
-    let ([ada, bob], referee) =
-        ([0, 1].map(|it| cluster.node(it)), NodeName::new("game@127.0.0.1")?);
+    let [ada, bob] = [0, 1].map(|it| cluster.node(it));
+    let referee = NodeName::new("game@127.0.0.1")?;
     let voters = LeaseOptions::new(&[ada.name(), bob.name(), referee.clone()]);
     let voters = voters.length(Duration::from_secs(3));
 

@@ -31,7 +31,8 @@ pub(crate) struct Sockets {
 impl Sockets {
     pub(crate) fn start(name: NodeName, file: PathBuf) -> Result<Self> {
         let mut listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0).into())?;
-        let (poll, started) = (Poll::new()?, std::time::Instant::now());
+        let poll = Poll::new()?;
+        let started = std::time::Instant::now();
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         let entropy = || {
             let mut seed = [0; 32];

@@ -50,7 +50,8 @@ impl<P: StoreProtocol> Kept<P> {
 
 impl<P: StoreProtocol> BroadcastHandler for Kept<P> {
     async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
-        let (key, payload) = (message.key.to_vec(), message.payload.to_vec());
+        let key = message.key.to_vec();
+        let payload = message.payload.to_vec();
         let question = StoreQuestion::Merge { key, payload };
         match Self::ask(&self.0, question, self.options()).await? {
             StoreAnswer::New => Ok(true),
@@ -75,7 +76,8 @@ impl<P: StoreProtocol> BroadcastHandler for Kept<P> {
         &mut self,
         exchange: Exchange,
     ) -> impl Future<Output = ExchangeResult> + Send + 'static {
-        let (server, options) = (self.0.clone(), self.options());
+        let server = self.0.clone();
+        let options = self.options();
         let question = StoreQuestion::Exchange { peer: exchange.peer };
         async move {
             let answer = Self::ask(&server, question, options).await;

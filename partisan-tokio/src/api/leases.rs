@@ -277,7 +277,8 @@ impl Lease {
     /// For how long no other process can get the lease, unless the holder ends or gives it back.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        let (trusted_from, now) = (self.leases.trusted_from(), self.leases.node.driver.clock());
+        let trusted_from = self.leases.trusted_from();
+        let now = self.leases.node.driver.clock();
         self.check_holder().map_or(Duration::ZERO, |()| self.lease.remaining(now, trusted_from))
     }
 

@@ -49,7 +49,8 @@ impl Node {
         node: impl Into<Recipient>,
         options: impl Into<CallOptions>,
     ) -> Result<Overview, RequestError> {
-        let (node, options) = (node.into().id(), options.into());
+        let node = node.into().id();
+        let options = options.into();
         let ask =
             async |name| self.call_untraced(function(node, name)?, Bytes::new(), options).await;
         let answer = match ask(FULL_OVERVIEW).await {

@@ -193,7 +193,8 @@ impl Node {
         self.budget.spend().await;
         let payload = write_whole(argument).map_err(RequestError::Encode)?;
         let server = function(node, name)?;
-        let (CallOptions { timeout, lane }, own) = (options.into(), &self.driver.own);
+        let CallOptions { timeout, lane } = options.into();
+        let own = &self.driver.own;
         self.in_order().await;
         own.gone().map_or(Ok(()), Err)?;
         let request = RequestId { owner: own.id.serial, number: own.number() };

@@ -313,7 +313,8 @@ impl Node {
         options: &SendOptions,
     ) -> Result<(), SendError> {
         let Envelope { channel, header, .. } = &options.envelope;
-        let (share, mut place) = (Share::of_message(&header.destination, &payload), None);
+        let share = Share::of_message(&header.destination, &payload);
+        let mut place = None;
         loop {
             // Subscribed before the attempt, so that a change after the attempt is noticed.
             let mut version = self.driver.version.subscribe();
@@ -384,7 +385,8 @@ impl Node {
         payload: Bytes,
         options: &SendOptions,
     ) -> Result<(), SendError> {
-        let (Envelope { channel, key, header }, relay) = (options.envelope.clone(), options.relay);
+        let Envelope { channel, key, header } = options.envelope.clone();
+        let relay = options.relay;
         let destination = header.destination;
         let send = partisan_proto::Send { to, channel, key, destination, relay, payload };
         match self.command(Command::Send(send)).await {

@@ -314,8 +314,8 @@ impl Sending<'_> {
                 continue;
             }
             let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed);
-            let (mut send, taken) =
-                (pin!(node.send_bytes_to(forwarder, payload.clone(), &options)), way);
+            let mut send = pin!(node.send_bytes_to(forwarder, payload.clone(), &options));
+            let taken = way;
             while way == taken {
                 way = match timeout(way.pause(), &mut send).await {
                     Ok(Err(SendError::Command(error))) => way.after(error)?,

@@ -61,7 +61,8 @@ pub(crate) fn complaint<T: DeserializeOwned>(
     text: &str,
     error: &toml::de::Error,
 ) -> String {
-    let (file, message) = (file.display(), error.message().trim());
+    let file = file.display();
+    let message = error.message().trim();
     let Some(span) = error.span().filter(|span| text.get(span.clone()).is_some()) else {
         return format!("{file}: {}", excerpt(message));
     };

@@ -213,7 +213,9 @@ fn refuse_unknown<T: DeserializeOwned>(
     let known = if let Some(Shape::Table(known)) = shape::<T>(keys) { Some(known) } else { None };
     for (key, value) in table {
         if let Some(known) = known.filter(|known| !known.contains(&key.as_str())) {
-            let (key, above, known) = (excerpt(key), excerpt(&keys.join(".")), known.join("`, `"));
+            let key = excerpt(key);
+            let above = excerpt(&keys.join("."));
+            let known = known.join("`, `");
             return Err(mistake(format!(
                 "there is no key `{key}` in [{above}]; write one of `{known}`"
             )));

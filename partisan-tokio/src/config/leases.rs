@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn the_table_can_say_all_that_the_options_can() {
         let names = ["a", "b", "c"].map(|name| NodeName::new(name).unwrap());
-        let (one, three) = (LeaseOptions::new(&names[..1]), LeaseOptions::new(&names));
+        let one = LeaseOptions::new(&names[..1]);
+        let three = LeaseOptions::new(&names);
         let short = |options: &LeaseOptions| options.clone().length(Duration::from_secs(3));
         for (table, expected) in [
             ("voters = ['c', 'a', 'b']", three.clone()),

@@ -250,7 +250,8 @@ impl From<Tables> for Settings {
 impl From<Settings> for Tables {
     fn from(settings: Settings) -> Self {
         let Settings { name, listen, advertise, tags, state_dir, config, driver } = settings;
-        let (tls, discovery) = (driver.tls.clone(), driver.discovery.clone());
+        let tls = driver.tls.clone();
+        let discovery = driver.discovery.clone();
         let require_secret = driver.require_secret;
         Self {
             name,

@@ -37,7 +37,8 @@ impl ContactFile {
 
 impl Discover for ContactFile {
     fn discover(&mut self) -> Discovering<'_> {
-        let (path, again) = (self.path.clone(), self.every);
+        let path = self.path.clone();
+        let again = self.every;
         Box::pin(async move {
             let read = tokio::task::spawn_blocking(move || contacts(&path));
             let contacts = read.await.map_err(|_| DiscoveryError::Panicked)??;

@@ -110,7 +110,8 @@ impl Task {
     }
 
     fn on_lookup(&mut self, result: Result<Found, DiscoveryError>) {
-        let (now, had_failed) = (self.driver.clock(), self.policy.has_failed());
+        let now = self.driver.clock();
+        let had_failed = self.policy.has_failed();
         match result {
             Ok(Found { contacts, again }) => self.policy.on_found(now, contacts, again),
             Err(error) => self.policy.on_failure(now, error.to_string()),

@@ -360,7 +360,8 @@ impl EventLoop {
             LoopRequest::Command(command, reply) => self.command(command, reply),
             LoopRequest::Calls(reply) => drop(reply.send(self.driver.calls.counts())),
             LoopRequest::Status(peers, reply) => {
-                let (calls, readiness) = (self.driver.calls.counts(), self.driver.readiness.lock());
+                let calls = self.driver.calls.counts();
+                let readiness = self.driver.readiness.lock();
                 drop(reply.send(Status::of(&self.core, &readiness, self.now, calls, peers)));
             }
             LoopRequest::Peer(node, reply) => drop(reply.send(self.core.peer(node))),
@@ -430,7 +431,8 @@ impl EventLoop {
 
     /// Gives the core a command that it answers at once. The other actions are left to perform.
     pub(crate) fn execute(&mut self, command: Command) -> Result<(), CommandError> {
-        let (ticket, before) = (self.ticket(), self.out.actions.len());
+        let ticket = self.ticket();
+        let before = self.out.actions.len();
         self.feed(Event::Command { ticket, command });
         let is_reply = |it: &mut _| matches!(it, Action::Reply { ticket: of, .. } if *of == ticket);
         match self.out.actions.extract_if(before.., is_reply).next() {

@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn a_name_is_found_until_there_are_too_many() {
-        let (names, name) = (Names::default(), |number| NodeName::new(&format!("{number}@h")));
+        let names = Names::default();
+        let name = |number| NodeName::new(&format!("{number}@h"));
         for number in 0..MAX_NAMES {
             names.learn(&name(number).unwrap());
         }

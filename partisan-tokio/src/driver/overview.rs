@@ -59,7 +59,8 @@ impl Overviews {
 
     /// Returns an actor that behaves as `server` does, and appears in overviews.
     pub(crate) fn inspected(&self, server: Box<dyn Actor>) -> Box<dyn Actor> {
-        let (server, all) = (Arc::new(Mutex::new(server)), Some(Arc::clone(&self.servers)));
+        let server = Arc::new(Mutex::new(server));
+        let all = Some(Arc::clone(&self.servers));
         Box::new(Inspected { server, all })
     }
 }
@@ -105,7 +106,8 @@ impl Driver {
 
     async fn count_processes(&self, all: &mut Mailboxes) {
         // Later processes are left out, so that the pass ends.
-        let (mut after, newest) = (Serial::NODE, Serial(self.serials.load(Ordering::Relaxed)));
+        let mut after = Serial::NODE;
+        let newest = Serial(self.serials.load(Ordering::Relaxed));
         loop {
             {
                 let directory = self.mailboxes.directory.read();

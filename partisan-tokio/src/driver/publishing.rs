@@ -101,7 +101,8 @@ impl EventLoop {
         let channels = &self.driver.config.channels;
         let routes = self.core.routes();
         for peer in changed.iter().filter_map(|node| routes.session(*node)) {
-            let (node, max_frame) = (peer.instance.node, peer.max_frame);
+            let node = peer.instance.node;
+            let max_frame = peer.max_frame;
             let session = routes.controls_flow(node).then_some(peer.epoch);
             if routes.peer(node).is_none() && self.handshaking.contains(&peer.anchor) {
                 self.core.peer(node).inspect(|info| self.driver.names.learn(info.spec.name()));
@@ -121,7 +122,8 @@ impl EventLoop {
     /// an earlier lane are repeated there. Processes use a lane as soon as it is published, and their next
     /// messages must not overtake these signals. The same holds for all that has waited for a session on demand.
     fn send_on_new_lanes(&mut self, before: &Routes, changed: &[NodeId]) {
-        let (routes, mut resumed) = (self.core.routes(), Vec::new());
+        let routes = self.core.routes();
+        let mut resumed = Vec::new();
         if self.driver.config.on_demand.enabled {
             let has_opened = |node| before.awaits_session(node) && !routes.awaits_session(node);
             let opened = changed.iter().copied().filter(|node| has_opened(*node));

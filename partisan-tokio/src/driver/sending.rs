@@ -84,8 +84,8 @@ impl Driver {
         match SendPath::of(self.me, to, envelope.channel, &self.config.channels)? {
             SendPath::Lane => self.send_on_lane(&self.published.load(), to, envelope, payload),
             SendPath::Local => {
-                let (lane, destination) =
-                    (PeerLane::local(to, envelope.channel), &envelope.header.destination);
+                let lane = PeerLane::local(to, envelope.channel);
+                let destination = &envelope.header.destination;
                 let deliver = |payload| self.mailboxes.deliver_local(lane, destination, payload);
                 let delivered = self.machine.observe_delivery(
                     || destination.clone(),
@@ -176,7 +176,8 @@ impl Driver {
     pub(crate) async fn resumed(&self, to: NodeId, destination: &Destination) {
         let resumed = {
             // The routes are read under this lock, so no resume falls between the two.
-            let (mut held, published) = (self.held_senders.lock(), self.published.load());
+            let mut held = self.held_senders.lock();
+            let published = self.published.load();
             let senders = held.entry(&published.routes, to, destination);
             senders.map(|senders| Arc::clone(senders).notified_owned())
         };
@@ -187,7 +188,8 @@ impl Driver {
 
     /// Gives the senders new routes, and wakes those that wait for them.
     pub(super) fn publish(&self, published: Published) {
-        let (mut held, published) = (self.held_senders.lock(), Arc::new(published));
+        let mut held = self.held_senders.lock();
+        let published = Arc::new(published);
         self.published.store(Arc::clone(&published));
         let resumed = held.take_resumed(&published.routes);
         drop(held);
@@ -256,11 +258,13 @@ mod tests {
         let driver = DriverConfig { lane_queue_bytes: QUEUE, ..DriverConfig::default() };
         let cluster = LocalCluster::builder(2).config(config).driver(driver).start().await.unwrap();
         cluster.join_all(Duration::from_secs(20)).await.unwrap();
-        let (from, to) = (cluster.node(0), cluster.node(1).id());
+        let from = cluster.node(0);
+        let to = cluster.node(1).id();
         let wide = from.channel("wide").unwrap();
 
         // Nothing is awaited from here on, so all messages stay in their queues.
-        let (payload, options) = (Bytes::from(vec![0; 100]), SendOptions::default().channel(wide));
+        let payload = Bytes::from(vec![0; 100]);
+        let options = SendOptions::default().channel(wide);
         while from.try_send_bytes(to, &payload, &options).is_ok() {}
         let published = from.driver.published.load();
         let lanes = &published.routes.peer(to).unwrap().channels[usize::from(wide.0)];

@@ -44,7 +44,8 @@ impl Services {
     pub(crate) fn requests(&self, sender: mpsc::Sender<LoopRequest>) -> Arc<Requests> {
         let mut first = None;
         let shared = self.application.get_or_init(|| {
-            let (stop, sender) = (sender.clone().try_reserve_owned().ok(), sender.clone());
+            let stop = sender.clone().try_reserve_owned().ok();
+            let sender = sender.clone();
             Arc::downgrade(first.insert(Arc::new(Requests { sender, stop })))
         });
         shared.upgrade().unwrap_or_else(|| Requests::of_service(sender))
@@ -54,7 +55,8 @@ impl Services {
     pub(crate) fn turn(&self, topic: &TopicName) -> Arc<Turn> {
         let mut turns = self.turns.lock();
         turns.get(topic).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (all, draft) = (Arc::clone(&self.turns), tokio::sync::Mutex::default());
+            let all = Arc::clone(&self.turns);
+            let draft = tokio::sync::Mutex::default();
             let turn = Arc::new(Turn { topic: topic.clone(), draft, all });
             turns.insert(topic.clone(), Arc::downgrade(&turn));
             turn

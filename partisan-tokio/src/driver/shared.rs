@@ -213,9 +213,11 @@ impl Driver {
             requests: entrance.guard(request_queue),
             operations: entrance.guard(operation_queue),
         };
-        let (room, bytes) = (Arc::clone(&loop_room), limits.loop_bytes);
+        let room = Arc::clone(&loop_room);
+        let bytes = limits.loop_bytes;
         let Instance { node, incarnation: birth } = core.instance();
-        let (config, started) = (Arc::clone(core.config()), tokio::time::Instant::now());
+        let config = Arc::clone(core.config());
+        let started = tokio::time::Instant::now();
         let published = Published::first(core);
         let driver = Self {
             published: ArcSwap::from_pointee(published),
@@ -370,9 +372,11 @@ impl Driver {
 
         let config = Arc::new(Config::default());
         let spec = NodeSpec::new("a".parse().unwrap(), vec![], &config.channels, vec![]).unwrap();
-        let (incarnation, seed) = (Incarnation(1), [0; 32]);
+        let incarnation = Incarnation(1);
+        let seed = [0; 32];
         let options = NodeOptions { spec, incarnation, seed, snapshot: None, manager: None };
-        let (machine, readiness) = (Machine::default(), Readiness::new(&options));
+        let machine = Machine::default();
+        let readiness = Readiness::new(&options);
         let core = Node::start(Instant::ZERO, options, config, &mut Outbox::default()).unwrap();
         let prepared =
             Prepared { limits, machine, tls: None, readiness, recovered: None, state_dir: None };

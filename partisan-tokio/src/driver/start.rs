@@ -42,7 +42,8 @@ pub(crate) async fn start(
     manager: impl FnOnce(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError>,
 ) -> Result<Started, StartError> {
     settings.validate()?;
-    let (machine, warnings) = (settings.machine(), settings.warnings());
+    let machine = settings.machine();
+    let warnings = settings.warnings();
     let secret_error = settings.secret_error();
     let Settings { name, listen, advertise, tags, state_dir, config, driver: limits, .. } =
         settings;
@@ -72,7 +73,8 @@ pub(crate) async fn start(
 
     // Each line that the node and its processes log names the node: a program may run several.
     let span = tracing::error_span!("partisan", %name).entered();
-    let (readiness, mut out) = (Readiness::new(&options), Outbox::default());
+    let readiness = Readiness::new(&options);
+    let mut out = Outbox::default();
     let mut core = partisan_proto::Node::start(Instant::ZERO, options, Arc::new(config), &mut out)?;
     core.set_process_grace(limits.process_grace);
     if let Some(encryption) = encryption {
@@ -87,7 +89,8 @@ pub(crate) async fn start(
     let spec = Arc::clone(core.spec());
     let helpers = spawn_helpers(&driver, listeners, &spec);
     let running = EventLoop::new(core, out, Arc::clone(&driver), helpers, store).run(queues);
-    let (machine, birth) = (driver.machine.clone(), driver.mailboxes.birth());
+    let machine = driver.machine.clone();
+    let birth = driver.mailboxes.birth();
     machine.observe(NodeActivity::Started(birth, &driver.config));
     let running = running.map(move |()| machine.observe(NodeActivity::Stopped(birth)));
     let running = driver.services.priority.add(Box::pin(running.in_current_span()), || true);
@@ -124,7 +127,8 @@ const fn writer(config: &Config) -> Option<&'static str> {
 
 /// Spawns the task that stores the membership.
 fn spawn_store(driver: &Arc<Driver>, file: PathBuf, claim: Claim) -> Store {
-    let (failures, driver) = (Arc::clone(&driver.counters.persist_failures), Arc::clone(driver));
+    let failures = Arc::clone(&driver.counters.persist_failures);
+    let driver = Arc::clone(driver);
     Store::start(file, claim, failures, move |error| {
         driver.emit(NodeEvent::PersistFailed { error })
     })

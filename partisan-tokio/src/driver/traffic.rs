@@ -78,11 +78,12 @@ impl Traffic {
         &self,
     ) -> (OrderedMap<ChannelId, ChannelTraffic>, OrderedMap<NodeId, usize>) {
         let state = self.0.lock();
-        let (mut channels, mut queued) = (state.ended.clone(), OrderedMap::new());
+        let mut channels = state.ended.clone();
+        let mut queued = OrderedMap::new();
         for connection in state.open.values() {
             let Some(lane) = connection.lane() else { continue };
-            let (channel, waiting) =
-                (channels.entry(lane.channel).or_default(), connection.queue.load());
+            let channel = channels.entry(lane.channel).or_default();
+            let waiting = connection.queue.load();
             channel.add(connection);
             channel.connections += 1;
             channel.queued += waiting;
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn what_a_connection_carried_stays_counted_when_it_ends() {
-        let (traffic, config) = (Arc::<Traffic>::default(), DriverConfig::default());
+        let traffic = Arc::<Traffic>::default();
+        let config = DriverConfig::default();
         let connection = Arc::new(Connection::new(ConnectionId::accepted(1), &config, None));
         let counted = traffic.count(&connection);
         connection.sent.add(100, 2);

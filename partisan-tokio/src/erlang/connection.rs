@@ -176,7 +176,8 @@ async fn read(
     mut max_frame: usize,
     driver: &Driver,
 ) {
-    let (mut buffer, mut reader) = (BytesMut::new(), FrameReader::new(id));
+    let mut buffer = BytesMut::new();
+    let mut reader = FrameReader::new(id);
     let reason = loop {
         let Some(event) = reader.take(&mut buffer, max_frame) else {
             // Memory grows with what arrives, whatever length the frame claims.

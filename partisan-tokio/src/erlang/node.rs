@@ -204,7 +204,8 @@ impl Node {
         message: &T,
         timeout: Duration,
     ) -> Result<(), NodeError> {
-        let (to, message) = (to.clone(), to_term(message)?);
+        let to = to.clone();
+        let message = to_term(message)?;
         self.done(Command::SendAcknowledged { to, message, timeout }).await
     }
 
@@ -272,7 +273,8 @@ impl Node {
         payload: &T,
     ) -> Result<(), NodeError> {
         let command = || {
-            let (id, payload) = (to_term(id)?, to_term(payload)?);
+            let id = to_term(id)?;
+            let payload = to_term(payload)?;
             Ok(Command::Broadcast { handler: handler.to_owned(), id, payload })
         };
         self.0.requests.patiently(command).await.map(|_| ())

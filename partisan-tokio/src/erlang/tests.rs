@@ -194,7 +194,8 @@ async fn a_frame_that_is_too_long_is_skipped_and_told() {
     form(&[&a, &b]).await;
     assert!(b.members().iter().any(|member| member.channels().len() == 2));
     tokio::spawn(serve(a.register("calc").await.unwrap()));
-    let (calc, mut events) = (RemoteRef::name(a.name().clone(), "calc"), a.events());
+    let calc = RemoteRef::name(a.name().clone(), "calc");
+    let mut events = a.events();
 
     let long = b.call::<String>(&calc, &Request::Text("x".repeat(3 << 20)), DEADLINE).await;
     let error = long.unwrap_err().to_string();

@@ -98,7 +98,8 @@ impl Machine {
         static REAL: LazyLock<TimeOfDay> =
             LazyLock::new(|| TimeOfDay::new(|| since_1970(SystemTime::now())));
         let Some((network, node)) = &self.0 else { return REAL.clone() };
-        let (network, node) = (AssertUnwindSafe(network.clone()), node.id());
+        let network = AssertUnwindSafe(network.clone());
+        let node = node.id();
         TimeOfDay::new(move || since_1970(network.wall_clock(node)))
     }
 

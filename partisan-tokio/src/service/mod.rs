@@ -244,7 +244,8 @@ impl Service {
             started = Node::start_with_events(settings) => started?,
             () = stop_signal(&mut signals) => return Err(ServiceError::Interrupted),
         };
-        let (starting, started) = (Some(node.delay_ready()), on_start(&node, events));
+        let starting = Some(node.delay_ready());
+        let started = on_start(&node, events);
         let host = Host::new(node.clone(), operator);
         let (leases, parts) = match open(&host, &plan).await {
             Ok(opened) => opened,
@@ -253,8 +254,10 @@ impl Service {
                 return Err(error);
             }
         };
-        let (warnings, http_addresses) = (plan.warnings.clone(), parts.http_addresses().to_vec());
-        let (work, machine) = (Work::default(), &node.driver.machine);
+        let warnings = plan.warnings.clone();
+        let http_addresses = parts.http_addresses().to_vec();
+        let work = Work::default();
+        let machine = &node.driver.machine;
         let task = Task {
             host: host.clone(),
             plan,

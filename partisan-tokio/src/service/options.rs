@@ -81,7 +81,8 @@ impl ServiceOptions {
 
     /// Reads the file.
     pub(super) fn layers(&self) -> Result<(Flags, Layers), ServiceError> {
-        let (mut flags, mut layers) = (Flags::default(), Layers::default());
+        let mut flags = Flags::default();
+        let mut layers = Layers::default();
         match self.origin.clone() {
             Origin::Process(variables) => layers.variables = variables,
             Origin::Program(variables, given) => (layers.variables, flags) = (variables, *given),

@@ -57,7 +57,8 @@ impl Parts {
         if old.http != new.http {
             done.push(self.change_http(&host.node, old, new).await);
         }
-        let (before, after) = (&mut old.settings.driver.discovery, &new.settings.driver.discovery);
+        let before = &mut old.settings.driver.discovery;
+        let after = &new.settings.driver.discovery;
         if *before != *after {
             done.push(match discover(&host.node, after) {
                 Ok(discovery) => {

@@ -148,7 +148,8 @@ fn check_role(settings: &Settings) -> Result<(), ServiceError> {
     let ManagerConfig::ClientServer(star) = &settings.config.manager else {
         return Ok(());
     };
-    let (server, client) = (star.server_tag.clone(), star.client_tag.clone());
+    let server = star.server_tag.clone();
+    let client = star.client_tag.clone();
     if settings.tags.contains(&server) == settings.tags.contains(&client) {
         return Err(ServiceError::NoRole { server, client });
     }

@@ -226,7 +226,8 @@ mod tests {
         let starting = node.delay_ready();
         tokio::spawn(ServiceManager(Some(manager.into())).report(node.clone()));
         let told_within = async |seconds: u64| {
-            let (mut told, mut buffer) = (String::new(), [0; 512]);
+            let mut told = String::new();
+            let mut buffer = [0; 512];
             for _ in 0..seconds {
                 sleep(Duration::from_secs(1)).await;
                 while let Ok(length) = systemd.recv(&mut buffer) {

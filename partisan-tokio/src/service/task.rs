@@ -75,7 +75,8 @@ impl Task {
                 tell(&text);
             }
         };
-        let (node, ends) = (host.node.clone(), host.ends.clone());
+        let node = host.node.clone();
+        let ends = host.ends.clone();
         tokio::select! {
             biased;
             () = obey => true,

@@ -131,7 +131,8 @@ fn node(sample: &Sample) -> Vec<Metric> {
         ("version", Cow::Borrowed(env!("CARGO_PKG_VERSION"))),
         ("cluster", Cow::Owned(sample.config.cluster.to_string())),
     ];
-    let (healthy, ready) = (sample.health().is_ok(), sample.ready().is_ok());
+    let healthy = sample.health().is_ok();
+    let ready = sample.ready().is_ok();
     let mut all = vec![
         Metric::new(
             Kind::Gauge,

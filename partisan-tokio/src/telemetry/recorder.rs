@@ -27,7 +27,8 @@ impl Node {
     /// # }
     /// ```
     pub async fn record_metrics(&self) {
-        let (sample, overview) = (Sample::take(self).await, self.overview().await);
+        let sample = Sample::take(self).await;
+        let overview = self.overview().await;
         let node = sample.view.spec.name().to_string();
         let with_node = |labels: Labels| -> Vec<Label> {
             let labels = labels.into_iter().map(|(key, value)| Label::new(key, value));

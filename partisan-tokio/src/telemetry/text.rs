@@ -17,7 +17,8 @@ impl Node {
     /// Each value has the label `node`. The first 100 peers by name have values of their own, the rest
     /// share the label `peer="all others"`.
     pub async fn metrics_text(&self) -> String {
-        let (sample, overview) = (Sample::take(self).await, self.overview().await);
+        let sample = Sample::take(self).await;
+        let overview = self.overview().await;
         let mut text = Text { node: escaped(self.name().as_str()), text: String::new() };
         let lists = application::lists(&overview);
         // Writing to a string cannot fail.
@@ -88,7 +89,8 @@ mod tests {
     fn labels_are_escaped() {
         let labels = vec![("peer", "a\"} 1\nb\\".into())];
         let values = vec![(labels, 0.25)];
-        let (name, kind) = ("x".to_owned(), Kind::Gauge);
+        let name = "x".to_owned();
+        let kind = Kind::Gauge;
         let mut text = Text { node: "n".into(), text: String::new() };
         text.metric(&Metric { name, help: "H.", kind, values }).unwrap();
         let expected =

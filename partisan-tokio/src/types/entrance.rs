@@ -82,8 +82,10 @@ mod tests {
 
     #[test]
     fn a_request_that_has_its_place_when_the_loop_ends_is_refused_and_dropped() {
-        let (entrance, (queue, receiver)) = (Entrance::default(), mpsc::channel(1));
-        let (receiver, place) = (entrance.guard(receiver), queue.try_reserve().unwrap());
+        let entrance = Entrance::default();
+        let (queue, receiver) = mpsc::channel(1);
+        let receiver = entrance.guard(receiver);
+        let place = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
         drop(receiver);
         assert_eq!(entrance.pass(request, |request| place.send(request)), None);
@@ -92,8 +94,10 @@ mod tests {
 
     #[test]
     fn the_end_of_the_loop_waits_for_a_request_that_is_being_written_and_drops_it() {
-        let (entrance, (queue, receiver)) = (Entrance::default(), mpsc::channel(1));
-        let (receiver, place) = (entrance.guard(receiver), queue.try_reserve().unwrap());
+        let entrance = Entrance::default();
+        let (queue, receiver) = mpsc::channel(1);
+        let receiver = entrance.guard(receiver);
+        let place = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
         let ending = entrance.pass(request, |request| {
             let ending = std::thread::spawn(|| drop(receiver));

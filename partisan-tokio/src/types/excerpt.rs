@@ -26,7 +26,8 @@ pub(crate) fn excerpt(text: &str) -> String {
         return shown;
     }
     let mut starts = shown.char_indices().map(|(at, _)| at);
-    let (head, tail) = (starts.nth(LENGTH_MAX / 2), starts.nth_back(LENGTH_MAX / 3));
+    let head = starts.nth(LENGTH_MAX / 2);
+    let tail = starts.nth_back(LENGTH_MAX / 3);
     shown.replace_range(head.unwrap_or(0)..tail.unwrap_or(shown.len()), GAP);
     shown
 }

@@ -164,7 +164,8 @@ mod tests {
         let value = Sender::new(false);
         let (woke, mut order) = tokio::sync::mpsc::unbounded_channel();
         for number in 0..32 {
-            let (mut value, woke) = (value.subscribe(), woke.clone());
+            let mut value = value.subscribe();
+            let woke = woke.clone();
             tokio::spawn(async move { woke.send((number, value.changed().await)) });
         }
         tokio::task::yield_now().await;

@@ -37,8 +37,10 @@ async fn handlers_wait_for_servers_of_other_nodes() {
     let (a, b) = pair().await;
     let doubler = a.start_async_server(Doubler).await.unwrap();
     let next = b.start_async_server(Next(doubler.reference().clone())).await.unwrap();
-    let (one, two) = (next.send_request(&1, next.options()), next.send_request(&2, next.options()));
-    let (one, two) = (one.await.unwrap(), two.await.unwrap());
+    let one = next.send_request(&1, next.options());
+    let two = next.send_request(&2, next.options());
+    let one = one.await.unwrap();
+    let two = two.await.unwrap();
     assert_eq!(soon(one.answer()).await.unwrap(), 3);
     assert_eq!(soon(two.answer()).await.unwrap(), 5);
     a.shutdown().await;
@@ -99,7 +101,8 @@ impl AsyncServer for Awaiter {
                 () = cx.sleep(PAUSE) => {}
             },
             5 => {
-                let (cx, doubler) = (cx.clone(), doubler.clone());
+                let cx = cx.clone();
+                let doubler = doubler.clone();
                 let task = tokio::spawn(async move { cx.call(&doubler, &1, None).await });
                 assert_eq!(task.await.unwrap(), Ok(2));
             }

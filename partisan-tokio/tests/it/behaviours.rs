@@ -240,7 +240,8 @@ async fn events_arrive_from_another_node_and_handlers_end_with_their_owners() {
     let (a, b) = pair().await;
     let here = a.start_event_manager(news()).await.unwrap();
     let there = b.server::<EventManager<News>>(here.reference().clone());
-    let (first, mut second) = (me(&a).await, me(&b).await);
+    let first = me(&a).await;
+    let mut second = me(&b).await;
     adds(&first, &here, "first").await;
     adds(&second, &here, "second").await;
     there.cast(&"good".to_owned()).await;

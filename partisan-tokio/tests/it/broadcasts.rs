@@ -56,7 +56,8 @@ async fn typed_and_raw_broadcasts_reach_every_node_once() {
     let nodes = line(3, &config()).await;
     let mut all: Vec<Broadcasts> = nodes.iter().map(subscribe).collect();
     let typed = nodes[0].broadcast("default", &("hi", 7_u32)).await.unwrap();
-    let (key, payload) = (Bytes::from_static(b"key"), Bytes::from_static(b"\xff\0"));
+    let key = Bytes::from_static(b"key");
+    let payload = Bytes::from_static(b"\xff\0");
     let raw = nodes[2].broadcast_bytes("default", key.clone(), payload.clone()).await.unwrap();
     for (number, received) in all.iter_mut().enumerate() {
         let mut both = [next(received).await, next(received).await];
@@ -91,7 +92,8 @@ async fn a_subscriber_with_overflow_wait_misses_nothing_and_slows_the_sender() {
     let driver = simulated_driver(&SimulatedNetwork::new(1));
     let small = DriverConfig { mailbox_messages: 4, loop_bytes: 64 << 10, ..driver };
     let cluster = joined(2, small).await;
-    let (a, b) = (cluster.node(0).clone(), cluster.node(1));
+    let a = cluster.node(0).clone();
+    let b = cluster.node(1);
     let mut slow = subscribe(b);
     let payload = |number: u32| {
         let mut payload = number.to_be_bytes().to_vec();
@@ -335,7 +337,8 @@ async fn broadcasts_wait_for_a_slow_link_and_for_a_subscriber_that_pauses() {
         let payload = Bytes::from(vec![0; 24 << 10]);
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..TASKS {
-            let (sender, payload) = (sender.clone(), payload.clone());
+            let sender = sender.clone();
+            let payload = payload.clone();
             tasks.spawn(async move {
                 for _ in 0..EACH {
                     sender.broadcast_bytes("default", Bytes::new(), payload.clone()).await.unwrap();

@@ -267,8 +267,8 @@ async fn a_call_to_several_nodes_reports_those_that_failed() {
 async fn an_abcast_reaches_all_given_nodes() {
     let (a, b) = pair().await;
     let options = || SpawnOptions::default().name(named("s"));
-    let (mut here, mut there) =
-        (a.attach(options()).await.unwrap(), b.attach(options()).await.unwrap());
+    let mut here = a.attach(options()).await.unwrap();
+    let mut there = b.attach(options()).await.unwrap();
     let nodes = [a.id(), crate::support::name("nobody@h").id(), b.id()];
     a.abcast(nodes, &named("s"), "all").await;
     for process in [&mut here, &mut there] {
@@ -505,7 +505,8 @@ async fn a_half_open_connection_ends_monitors_and_calls_on_both_sides_once() {
     let both = Cut { there: true, back: true };
     for cut in [both, Cut { there: true, back: false }, Cut { there: false, back: true }] {
         let (a, b, proxy) = pair_by_proxy().await;
-        let ((on_a, _requests), (on_b, _others)) = (collecting(&a).await, collecting(&b).await);
+        let (on_a, _requests) = collecting(&a).await;
+        let (on_b, _others) = collecting(&b).await;
         let mut watchers = [(me(&a).await, on_b), (me(&b).await, on_a)];
         let forever = CallOptions::default().no_timeout();
         let mut calls = Vec::new();
@@ -570,7 +571,8 @@ async fn a_collection_returns_answers_in_the_order_of_arrival() {
     let mut asked = RequestCollection::new();
     assert!(asked.next().await.is_none() && asked.check().is_none());
     let options = CallOptions::default().no_timeout();
-    let (mut keys, mut waiting) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut waiting = Vec::new();
     for label in ["one", "two", "three", "four"] {
         let request = b.send_request::<_, u64>(silent, label, options).await.unwrap();
         keys.push(asked.add(label, request));

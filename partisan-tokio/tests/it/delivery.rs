@@ -105,7 +105,8 @@ async fn a_command_takes_effect_after_the_messages_that_its_task_has_begun() {
 async fn thousands_of_messages_for_a_full_mailbox_do_not_delay_those_for_another() {
     let small = DriverConfig { mailbox_messages: 100, ..DriverConfig::default() };
     let (a, b) = pair_of(labelled("a@127.0.0.1"), labelled("b@127.0.0.1").driver(small)).await;
-    let (mut inbox, mut unread) = (b.inbox().unwrap(), b.register("unread").unwrap());
+    let mut inbox = b.inbox().unwrap();
+    let mut unread = b.register("unread").unwrap();
     let destination = Destination::name("unread").unwrap();
     for round in 0..60 {
         let mut begun = Vec::new();
@@ -171,7 +172,8 @@ async fn ordered_messages_arrive_once_and_in_order_even_if_connections_are_lost(
         // Each message is sent twice, as by an application that does not know whether the first one
         // arrived.
         for _ in 0..2 {
-            let (key, id) = (Some(1), Some(u128::from(number)));
+            let key = Some(1);
+            let id = Some(u128::from(number));
             let message = SendReliable { ordered: true, key, id, ..message(&b, number) };
             let a = a.clone();
             let mut sending = Box::pin(async move { a.send_reliable(message).await });

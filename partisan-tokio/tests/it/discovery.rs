@@ -46,7 +46,8 @@ fn connects(count: usize) -> impl Fn(&View) -> bool {
 
 #[tokio::test]
 async fn nodes_that_know_only_a_name_and_start_at_once_form_one_cluster() {
-    let (server, port) = (DnsServer::start().await, free_port());
+    let server = DnsServer::start().await;
+    let port = free_port();
     server.host(NAME, (2..=7).map(ip));
     let mut starting = tokio::task::JoinSet::new();
     for last in 2..=7 {
@@ -63,10 +64,12 @@ async fn nodes_that_know_only_a_name_and_start_at_once_form_one_cluster() {
 
 #[tokio::test]
 async fn clusters_that_a_changed_record_names_become_one() {
-    let (server, port) = (DnsServer::start().await, free_port());
+    let server = DnsServer::start().await;
+    let port = free_port();
     server.host(NAME, [ip(2)]);
     let a = Node::start(at(2, port).discovery(by_name(&server, port))).await.unwrap();
-    let (b, c) = (Node::start(at(3, port)).await.unwrap(), Node::start(at(4, port)).await.unwrap());
+    let b = Node::start(at(3, port)).await.unwrap();
+    let c = Node::start(at(4, port)).await.unwrap();
     c.sync_join(contact(&b), DEADLINE).await.unwrap();
     assert_eq!(a.members().len(), 1);
     server.host(NAME, [ip(2), ip(3)]);
@@ -104,7 +107,8 @@ async fn a_node_that_looks_for_its_cluster_is_ready_when_it_has_found_it() {
 
 #[tokio::test]
 async fn a_node_whose_lookups_fail_is_not_ready_until_one_names_only_itself() {
-    let (server, port) = (DnsServer::start().await, free_port());
+    let server = DnsServer::start().await;
+    let port = free_port();
     let settings = at(2, port).discovery(by_name(&server, port));
     let (node, mut events) = Node::start_with_events(settings).await.unwrap();
     let first = soon(events.next()).await;
@@ -206,7 +210,8 @@ async fn a_paused_machine_asks_no_provider() {
         }
     }
 
-    let (network, mut settings) = (SimulatedNetwork::new(1), settings("a@127.0.0.1"));
+    let network = SimulatedNetwork::new(1);
+    let mut settings = settings("a@127.0.0.1");
     settings.driver.network = Some(network.clone());
     let node = Node::start(settings).await.unwrap();
     let (lookup, mut lookups) = tokio::sync::mpsc::unbounded_channel();

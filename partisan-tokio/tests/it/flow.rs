@@ -124,7 +124,8 @@ async fn a_paused_subscriber_slows_only_the_sender_of_broadcasts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reliable_messages_wait_only_for_their_own_receiver() {
     let (a, b) = pair().await;
-    let (mut paused, mut busy) = (b.register("paused").unwrap(), b.register("busy").unwrap());
+    let mut paused = b.register("paused").unwrap();
+    let mut busy = b.register("busy").unwrap();
     let sent = fill(&a, &b, &to("paused")).await;
     let reliable = |name: &str| SendReliable {
         destination: Destination::name(name).unwrap(),

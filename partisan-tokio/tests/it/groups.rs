@@ -27,9 +27,11 @@ async fn listener(node: &Node) -> (ProcessId, mpsc::UnboundedReceiver<String>) {
 #[tokio::test]
 async fn all_nodes_know_the_processes_of_a_group() {
     let (a, b) = pair().await;
-    let (here, there) = (a.group("workers").await.unwrap(), b.group("workers").await.unwrap());
+    let here = a.group("workers").await.unwrap();
+    let there = b.group("workers").await.unwrap();
     let mut followed = here.follow().await.unwrap();
-    let ((one, mut one_heard), (two, mut two_heard)) = (listener(&a).await, listener(&b).await);
+    let (one, mut one_heard) = listener(&a).await;
+    let (two, mut two_heard) = listener(&b).await;
     here.join(one).await.unwrap();
     there.join(two).await.unwrap();
     assert_eq!(here.join(two).await, Err(GroupError::NotHere(two)));
@@ -52,7 +54,8 @@ async fn all_nodes_know_the_processes_of_a_group() {
 #[tokio::test]
 async fn each_text_that_is_a_topic_is_a_group_of_its_own() {
     let (a, b) = pair().await;
-    let (spaces, escaped) = (" ".repeat(255), "partisan~tea%20room");
+    let spaces = " ".repeat(255);
+    let escaped = "partisan~tea%20room";
     let texts =
         ["partisan.topics", "partisan~partisan.topics", "", "*", "tea room", escaped, &spaces];
     let mut members = Vec::new();
@@ -86,8 +89,10 @@ async fn each_text_that_is_a_topic_is_a_group_of_its_own() {
 #[tokio::test]
 async fn followers_on_other_nodes_get_the_values_of_members() {
     let (a, b) = pair().await;
-    let (here, there) = (a.group("room").await.unwrap(), b.group("room").await.unwrap());
-    let (mut changes, alice) = (there.changes().await.unwrap(), listener(&a).await.0);
+    let here = a.group("room").await.unwrap();
+    let there = b.group("room").await.unwrap();
+    let mut changes = there.changes().await.unwrap();
+    let alice = listener(&a).await.0;
     let value = |text: &str| Value::new(text).unwrap();
     here.join_with(alice, "here").await.unwrap();
     assert_eq!(here.value(alice).await, Ok(Some("here".to_owned())));
@@ -115,8 +120,10 @@ async fn member(node: &Node, group: &Group, messages: usize) -> Process {
 #[tokio::test]
 async fn a_sender_can_pass_over_a_member_that_does_not_read() {
     let (a, b) = pair().await;
-    let (here, there) = (a.group("all").await.unwrap(), b.group("all").await.unwrap());
-    let (stuck, mut reader) = (member(&b, &there, 1).await, member(&b, &there, 10).await);
+    let here = a.group("all").await.unwrap();
+    let there = b.group("all").await.unwrap();
+    let stuck = member(&b, &there, 1).await;
+    let mut reader = member(&b, &there, 10).await;
     eventually(|| a.group_counts().members == 2).await;
     for (sent, passed_over) in [(2, vec![]), (1, vec![stuck.id()])] {
         let outcome = here.offer(&sent, &SendOptions::default()).await.unwrap();
@@ -134,7 +141,8 @@ async fn a_node_gets_one_copy_and_a_deadline_ends_the_wait_for_it() {
     let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
     let cluster = joined(2, driver).await;
     let (a, b) = (cluster.node(0), cluster.node(1));
-    let (here, there) = (a.group("all").await.unwrap(), b.group("all").await.unwrap());
+    let here = a.group("all").await.unwrap();
+    let there = b.group("all").await.unwrap();
     let mut members = Vec::new();
     for _ in 0..3 {
         members.push(member(b, &there, 4).await);
@@ -161,7 +169,8 @@ async fn groups_work_with_a_server_that_the_application_has_started() {
     let cluster = simulated(1, 1, Config::default()).await;
     let node = cluster.node(0);
     node.start_named_server(GROUP_SERVER.parse().unwrap(), GroupServer::default()).await.unwrap();
-    let (group, (one, mut heard)) = (node.group("all").await.unwrap(), listener(node).await);
+    let group = node.group("all").await.unwrap();
+    let (one, mut heard) = listener(node).await;
     group.join(one).await.unwrap();
     assert_eq!((group.processes().await, group.pick().await), (Ok(vec![one]), Ok(Some(one))));
     assert_eq!((group.send("hello").await, node.groups().await.unwrap().len()), (Ok(1), 1));
@@ -233,7 +242,8 @@ async fn a_newcomer_does_not_take_the_name_of_a_running_process() {
         let cluster = simulated(case, 3, Config::default()).await;
         let [contact, home, newcomer] = [0, 1, 2].map(|number| cluster.node(number));
         home.sync_join(cluster.contact(0), DEADLINE).await.unwrap();
-        let (old, new) = (listener(home).await.0, listener(newcomer).await.0);
+        let old = listener(home).await.0;
+        let new = listener(newcomer).await.0;
         home.register_in_cluster("scheduler", old).await.unwrap();
         for (node, uses_groups) in [(contact, contact_has_server), (newcomer, is_early)] {
             if uses_groups {
@@ -265,7 +275,8 @@ async fn a_supervisor_that_loses_its_name_ends_with_its_children() {
     }
     supervisors.sort_by_key(|(supervisor, _)| *supervisor);
     let [(winner, there), (loser, here)] = supervisors[..] else { unreachable!() };
-    let (before, mut end) = (here.processes().len(), here.monitor(loser).await.unwrap());
+    let before = here.processes().len();
+    let mut end = here.monitor(loser).await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
     let lost = ExitReason::shutdown_with(NAME_LOST.as_bytes()).unwrap();
     assert_eq!(soon(end.down()).await.reason, lost);
@@ -278,7 +289,8 @@ async fn groups_do_not_use_up_the_monitors_of_the_application() {
     let mut config = Config::default();
     config.processes.max_monitors = 4;
     let cluster = simulated(1, 1, config).await;
-    let (node, mut joined) = (cluster.node(0), Vec::new());
+    let node = cluster.node(0);
+    let mut joined = Vec::new();
     let group = node.group("workers").await.unwrap();
     for _ in 0..10 {
         let process = listener(node).await.0;

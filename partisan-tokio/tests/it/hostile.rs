@@ -18,8 +18,8 @@ async fn unharmed(a: &Node, b: &Node) {
 
 /// Checks that messages and broadcasts arrive, over the first session between the nodes.
 async fn unharmed_by_a_member(a: &Node, b: &Node) {
-    let (mut inbox, mut broadcasts) =
-        (a.inbox().unwrap(), a.broadcasts("default", Overflow::Wait).unwrap());
+    let mut inbox = a.inbox().unwrap();
+    let mut broadcasts = a.broadcasts("default", Overflow::Wait).unwrap();
     b.send(a.id(), "still here", &SendOptions::default()).await.unwrap();
     let message = soon(inbox.recv()).await.unwrap();
     assert_eq!(message.decode::<String>().unwrap(), "still here");
@@ -29,7 +29,8 @@ async fn unharmed_by_a_member(a: &Node, b: &Node) {
 }
 
 fn hello(cluster: &str) -> Hello {
-    let (cluster, channel) = (cluster.parse().unwrap(), "membership".parse().unwrap());
+    let cluster = cluster.parse().unwrap();
+    let channel = "membership".parse().unwrap();
     Hello::of_stranger(cluster, name("raw@h"), channel, [7; 32])
 }
 
@@ -147,7 +148,8 @@ fn broadcast(change: impl FnOnce(&mut BroadcastMessage)) -> Frame {
 
 /// A relayed message from raw@h to `target`, with these changes.
 fn relayed(target: NodeId, change: impl FnOnce(&mut RelayHeader)) -> Frame {
-    let (origin, incarnation) = (name("raw@h").id(), Incarnation(1));
+    let origin = name("raw@h").id();
+    let incarnation = Incarnation(1);
     let mut header = RelayHeader {
         id: RelayId { origin, incarnation, sequence: 1 },
         target,
@@ -285,7 +287,8 @@ async fn partitions_beyond_the_limit_are_refused() {
         hops: 200,
     };
     for origin in [b.id(), NodeId::from_u64(7), a.id()] {
-        let (notice, reason) = (Box::new(notice(origin)), RelayFailure::Circle);
+        let notice = Box::new(notice(origin));
+        let reason = RelayFailure::Circle;
         let found = RelayMessage::Found(notice.clone());
         raw.send(&control(ControlMessage::Relay(RelayMessage::Failed { notice, reason }))).await;
         raw.send(&control(ControlMessage::Relay(found))).await;

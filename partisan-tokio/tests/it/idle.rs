@@ -20,7 +20,8 @@ async fn small() -> Node {
 #[tokio::test]
 async fn a_node_joins_past_silent_connections_from_its_own_address() {
     let a = small().await;
-    let (mut events, mut idle) = (a.events(), Vec::new());
+    let mut events = a.events();
+    let mut idle = Vec::new();
     for _ in 0..16 {
         idle.push(RawPeer::connect(&a).await);
     }
@@ -32,10 +33,12 @@ async fn a_node_joins_past_silent_connections_from_its_own_address() {
 
 #[tokio::test]
 async fn a_node_joins_past_refused_strangers_that_do_not_close() {
-    let (a, mut refused) = (small().await, Vec::new());
+    let a = small().await;
+    let mut refused = Vec::new();
     for _ in 0..30 {
         let mut raw = RawPeer::connect(&a).await;
-        let (cluster, channel) = ("other".parse().unwrap(), "membership".parse().unwrap());
+        let cluster = "other".parse().unwrap();
+        let channel = "membership".parse().unwrap();
         let hello = Hello::of_stranger(cluster, name("raw@h"), channel, [7; 32]);
         raw.send(&Frame::Hello(Box::new(hello))).await;
         assert!(matches!(raw.next_frame().await, Some(Frame::Refuse(_))));
@@ -54,13 +57,16 @@ async fn a_probe_is_answered_past_idle_http_connections() {
 
     let a = start("a@127.0.0.1").await;
     let server = a.serve_http(HttpOptions::new(address("127.0.0.1:0"))).await.unwrap();
-    let (at, mut events, mut idle) = (server.addresses()[0], a.events(), Vec::new());
+    let at = server.addresses()[0];
+    let mut events = a.events();
+    let mut idle = Vec::new();
     for _ in 0..140 {
         let mut stream = TcpStream::connect(at).await.unwrap();
         stream.write_all(b"GET /health HT").await.unwrap();
         idle.push(stream);
     }
-    let (mut probe, mut answer) = (TcpStream::connect(at).await.unwrap(), String::new());
+    let mut probe = TcpStream::connect(at).await.unwrap();
+    let mut answer = String::new();
     probe.write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     soon(probe.read_to_string(&mut answer)).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");

@@ -130,7 +130,8 @@ impl AsyncServer for Saver {
     }
 
     async fn terminate(&mut self, _: &ExitReason, _: &AsyncContext) {
-        let (saved, last) = (self.saved.clone(), (self.count, self.activation.stop_cause()));
+        let saved = self.saved.clone();
+        let last = (self.count, self.activation.stop_cause());
         // The write takes another task, as one to a database does.
         let write = async move { *saved.lock().await = last };
         _ = tokio::spawn(write).await;
@@ -147,13 +148,16 @@ async fn a_stop_awaits_a_begun_request_and_the_last_write_and_a_hanging_handler_
     let options =
         KeyedOptions::new("savers").unwrap().grace(DEADLINE).hang_limit(Duration::from_millis(200));
     let client = Keyed::<Saver>::client(cluster.node(0), options.clone()).await.unwrap();
-    let (steps, saved) = (Arc::new(Barrier::new(2)), Arc::new(Mutex::new((0, None))));
+    let steps = Arc::new(Barrier::new(2));
+    let saved = Arc::new(Mutex::new((0, None)));
     let mut hosts = Vec::new();
     for node in &cluster.nodes()[1..] {
-        let (leases, steps, saved) =
-            (node.leases(voters.clone()).await.unwrap(), steps.clone(), saved.clone());
+        let leases = node.leases(voters.clone()).await.unwrap();
+        let steps = steps.clone();
+        let saved = saved.clone();
         let create = move |activation| {
-            let (steps, saved) = (steps.clone(), saved.clone());
+            let steps = steps.clone();
+            let saved = saved.clone();
             AsyncServerProcess::of_async(Saver { activation, count: 0, steps, saved })
         };
         hosts.push((node, Keyed::start(&leases, options.clone(), create).await.unwrap()));

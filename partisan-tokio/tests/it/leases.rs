@@ -48,7 +48,8 @@ async fn a_lease_has_one_holder_which_does_not_outlive_its_votes() {
     for node in nodes {
         leases.push(node.leases(options.clone()).await.unwrap());
     }
-    let (first, second) = (worker(&nodes[0]).await, worker(&nodes[1]).await);
+    let first = worker(&nodes[0]).await;
+    let second = worker(&nodes[1]).await;
 
     let until = acquire(&leases[0], first).await.unwrap();
     assert!(until > Instant::now() && until <= Instant::now() + Duration::from_secs(1));
@@ -96,7 +97,8 @@ impl Voters {
         let network = SimulatedNetwork::new(seed);
         let cluster = joined(count, simulated_driver(&network)).await;
         let names: Vec<NodeName> = cluster.nodes().iter().map(Node::name).collect();
-        let (options, mut leases) = (LeaseOptions::new(&names).length(LENGTH), Vec::new());
+        let options = LeaseOptions::new(&names).length(LENGTH);
+        let mut leases = Vec::new();
         for node in cluster.nodes() {
             leases.push(node.leases(options.clone()).await.unwrap());
         }
@@ -118,11 +120,13 @@ impl Voters {
     /// Lets the first node send to each other one as much as it can.
     fn flood(&self) {
         for other in &self.cluster.nodes()[1..] {
-            let (node, to) = (self.cluster.node(0).clone(), other.id());
+            let node = self.cluster.node(0).clone();
+            let to = other.id();
             let mut inbox = other.inbox().unwrap();
             tokio::spawn(async move { while inbox.recv().await.is_some() {} });
             self.network.slow(node.id(), to, Some(200_000));
-            let (bulk, options) = (Bytes::from(vec![7; 64 << 10]), SendOptions::default());
+            let bulk = Bytes::from(vec![7; 64 << 10]);
+            let options = SendOptions::default();
             tokio::spawn(async move {
                 while node.send_bytes(to, bulk.clone(), &options).await.is_ok() {}
             });
@@ -146,7 +150,8 @@ impl Voters {
 #[tokio::test(start_paused = true)]
 async fn bulk_data_neither_kills_a_holder_nor_delays_its_end() {
     let voters = Voters::start(1, 3).await;
-    let (node, holder) = (voters.cluster.node(0), voters.holder().await);
+    let node = voters.cluster.node(0);
+    let holder = voters.holder().await;
     let mut events = node.events();
     voters.flood();
     pass(LENGTH * 3).await;
@@ -154,7 +159,8 @@ async fn bulk_data_neither_kills_a_holder_nor_delays_its_end() {
 
     voters.cluster.nodes()[1..].iter().for_each(|other| voters.network.cut(node.id(), other.id()));
     voters.take_over_from(holder).await;
-    let (name, reason) = (ProcessName::new("writer").unwrap(), LeaseLoss::NotRenewed);
+    let name = ProcessName::new("writer").unwrap();
+    let reason = LeaseLoss::NotRenewed;
     let lost = Notification::LeaseLost { name, holder, reason };
     notified(&mut events, |notification| *notification == lost).await;
     assert_eq!(node.counters().named()["leases_lost"], 1);
@@ -164,7 +170,8 @@ async fn bulk_data_neither_kills_a_holder_nor_delays_its_end() {
 async fn a_holder_ends_without_the_help_of_its_lease_server() {
     for reason in [LeaseLoss::NotRenewed, LeaseLoss::ServerEnded] {
         let voters = Voters::start(2, 3).await;
-        let (node, holder) = (voters.cluster.node(0), voters.holder().await);
+        let node = voters.cluster.node(0);
+        let holder = voters.holder().await;
         let mut events = node.events();
         let server = (node.id(), ProcessName::new(LEASE_SERVER).unwrap());
         match reason {
@@ -224,7 +231,8 @@ async fn a_rolling_restart_that_waits_for_readiness_kills_no_holder() {
 #[tokio::test(start_paused = true)]
 async fn the_check_of_a_holder_follows_virtual_time() {
     let voters = Voters::start(5, 3).await;
-    let (node, holder) = (voters.cluster.node(0), worker(voters.cluster.node(0)).await);
+    let node = voters.cluster.node(0);
+    let holder = worker(voters.cluster.node(0)).await;
     let mut lease = voters.leases[0].hold("writer", holder).await.unwrap();
     assert!(lease.is_valid() && lease.remaining() < LENGTH);
     pass(LENGTH).await;
@@ -240,7 +248,8 @@ async fn the_check_of_a_holder_follows_virtual_time() {
 #[ignore = "long tier"]
 async fn many_leases_are_kept_and_given_back_together() {
     let voters = Voters::start(6, 3).await;
-    let (node, holder) = (voters.cluster.node(0), worker(voters.cluster.node(0)).await);
+    let node = voters.cluster.node(0);
+    let holder = worker(voters.cluster.node(0)).await;
     let names: Vec<String> = (0..MAX_LEASES).map(|it| format!("user-{it}")).collect();
     for names in names.chunks(1000) {
         let results =
@@ -262,7 +271,8 @@ async fn many_leases_are_kept_and_given_back_together() {
 #[tokio::test(start_paused = true)]
 async fn a_holder_keeps_its_lease_during_the_grace_of_a_stop_and_frees_it_at_its_end() {
     let voters = Voters::start(5, 3).await;
-    let (node, last) = (voters.cluster.node(0), voters.cluster.node(2));
+    let node = voters.cluster.node(0);
+    let last = voters.cluster.node(2);
     let trapping = partisan_tokio::SpawnOptions::default().trap_exit();
     let mut holder = node.attach(trapping).await.unwrap();
     let id = holder.id();

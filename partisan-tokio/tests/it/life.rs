@@ -92,7 +92,8 @@ async fn a_killed_node_is_noticed_and_returns_on_another_port_as_one_member() {
     let mut cluster = builder.start().await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
     let mut events = cluster.node(0).events();
-    let (gone, before) = (cluster.node(2).id(), cluster.address(2));
+    let gone = cluster.node(2).id();
+    let before = cluster.address(2);
     soon(cluster.kill(2)).await;
     notified(
         &mut events,

@@ -44,8 +44,8 @@ async fn meet(manager: &str, tags: [&str; 2], is_it: fn(&ManagerConfig) -> bool)
     let [a, b] = nodes.try_into().unwrap();
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
     b.wait_until(DEADLINE, |view| !view.neighbors.is_empty()).await.unwrap();
-    let (mut inbox, mut told) =
-        (a.inbox().unwrap(), a.broadcasts("default", Overflow::Wait).unwrap());
+    let mut inbox = a.inbox().unwrap();
+    let mut told = a.broadcasts("default", Overflow::Wait).unwrap();
     b.send(a.id(), "to you", &SendOptions::default().relay()).await.unwrap();
     assert_eq!(soon(inbox.recv()).await.unwrap().decode::<String>().unwrap(), "to you");
     b.broadcast("default", "to all").await.unwrap();
@@ -153,7 +153,8 @@ async fn a_custom_manager_runs_and_the_oracle_answers_its_questions() {
     let cost = Arc::new(AtomicU32::new(0));
     let told = Arc::clone(&cost);
     let a = Node::start_with(settings("a@127.0.0.1"), |options| {
-        let (me, config) = (options.me(), PluggableConfig::default());
+        let me = options.me();
+        let config = PluggableConfig::default();
         let inner = Pluggable::new(&me, config, &options.seed, options.snapshot.clone())?;
         Ok(Box::new(CostAsking { inner, cost: told }))
     });

@@ -47,7 +47,8 @@ async fn order_holds_for_each_key_on_four_lanes() {
     let bulk = a.channel("bulk").unwrap();
     let mut inbox = b.inbox().unwrap();
     let sending = tokio::spawn({
-        let (a, to) = (a.clone(), b.id());
+        let a = a.clone();
+        let to = b.id();
         async move {
             for number in 0..5_000_u64 {
                 for key in 0..8 {
@@ -99,7 +100,9 @@ async fn a_receiver_that_stalls_makes_try_send_fail_and_send_wait_within_bounds(
     a.send_bytes(b.id(), Bytes::from_static(b"other"), &to_other).await.unwrap();
     assert_eq!(next(&mut other).await.payload, "other");
     let waiting = tokio::spawn({
-        let (a, to, payload) = (a.clone(), b.id(), payload.clone());
+        let a = a.clone();
+        let to = b.id();
+        let payload = payload.clone();
         async move { a.send_bytes(to, payload, &options()).await }
     });
     for _ in 0..sent + 1 {
@@ -157,7 +160,8 @@ async fn a_waiting_sender_fails_when_the_session_ends() {
         DriverConfig { lane_queue_bytes: 1 << 10, mailbox_messages: 1, ..DriverConfig::default() };
     let (a, b) = pair_with(tight).await;
     let waiting = tokio::spawn({
-        let (a, to) = (a.clone(), b.id());
+        let a = a.clone();
+        let to = b.id();
         async move {
             let payload = Bytes::from(vec![0; 64 << 10]);
             loop {
@@ -194,7 +198,8 @@ async fn other_kinds_pass_a_lane_that_callers_keep_full() {
             }
         }
     });
-    let (server, long) = (server.await.unwrap(), Bytes::from(vec![0; 60_000]));
+    let server = server.await.unwrap();
+    let long = Bytes::from(vec![0; 60_000]);
     let callers = futures_util::future::join_all(
         (0..100).map(async |_| while a.call_bytes(server, long.clone(), DEADLINE).await.is_ok() {}),
     );

@@ -78,7 +78,8 @@ async fn failures_keep_their_class() {
     })
     .unwrap();
     let call = |name: &'static str| {
-        let (b, to) = (b.clone(), a.id());
+        let b = b.clone();
+        let to = a.id();
         async move { b.rpc::<_, ()>(to, name, "oh", DEADLINE).await.unwrap_err() }
     };
     assert_eq!(failure(call("panic").await), Failure::Exited(ExitReason::panicked("oh")));
@@ -135,7 +136,8 @@ async fn a_slow_call_does_not_delay_others() {
     let slow = b.rpc_async::<_, ()>(a.id(), "slow", &(), DEADLINE).await.unwrap();
     let mut fast = tokio::task::JoinSet::new();
     for number in 0..100_u64 {
-        let (b, to) = (b.clone(), a.id());
+        let b = b.clone();
+        let to = a.id();
         fast.spawn(async move { b.rpc::<_, u64>(to, "halve", &(2 * number + 2), DEADLINE).await });
     }
     let mut answers: Vec<u64> =
@@ -392,9 +394,11 @@ async fn a_stopping_node_spawns_nothing_for_others() {
 async fn functions_are_dropped_when_their_node_stops() {
     let node = start("a@127.0.0.1").await;
     let held = Arc::new(());
-    let (other, token) = (node.clone(), Arc::clone(&held));
+    let other = node.clone();
+    let token = Arc::clone(&held);
     node.register_function("members", move |()| {
-        let (other, _token) = (other.clone(), Arc::clone(&token));
+        let other = other.clone();
+        let _token = Arc::clone(&token);
         async move { Ok::<_, ()>(other.members().len()) }
     })
     .unwrap();

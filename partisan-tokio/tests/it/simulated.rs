@@ -21,7 +21,8 @@ async fn cluster(network: &SimulatedNetwork, nodes: usize, config: Config) -> Lo
 
 /// Writes down what a node tells, with the time.
 fn follow(node: &Node, began: Instant) -> tokio::task::JoinHandle<Vec<String>> {
-    let (name, mut events) = (node.name(), node.events());
+    let name = node.name();
+    let mut events = node.events();
     tokio::spawn(async move {
         let mut seen = Vec::new();
         while let Some(event) = events.next().await {
@@ -44,7 +45,8 @@ async fn story(seed: u64) -> (u64, Vec<String>) {
         cluster.node(number).join(cluster.contact(0)).await.unwrap();
     }
     for round in 0..8 {
-        let (one, other) = (cluster.node(round % 8), cluster.node((round * 3 + 1) % 8));
+        let one = cluster.node(round % 8);
+        let other = cluster.node((round * 3 + 1) % 8);
         network.cut(one.id(), other.id());
         pass(Duration::from_secs(12)).await;
         let _ = one.broadcast("default", &round).await;
@@ -70,7 +72,8 @@ async fn story(seed: u64) -> (u64, Vec<String>) {
 #[tokio::test(start_paused = true)]
 #[ignore = "long tier"]
 async fn the_life_of_a_cluster_repeats_exactly() {
-    let ((first, events), (again, same)) = (story(1).await, story(1).await);
+    let (first, events) = story(1).await;
+    let (again, same) = story(1).await;
     assert!(events.len() > 50);
     let differ = events.iter().zip(&same).find(|(one, other)| one != other);
     assert_eq!(differ, None);
@@ -141,7 +144,8 @@ async fn a_race_between_two_callers_depends_on_the_seed_alone() {
         let cluster = cluster(&network, 3, Config::default()).await;
         cluster.join_all(MINUTE).await.unwrap();
         let value = std::sync::Arc::new(std::sync::Mutex::new(0_u32));
-        let (read, write) = (value.clone(), value.clone());
+        let read = value.clone();
+        let write = value.clone();
         let bank = cluster.node(0);
         bank.register_function("read", move |()| {
             let value = *read.lock().unwrap();

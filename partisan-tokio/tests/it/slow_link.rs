@@ -23,8 +23,8 @@ async fn slow_link(target: Address) -> Address {
     tokio::spawn(async move {
         while let Ok((from, _)) = listener.accept().await {
             let to = TcpStream::connect(target.to_string()).await.unwrap();
-            let ((from_read, from_write), (to_read, to_write)) =
-                (from.into_split(), to.into_split());
+            let (from_read, from_write) = from.into_split();
+            let (to_read, to_write) = to.into_split();
             tokio::spawn(pass_slowly(from_read, to_write));
             tokio::spawn(pass_slowly(to_read, from_write));
         }

@@ -69,8 +69,10 @@ async fn an_actor_gets_timers_and_answers_but_no_work_while_its_receiver_does_no
     const COUNT: usize = 3 * OUTPUT_PAUSE;
     let (a, b) = pair().await;
     for (host, bytes) in [(&a, 8), (&b, 8 << 10)] {
-        let (mut receiver, mut other) = (slow(host).await, slow(host).await);
-        let (to, other_id) = (receiver.id(), other.id());
+        let mut receiver = slow(host).await;
+        let mut other = slow(host).await;
+        let to = receiver.id();
+        let other_id = other.id();
         let (log, mut logged) = mpsc::unbounded_channel();
         let sender = spawn(&a, move |cx, input| match input {
             None => {
@@ -98,7 +100,8 @@ async fn an_actor_gets_timers_and_answers_but_no_work_while_its_receiver_does_no
 
 #[tokio::test]
 async fn messages_of_an_actor_to_itself_never_wait() {
-    let (node, mut left) = (start("a@127.0.0.1").await, 5_000);
+    let node = start("a@127.0.0.1").await;
+    let mut left = 5_000;
     let mut watcher = slow(&node).await;
     let done = watcher.id();
     let actor = spawn(&node, move |cx, input| {
@@ -117,7 +120,8 @@ async fn messages_of_an_actor_to_itself_never_wait() {
 #[tokio::test]
 async fn an_actor_whose_output_grows_without_end_is_ended_and_reported() {
     let node = start("a@127.0.0.1").await;
-    let (receiver, long) = (slow(&node).await, numbered(0, OUTPUT_BYTES_MAX / 64));
+    let receiver = slow(&node).await;
+    let long = numbered(0, OUTPUT_BYTES_MAX / 64);
     let to = receiver.id();
     let actor = spawn(&node, move |cx, input| {
         if input.is_some() {
@@ -125,7 +129,8 @@ async fn an_actor_whose_output_grows_without_end_is_ended_and_reported() {
             cx.send_after(Duration::ZERO, cx.me(), Bytes::new());
         }
     });
-    let (actor, mut watcher) = (actor.await, slow(&node).await);
+    let actor = actor.await;
+    let mut watcher = slow(&node).await;
     watcher.monitor(actor).await;
     watcher.send(actor, &()).await.unwrap();
     let down = soon(watcher.receive()).await.unwrap();

@@ -41,8 +41,8 @@ async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_ends() {
     let config =
         Config { manager: ManagerConfig::Static(StaticConfig::default()), on_demand, ..secret() };
     let start = |text| settings(text).config(config.clone());
-    let (a, hub) =
-        (Node::start(start("a@h")).await.unwrap(), Node::start(start("hub@h")).await.unwrap());
+    let a = Node::start(start("a@h")).await.unwrap();
+    let hub = Node::start(start("hub@h")).await.unwrap();
     let (b, proxy) = behind_proxy(start("b@h")).await;
     for (one, other) in [(&a, &hub), (&hub, &a), (&b, &hub), (&hub, &b)] {
         one.join(contact(other)).await.unwrap();
@@ -50,7 +50,8 @@ async fn a_session_on_demand_is_encrypted_and_loses_nothing_when_it_ends() {
     for node in [&a, &b] {
         node.wait_until(DEADLINE, |view| view.neighbors.len() == 1).await.unwrap();
     }
-    let (mut inbox, text) = (b.inbox().unwrap(), "a text that nobody else may read");
+    let mut inbox = b.inbox().unwrap();
+    let text = "a text that nobody else may read";
     for round in 0..5u64 {
         for number in 0..100 {
             soon(a.send(b.id(), &(number, text), &SendOptions::default())).await.unwrap();
@@ -106,7 +107,8 @@ async fn a_changed_byte_ends_the_connection_and_is_not_delivered() {
     let mut inbox = a.inbox().unwrap();
     let failures = || a.counters().protocol.tls_failures + b.counters().protocol.tls_failures;
     let established = || b.counters().protocol.established;
-    let (before, mut sent) = (established(), 0_u64);
+    let before = established();
+    let mut sent = 0_u64;
     proxy.spoil();
     soon(async {
         while failures() == 0 {
@@ -139,7 +141,8 @@ async fn a_node_without_encryption_is_refused_only_where_it_is_required() {
     let new = Node::start(with("new@127.0.0.1", EncryptionMode::Required)).await.unwrap();
     let old = Node::start(old()).await.unwrap();
     for (from, to) in [(&old, &new), (&new, &old)] {
-        let (mut here, mut strict) = (from.events(), new.events());
+        let mut here = from.events();
+        let mut strict = new.events();
         from.join(contact(to)).await.unwrap();
         let error = DialError::Closed(CloseReason::Refused(Refusal::Unencrypted));
         notified(&mut here, failed_dial(error)).await;
@@ -165,7 +168,8 @@ async fn what_is_no_node_is_counted_and_closed() {
     }
     // Offers TLS, and goes on with plain text.
     let mut raw = RawPeer::connect(&node).await;
-    let (cluster, channel) = (config().cluster, "membership".parse().unwrap());
+    let cluster = config().cluster;
+    let channel = "membership".parse().unwrap();
     let hello = Hello::of_stranger(cluster, name("raw@h"), channel, [7; 32]);
     raw.send(&Frame::Hello(Box::new(Hello { features: FEATURE_TLS, ..hello }))).await;
     assert!(matches!(raw.next_frame().await, Some(Frame::Hello(hello)) if hello.begins_tls()));

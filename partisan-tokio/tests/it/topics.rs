@@ -21,7 +21,9 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[tokio::test]
 async fn publications_to_many_topics_in_turn_keep_their_order() {
-    let ((a, b), mut topics, mut readers) = (pair().await, Vec::new(), Vec::new());
+    let (a, b) = pair().await;
+    let mut topics = Vec::new();
+    let mut readers = Vec::new();
     for name in (0..20).map(|number| format!("topic {number}")) {
         topics.push(a.topic::<(u32, String)>(&name).await.unwrap());
         let here = b.topic::<(u32, String)>(&name).await.unwrap();
@@ -103,7 +105,8 @@ async fn publications_right_after_a_subscription_arrive_in_order() {
 #[tokio::test]
 async fn a_process_is_fed_and_bad_input_harms_nothing() {
     let (a, b) = pair().await;
-    let (there, here) = (a.topic("t").await.unwrap(), b.topic::<String>("t").await.unwrap());
+    let there = a.topic("t").await.unwrap();
+    let here = b.topic::<String>("t").await.unwrap();
     let mut process = b.attach(SpawnOptions::default()).await.unwrap();
     here.feed(process.id(), WhenFull::Miss).await.unwrap();
     let refused = |refusal| Some(TopicError::Refused(refusal));
@@ -128,7 +131,8 @@ async fn a_process_is_fed_and_bad_input_harms_nothing() {
 #[tokio::test]
 async fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_missed() {
     let (a, b) = pair().await;
-    let (there, here) = (a.topic::<u32>("t").await.unwrap(), b.topic::<u32>("t").await.unwrap());
+    let there = a.topic::<u32>("t").await.unwrap();
+    let here = b.topic::<u32>("t").await.unwrap();
     let small = SpawnOptions::default().mailbox(2, 1 << 20);
     let mut stuck = here.subscribe_with(WhenFull::Miss, small).await.unwrap();
     let mut reader = here.subscribe().await.unwrap();
@@ -149,7 +153,8 @@ async fn a_subscriber_can_make_the_publishers_of_its_topic_wait() {
     let driver = DriverConfig { network, mailbox_messages: 16, ..DriverConfig::default() };
     let cluster = joined(2, driver).await;
     let topic = async |node, name| cluster.node(node).topic::<u32>(name).await.unwrap();
-    let (slow, other) = (topic(0, "slow").await, topic(0, "other").await);
+    let slow = topic(0, "slow").await;
+    let other = topic(0, "other").await;
     let options = SpawnOptions::default();
     let mut waiting = topic(1, "slow").await.subscribe_with(WhenFull::Wait, options).await.unwrap();
     let mut reader = topic(1, "other").await.subscribe().await.unwrap();

@@ -24,7 +24,8 @@ pub extern "C" fn partisan_no_std() -> isize {
 }
 
 fn run() -> Option<isize> {
-    let (name, now) = (NodeName::new("a@h").ok()?, Instant::ZERO);
+    let name = NodeName::new("a@h").ok()?;
+let now = Instant::ZERO;
     let options = EndpointOptions::new(name, Vec::new(), Duration::ZERO, || [0; 32]);
     let mut endpoint = Endpoint::start(now, options).ok()?;
     let stranger = endpoint.accept(now, None);

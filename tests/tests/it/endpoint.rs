@@ -27,7 +27,8 @@ fn run(mut driver: Driver) {
     let mut count = 0_u32;
     while !driver.endpoint.is_stopped() {
         driver.turn(None).unwrap();
-        let (now, endpoint) = (driver.now(), &mut driver.endpoint);
+        let now = driver.now();
+        let endpoint = &mut driver.endpoint;
         while endpoint.poll_event().is_some() {}
         while let Some(message) = endpoint.recv(&Destination::Inbox) {
             if message.payload.is_empty() {
@@ -45,14 +46,16 @@ fn run(mut driver: Driver) {
 #[tokio::test]
 async fn the_loop_on_mio_is_an_encrypted_member_and_supervises_its_server() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, any_port) = (directory.path().join("state"), "127.0.0.1:0".parse().unwrap());
+    let file = directory.path().join("state");
+    let any_port = "127.0.0.1:0".parse().unwrap();
     let mut settings = Settings::new("tokio@127.0.0.1".parse().unwrap());
     settings.config.secret = Some(Secret(SECRET.into()));
     settings.driver.tls.encryption = EncryptionMode::Required;
     let (node, mut events) = Node::start_with_events(settings).await.unwrap();
     let mut driver = Driver::start("mio@127.0.0.1", any_port, SECRET.into(), &file).unwrap();
     driver.endpoint.join(driver.now(), Contact::from(&*node.spec())).unwrap();
-    let (mio, mut inbox) = (driver.endpoint.id(), node.inbox().unwrap());
+    let mio = driver.endpoint.id();
+    let mut inbox = node.inbox().unwrap();
     let running = std::thread::spawn(move || run(driver));
     let test = async {
         while node.connections().len() < 2 {

@@ -73,7 +73,8 @@ fn the_ring_recovers_from_all_faults() {
 
 #[test]
 fn the_ring_repairs_itself_after_a_partition_and_from_its_stored_state() {
-    let (mut world, all) = (world(8), [0, 1, 2, 3, 4, 5, 6, 7]);
+    let mut world = world(8);
+    let all = [0, 1, 2, 3, 4, 5, 6, 7];
     (1..8).for_each(|node| _ = world.join(node, node - 1));
     assert_rings(&mut world, MINUTE / 3, &[&all]);
     world.partition(&[&all[..4], &all[4..]]);
@@ -89,7 +90,8 @@ fn the_ring_repairs_itself_after_a_partition_and_from_its_stored_state() {
 
 #[test]
 fn a_failed_check_of_the_user_is_reported_and_shrunk() {
-    let (faults, load) = (vec![FaultClass::Crash, FaultClass::Cut], Load::None);
+    let faults = vec![FaultClass::Crash, FaultClass::Cut];
+    let load = Load::None;
     let base = Scenario { nodes: 3, faults, load, ..without_restarts().scenario() };
     let scenario = |seed| Scenario { seed, ..base.clone() };
     let fails = |it: &Scenario| it.faults_left().len() > 2 && !it.run().violations.is_empty();
@@ -127,7 +129,8 @@ fn an_overlay_that_cannot_replace_its_gateway_is_found() {
 #[test]
 fn a_trace_shows_custom_messages_in_their_own_terms() {
     let has_line = |overlay: CustomOverlay, text| {
-        let (span, trace) = (MINUTE / 6, Some((1000, None)));
+        let span = MINUTE / 6;
+        let trace = Some((1000, None));
         let scenario = Scenario { nodes: 2, span, trace, checks: false, ..overlay.scenario() };
         Scenario { load: Load::None, ..scenario }.run().trace.iter().any(|it| it.contains(text))
     };
@@ -178,9 +181,11 @@ fn a_peer_without_the_feature_gets_no_custom_message() {
 
 #[test]
 fn a_node_that_is_configured_for_a_custom_manager_needs_one() {
-    let (config, name) = (config(), "a@h".parse().unwrap());
+    let config = config();
+    let name = "a@h".parse().unwrap();
     let spec = NodeSpec::new(name, Vec::new(), &config.channels, Vec::new()).unwrap();
-    let (incarnation, now) = (partisan_proto::Incarnation(1), partisan_proto::Instant::ZERO);
+    let incarnation = partisan_proto::Incarnation(1);
+    let now = partisan_proto::Instant::ZERO;
     let options = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
     let started = Node::start(now, options, config, &mut Default::default());
     assert_eq!(started.err(), Some(ConfigError::NoManager));
@@ -190,8 +195,8 @@ fn a_node_that_is_configured_for_a_custom_manager_needs_one() {
 fn the_ring_runs_on_endpoints_and_returns_from_their_stored_state() {
     let mut network = Network::default();
     let start = |network: &mut Network, index: usize, stored: Option<Snapshot>| {
-        let (name, addresses) =
-            (network[index].node().spec().name(), vec![Network::address(index)]);
+        let name = network[index].node().spec().name();
+        let addresses = vec![Network::address(index)];
         let seed = move || [index as u8; 32];
         let mut options = EndpointOptions::new(name.clone(), addresses, MINUTE, seed);
         (options.config.manager, options.stored) = (ManagerConfig::Custom, stored);

@@ -53,9 +53,12 @@ fn use_of_link(window: StreamWindow) -> f64 {
     let mut incoming = net[1].act(start, reader, accept).unwrap();
 
     // The first piece arrives after one round trip.
-    let (from, span) = (start + DELAY * 2, DELAY * 6);
-    let (mut forth, mut back) = (VecDeque::new(), VecDeque::new());
-    let (mut free_at, mut pieces) = (start, 0);
+    let from = start + DELAY * 2;
+    let span = DELAY * 6;
+    let mut forth = VecDeque::new();
+    let mut back = VecDeque::new();
+    let mut free_at = start;
+    let mut pieces = 0;
     while net.now() < from + span {
         net.run_for(Duration::from_micros(250));
         let now = net.now();

@@ -158,7 +158,8 @@ mod the_directory {
         if payload != from {
             return Verdict::Pass;
         }
-        let (header, payload) = (header.clone(), to.to_vec().into());
+        let header = header.clone();
+        let payload = to.to_vec().into();
         Verdict::Rewrite(Box::new(Frame::Reply { header, payload }))
     }
 
@@ -179,7 +180,8 @@ mod the_directory {
         // Each node is its only voter.
         world.set_program(Rc::new(|node, _| {
             let voters = vec![node_name(node).id()];
-            let (lease, idle) = (Duration::from_secs(1), Duration::from_secs(60));
+            let lease = Duration::from_secs(1);
+            let idle = Duration::from_secs(60);
             let silo = actors::Silo::<actors::Counter>::new(SiloOptions { voters, lease, idle });
             vec![process(actors::server_name(), ServerProcess::new(silo))]
         }));
@@ -234,7 +236,8 @@ mod the_directory {
 
     #[test]
     fn actors_that_are_never_served_are_reported() {
-        let (yes, no) = (actors::SiloReply::Granted, actors::SiloReply::Denied(None));
+        let yes = actors::SiloReply::Granted;
+        let no = actors::SiloReply::Denied(None);
         let stubborn = move |flying: &InFlight<'_>| forged(flying, &reply(&yes), &reply(&no));
         assert_eq!(found(actors::Trial::default(), stubborn), [ViolationKind::Undelivered]);
     }
@@ -353,7 +356,10 @@ mod the_leases {
     #[test]
     fn a_voter_that_cannot_get_its_number_back_asks_seldom() {
         let faults = <FaultClass as clap::ValueEnum>::value_variants().to_vec();
-        let (seed, nodes, load, bootstrap) = (45, 3, Load::Leases, None);
+        let seed = 45;
+        let nodes = 3;
+        let load = Load::Leases;
+        let bootstrap = None;
         let run = Scenario { seed, nodes, load, faults, bootstrap, ..Scenario::default() };
         assert_eq!(run.run().violations, []);
     }

@@ -209,7 +209,9 @@ fn a_second_delivery_is_reported() {
     let mut watch = Watch::default();
     let mut deliver = |node, times| {
         let actions = vec![Action::DeliverBroadcast(message.clone()); times];
-        let (now, happened, wake_at) = (world.now(), Happened::Wake, None);
+        let now = world.now();
+        let happened = Happened::Wake;
+        let wake_at = None;
         let step = Step { now, node, happened, told: None, actions: &actions, wake_at };
         let mut found = Vec::new();
         watch.on_step(&step, &world, &mut found);

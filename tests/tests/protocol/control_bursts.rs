@@ -44,7 +44,8 @@ fn thousands_of_mailboxes_fill_and_close_at_once_under_every_manager() {
         for mailbox in &mailboxes {
             network[1].open_mailbox(mailbox, Load { messages: 1, bytes: 100 }).unwrap();
             for _ in 0..2 {
-                let (channel, destination) = (ChannelId::DEFAULT, mailbox.clone());
+                let channel = ChannelId::DEFAULT;
+                let destination = mailbox.clone();
                 let payload = "x".into();
                 let send = Send { to, channel, key: None, destination, relay: false, payload };
                 network[0].send(now, send).unwrap();

@@ -73,7 +73,8 @@ fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation(
     let strategy = StrategyConfig::ScampV1(ScampConfig::default());
     let manager =
         ManagerConfig::Pluggable(PluggableConfig { strategy, ..PluggableConfig::default() });
-    let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+    let load = Load::Processes;
+    let faults = FaultClass::value_variants().to_vec();
     let run = Scenario {
         seed: 210,
         nodes: 4,
@@ -89,7 +90,8 @@ fn causal_messages_keep_their_order_when_their_sender_takes_a_later_incarnation(
 /// Node 0 takes a later incarnation while a partition holds up its messages of a monotonic channel.
 #[test]
 fn values_do_not_go_back_when_their_sender_takes_a_later_incarnation() {
-    let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+    let load = Load::Processes;
+    let faults = FaultClass::value_variants().to_vec();
     let run =
         Scenario { seed: 640, nodes: 4, load, faults, bootstrap: None, ..Scenario::default() };
     assert_eq!(run.run().violations, []);

@@ -39,8 +39,9 @@ impl Cluster {
             drivers[number] = None;
             return;
         };
-        let (now, members, notifications) =
-            (world.now(), node.members(), world.notifications(number));
+        let now = world.now();
+        let members = node.members();
+        let notifications = world.notifications(number);
         let state = NodeState {
             spec: node.spec(),
             incarnation: node.instance().incarnation,
@@ -85,9 +86,12 @@ fn nodes_form_one_cluster_under_faults_and_a_node_that_leaves_stays_out() {
         check::watch(&mut world);
         world.add_nodes(NODES);
         let mut random = Random::fork(&[seed as u8; 32], "discovery");
-        let (all, border) = (Vec::from_iter(0..NODES), 1 + random.below(NODES - 1));
-        let (crashed, leaver) = (random.below(NODES), random.below(NODES));
-        let (crash_after, away) = (random.below(20) as u64, 1 + random.below(20) as u64);
+        let all = Vec::from_iter(0..NODES);
+        let border = 1 + random.below(NODES - 1);
+        let crashed = random.below(NODES);
+        let leaver = random.below(NODES);
+        let crash_after = random.below(20) as u64;
+        let away = 1 + random.below(20) as u64;
         world.partition(&[&all[..border], &all[border..]]);
         let drivers = Default::default();
         let mut cluster = Cluster { world, drivers, random, is_provider_faulty: true };

@@ -79,7 +79,8 @@ impl Chaos {
 
 #[test]
 fn to_try_independent_steps_in_one_order_misses_no_result() {
-    let (mut compared, mut fewer) = (0, 0);
+    let mut compared = 0;
+    let mut fewer = 0;
     for (seed, faults) in (0..40).map(|seed| (seed, usize::from(seed % 4 == 0))) {
         let run = |every_moment| {
             let chaos = Chaos { seed, ends: RefCell::default() };

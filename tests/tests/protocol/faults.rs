@@ -82,7 +82,8 @@ fn a_long_message_arrives_late_and_a_lost_one_is_reported() {
             });
         }
         let bandwidth = Bandwidth { bytes_per_second: 100_000, shared: true };
-        let (length, span) = (1_000_000, Duration::from_secs(20));
+        let length = 1_000_000;
+        let span = Duration::from_secs(20);
         Fault::LongMessage { from: 0, to: 1, length, bandwidth, span }.strike(&mut world);
         world.run_for(Duration::from_secs(9));
         assert_eq!(world.deliveries(1), []);
@@ -101,7 +102,8 @@ fn a_message_that_takes_longer_than_every_timeout_arrives() {
     for shared in [false, true] {
         let mut world = cluster(2);
         let bandwidth = Bandwidth { bytes_per_second: 120_000, shared };
-        let (length, span) = (15_000_000, Duration::from_secs(200));
+        let length = 15_000_000;
+        let span = Duration::from_secs(200);
         Fault::LongMessage { from: 0, to: 1, length, bandwidth, span }.strike(&mut world);
         world.run_for(Duration::from_secs(120));
         assert_eq!(world.deliveries(1), []);

@@ -182,7 +182,8 @@ fn a_client_returns_to_a_server_whose_clock_went_back() {
 #[ignore = "long tier"]
 fn a_long_absent_node_does_not_bring_back_a_member_that_left() {
     for seed in 0..tier::pick(3, 9) {
-        let (removal_spread, removal_memory) = (MINUTE, 10 * MINUTE);
+        let removal_spread = MINUTE;
+        let removal_memory = 10 * MINUTE;
         // Forgetting is switched off, so that it cannot be what makes the test pass.
         let forget_after = Duration::ZERO;
         let config = PluggableConfig {

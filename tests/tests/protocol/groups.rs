@@ -110,10 +110,12 @@ impl Cluster {
     #[track_caller]
     fn await_agreement(&mut self, within: Duration) {
         let all = self.users.values().map(|(member, value, _)| (*member, Some(value.clone())));
-        let (all, users) = (all.collect::<BTreeMap<_, _>>(), &self.users);
+        let all = all.collect::<BTreeMap<_, _>>();
+        let users = &self.users;
         let differs = |node: &&usize| users[*node].2.lock().unwrap().members != all;
         self.world.run_until(|_| !users.keys().any(|node| differs(&node)), within);
-        let (seed, manager) = (self.world.hash(), &self.world.config().manager);
+        let seed = self.world.hash();
+        let manager = &self.world.config().manager;
         assert_eq!(users.keys().find(differs), None, "{seed:x}, mesh: {}", manager.is_full_mesh());
         assert_eq!(self.world.violations(), []);
     }
@@ -176,7 +178,8 @@ fn a_node_that_all_its_peers_remove_under_a_static_list_leaves_in_time() {
     let mut cluster = Cluster::bare(0, Config { manager, ..Config::default() }, |_| {});
     (1..NODES).for_each(|node| _ = cluster.world.join(node / 2, node));
     cluster.world.run_for(40 * SECOND);
-    let (mut cluster, leaf) = (cluster.serving(), NODES - 1);
+    let mut cluster = cluster.serving();
+    let leaf = NODES - 1;
     cluster.world.remove(leaf / 2, leaf);
     cluster.world.run_for(SECOND / 50);
     cluster.crash(leaf);
@@ -190,7 +193,8 @@ fn a_node_stays_when_its_session_ends_with_a_newcomer_that_it_does_not_know_yet(
     let node = cluster.world.add_node();
     cluster.world.join(node, 0);
     cluster.world.run_for(20 * SECOND);
-    let (peer, is_deaf) = (cluster.peer_of(node), Rc::new(Cell::new(true)));
+    let peer = cluster.peer_of(node);
+    let is_deaf = Rc::new(Cell::new(true));
     let drops = is_deaf.clone();
     cluster.world.rule(move |sent: &InFlight<'_>| match sent.frame {
         Frame::Broadcast(_) | Frame::App { .. } if sent.to == peer && drops.get() => Verdict::Drop,
@@ -237,7 +241,8 @@ fn comparisons_bring_the_changes_that_a_silent_link_swallows() {
 #[ignore = "long tier"]
 fn the_news_of_a_part_that_was_cut_off_remove_no_member_within_the_other_part() {
     for mut cluster in Cluster::each() {
-        let (few, many) = ([0, cluster.peer_of(0)], Vec::from_iter(0..NODES));
+        let few = [0, cluster.peer_of(0)];
+        let many = Vec::from_iter(0..NODES);
         let many: Vec<_> = many.into_iter().filter(|node| !few.contains(node)).collect();
         let apart = cluster.separate(&few, &many);
         cluster.world.run_for(5 * SECOND);
@@ -286,8 +291,10 @@ fn a_newcomer_among_nodes_without_servers_learns_the_names_and_values_behind_the
     cluster.world.ask(far, &GroupServer::on(holder.node), &register, None, |_, _| {});
     cluster.world.run_for(20 * SECOND);
     cluster.start(0);
-    let (rival, is_taken) = (cluster.users[&0].0, Rc::new(Cell::new(false)));
-    let (register, told) = (GroupCall::Register(room(), rival), is_taken.clone());
+    let rival = cluster.users[&0].0;
+    let is_taken = Rc::new(Cell::new(false));
+    let register = GroupCall::Register(room(), rival);
+    let told = is_taken.clone();
     cluster.world.ask(0, &GroupServer::on(rival.node), &register, None, move |_, reply| {
         told.set(reply == Ok(GroupReply::Taken(holder)));
     });

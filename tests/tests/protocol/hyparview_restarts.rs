@@ -23,7 +23,8 @@ fn neighbors(world: &World, node: usize) -> usize {
 
 /// The nodes that broadcasts from this node reach.
 fn reached(world: &World, from: usize) -> BTreeSet<usize> {
-    let (mut found, mut open) = (BTreeSet::from([from]), vec![from]);
+    let mut found = BTreeSet::from([from]);
+    let mut open = vec![from];
     while let Some(node) = open.pop() {
         let Some(node) = world.hosts()[node].node() else { continue };
         for neighbor in node.neighbors().iter() {

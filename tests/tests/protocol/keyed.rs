@@ -93,7 +93,8 @@ fn a_server_is_not_idle_until_the_caller_of_its_open_request_has_gone() {
     world.spawn_with(0, leases, spawn);
     let router =
         KeyRouter::new(options().idle(Duration::from_millis(10)), |_| ServerProcess::new(Mute));
-    let (counts, named) = (router.counts(), Some(options().router_name().clone()));
+    let counts = router.counts();
+    let named = Some(options().router_name().clone());
     world.spawn_with(0, Box::new(router), SpawnOptions { name: named, ..SpawnOptions::default() });
     world.run_for(2 * LEASE);
     let call = KeyedCall { key: "a".into(), timeout: 5 * LEASE, call: () };

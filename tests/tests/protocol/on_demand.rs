@@ -309,7 +309,8 @@ fn a_dead_or_unknown_node_gives_one_error_and_asking_again_floods_nothing() {
         world.crash_as(2, Death::Machine);
         let ask = move |cx: &mut ActorContext<'_>| _ = cx.call(target.into(), vec![].into(), None);
         let reliable = Command::SendReliable(SendReliable::new(target.node, vec![0]).into());
-        let (ticket, mut logs) = (world.command(0, reliable), Vec::new());
+        let ticket = world.command(0, reliable);
+        let mut logs = Vec::new();
         send(&mut world, 0, 2, 1).unwrap();
         for _ in 0..600 {
             logs.push(probe(&mut world, 0, ask).1);
@@ -379,7 +380,8 @@ fn a_node_without_the_setting_passes_questions_on_and_gets_no_session() {
     send(&mut world, 0, 3, 7).unwrap();
     world.run_for(SOON / 2);
     assert_eq!(received(&world, 0, 2), [7]);
-    let (node, reason) = (id(&world, 3), ReachError::NotEnabled);
+    let node = id(&world, 3);
+    let reason = ReachError::NotEnabled;
     assert_eq!(send(&mut world, 0, 3, 7), Err(CommandError::Unreachable { node, reason }));
     assert_eq!(send(&mut world, 1, 3, 7), Err(CommandError::UnknownNode(node)));
     assert_eq!(world.hosts()[3].node().unwrap().counters().misbehaved, 0);
@@ -388,7 +390,8 @@ fn a_node_without_the_setting_passes_questions_on_and_gets_no_session() {
 
 #[test]
 fn causal_messages_keep_their_order_while_one_waits_for_a_session() {
-    let (mut config, label) = (config(), "orders".parse().unwrap());
+    let mut config = config();
+    let label = "orders".parse().unwrap();
     let id_of_label = partisan_proto::types::LabelId::of(&label);
     config.delivery.labels.push(label);
     let mut world = row(0, vec![config; 3]);
@@ -466,7 +469,8 @@ fn faults_reorder_nothing_and_leave_nothing_behind() {
         for round in 0..60u8 {
             logs.extend(talk(&mut world, round, seed));
             let dice = (seed + u64::from(round) + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
-            let (one, other) = (1 + dice as usize % (NODES - 1), (dice >> 8) as usize % NODES);
+            let one = 1 + dice as usize % (NODES - 1);
+            let other = (dice >> 8) as usize % NODES;
             world.run_for(Duration::from_micros((dice >> 12) % 8_000));
             match (dice >> 32) % 12 {
                 _ if one == other => {}

@@ -36,7 +36,8 @@ fn kinds(world: &World) -> Vec<ViolationKind> {
 }
 
 fn send_stamped(world: &mut World) {
-    let (channel, key) = (ChannelId::DEFAULT, Some(1));
+    let channel = ChannelId::DEFAULT;
+    let key = Some(1);
     Work::Send { from: 0, to: 1, channel, key, relay: false, count: 20 }.perform(world);
     world.run_for(Duration::from_secs(2));
     world.check_end();
@@ -110,7 +111,8 @@ fn relayed_round(rule: impl FnMut(&InFlight<'_>) -> Verdict + 'static) -> Vec<Vi
     }
     world.run_for(Duration::from_secs(10));
     world.rule(rule);
-    let (channel, key) = (ChannelId::DEFAULT, Some(1));
+    let channel = ChannelId::DEFAULT;
+    let key = Some(1);
     Work::Send { from: 0, to: 2, channel, key, relay: true, count: 1 }.perform(&mut world);
     world.run_for(Duration::from_secs(2));
     kinds(&world)
@@ -123,7 +125,8 @@ fn changed(
 ) -> impl FnMut(&InFlight<'_>) -> Verdict {
     move |frame| match frame.frame {
         Frame::Relayed { header, payload } if from.contains(&frame.from) && frame.to == to => {
-            let (mut header, mut payload) = (header.clone(), payload.clone());
+            let mut header = header.clone();
+            let mut payload = payload.clone();
             change(&mut header, &mut payload);
             Verdict::Rewrite(Box::new(Frame::Relayed { header, payload }))
         }
@@ -164,7 +167,8 @@ fn broken_relayed_messages_are_reported() {
     );
     let failed = relayed_round(|frame| match frame.frame {
         Frame::Control(ControlMessage::Relay(RelayMessage::Found(notice))) => {
-            let (notice, reason) = (notice.clone(), RelayFailure::NoWay);
+            let notice = notice.clone();
+            let reason = RelayFailure::NoWay;
             let message = ControlMessage::Relay(RelayMessage::Failed { notice, reason });
             Verdict::Rewrite(Box::new(Frame::Control(message)))
         }
@@ -177,7 +181,8 @@ fn broken_relayed_messages_are_reported() {
 fn a_message_that_crosses_a_partition_is_reported() {
     let mut world = cluster();
     let instance = world.hosts()[0].node().expect("the node is live").instance();
-    let (origin, incarnation) = (instance.node, instance.incarnation);
+    let origin = instance.node;
+    let incarnation = instance.incarnation;
     let id = PartitionId { origin, incarnation, number: 1 };
     let ticket = world.command(0, Command::InjectPartition { ttl: 0 });
     assert_eq!(world.reply(0, ticket), Some(&Ok(partisan_proto::Answer::Partition(id))));
@@ -186,8 +191,11 @@ fn a_message_that_crosses_a_partition_is_reported() {
     let begins = Action::Notify(Notification::PartitionInjected { id });
     let crosses = Action::Send { connection: link.id, frame };
     let found = |actions: &[Action]| {
-        let (mut checker, mut found) = (check::Partitions::default(), Vec::new());
-        let (now, node, happened) = (world.now(), 0, Happened::Wake);
+        let mut checker = check::Partitions::default();
+        let mut found = Vec::new();
+        let now = world.now();
+        let node = 0;
+        let happened = Happened::Wake;
         let step = Step { now, node, happened, told: None, actions, wake_at: None };
         check::Checker::on_step(&mut checker, &step, &world, &mut found);
         found.iter().map(|violation| violation.kind).collect::<Vec<_>>()
@@ -216,7 +224,8 @@ struct Broken(Break, Option<Member>);
 
 impl Manager for Broken {
     fn start(&mut self, cx: &mut Context<'_>) {
-        let (incarnation, spec) = (cx.me.instance.incarnation, cx.me.spec.clone());
+        let incarnation = cx.me.instance.incarnation;
+        let spec = cx.me.spec.clone();
         self.1 = Some(Member { incarnation, spec });
         cx.set_timer(Timer::Custom(0), Duration::from_secs(1));
     }
@@ -245,7 +254,8 @@ impl Manager for Broken {
 
     fn fire(&mut self, cx: &mut Context<'_>, _: Timer) {
         let name: NodeName = "ghost@sim".parse().expect("a plain name");
-        let (node, incarnation) = (name.id(), Incarnation(1));
+        let node = name.id();
+        let incarnation = Incarnation(1);
         let address: Address = "10.9.9.9:9".parse().expect("a plain address");
         let spec = NodeSpec::new(name, vec![address], &cx.config.channels, vec![]);
         let spec = std::sync::Arc::new(spec.expect("a plain spec"));
@@ -395,7 +405,8 @@ impl Pretender {
 
 impl Manager for Pretender {
     fn start(&mut self, cx: &mut Context<'_>) {
-        let (incarnation, spec) = (cx.me.instance.incarnation, cx.me.spec.clone());
+        let incarnation = cx.me.instance.incarnation;
+        let spec = cx.me.spec.clone();
         let me = spec.id();
         self.1 = Some(Member { incarnation, spec });
         let stranger = Self::stranger(0);

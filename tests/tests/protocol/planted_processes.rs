@@ -83,7 +83,9 @@ fn judged(
     actions: &[Action],
 ) -> Vec<ViolationKind> {
     let mut found = Vec::new();
-    let (now, node, happened) = (world.now(), 0, Happened::Wake);
+    let now = world.now();
+    let node = 0;
+    let happened = Happened::Wake;
     let step = Step { now, node, happened, told: None, actions: &[], wake_at: None };
     for event in events {
         checker.on_step(&Step { told: Some(event), ..step }, world, &mut found);
@@ -102,7 +104,9 @@ fn nobody(world: &World) -> Target {
 fn repeated_and_unrequested_down_signals_are_reported() {
     let (world, truth) = cluster();
     let owner = world.processes(0)[0];
-    let (number, target, reason) = (1, nobody(&world), ExitReason::NoProcess);
+    let number = 1;
+    let target = nobody(&world);
+    let reason = ExitReason::NoProcess;
     let watch = ProcessAct::Monitor {
         number,
         target: target.clone(),
@@ -123,7 +127,8 @@ fn repeated_and_unrequested_down_signals_are_reported() {
     assert_eq!(found(&ended, &[]), []);
     assert_eq!(found(&ended, &[down]), [ViolationKind::Monitor]);
     // A signal that was already in the mailbox must not be handled either.
-    let (mut checker, mut late) = (Monitors::new(truth.clone()), Vec::new());
+    let mut checker = Monitors::new(truth.clone());
+    let mut late = Vec::new();
     assert_eq!(judged(&mut checker, &world, &ended, &[]), []);
     checker.on_input(&world, 0, (owner, &Input::Signal(signal)), &mut late);
     assert_eq!(late.len(), 1);
@@ -154,7 +159,8 @@ fn repeated_and_false_call_outcomes_are_reported() {
     let (world, truth) = cluster();
     let owner = world.processes(0)[0].serial;
     let found = |target: Target, errors: &[CallError]| {
-        let (server, payload) = (Server::Process(target), Bytes::from_static(b"?"));
+        let server = Server::Process(target);
+        let payload = Bytes::from_static(b"?");
         let lane = Lane::default();
         let timeout = Some(Duration::from_secs(5));
         let ask = ProcessAct::Call { number: 1, server, payload, timeout, lane };
@@ -191,7 +197,8 @@ fn a_message_for_a_process_of_an_earlier_run_is_reported_if_delivered() {
         world.rule(move |frame| match frame.frame {
             Frame::App { destination: Destination::Process(at), payload } if diverted => {
                 let at = ProcessAt { birth, ..*at };
-                let (destination, payload) = (Destination::Process(at), payload.clone());
+                let destination = Destination::Process(at);
+                let payload = payload.clone();
                 rewrite(Frame::App { destination, payload })
             }
             _ => Verdict::Pass,
@@ -224,7 +231,8 @@ fn false_and_missing_monitor_signals_are_reported() {
     let lies = |frame: &InFlight<'_>| match frame.frame {
         Frame::Signal(message) => match &**message {
             ProcessMessage::Down { monitor, .. } => {
-                let (monitor, reason) = (*monitor, ExitReason::Normal);
+                let monitor = *monitor;
+                let reason = ExitReason::Normal;
                 rewrite(Frame::Signal(ProcessMessage::Down { monitor, reason }.into()))
             }
             _ => Verdict::Pass,
@@ -312,7 +320,9 @@ fn exits_without_a_cause_and_one_sided_links_are_reported() {
 #[test]
 fn wrong_and_missing_replies_are_reported() {
     let ask = |world: &mut World| {
-        let (manner, timeout, road) = (Manner::Ends, None, ROAD);
+        let manner = Manner::Ends;
+        let timeout = None;
+        let road = ROAD;
         deed(world, 0, 1, Deed::Ask { whom: there(1), function: false, manner, timeout, road });
     };
     assert_eq!(found(clean, ask), []);
@@ -339,7 +349,8 @@ fn misdelivered_reordered_and_duplicated_messages_are_reported() {
     let diverts = |frame: &InFlight<'_>| match frame.frame {
         Frame::App { destination: Destination::Process(at), payload } => {
             let at = ProcessAt { serial: Serial(1), ..*at };
-            let (destination, payload) = (Destination::Process(at), payload.clone());
+            let destination = Destination::Process(at);
+            let payload = payload.clone();
             rewrite(Frame::App { destination, payload })
         }
         _ => Verdict::Pass,
@@ -367,7 +378,8 @@ fn misdelivered_reordered_and_duplicated_messages_are_reported() {
 
 fn parcels(world: &mut World, label: Option<u8>) {
     for (channel, count) in [(ChannelId(1), 1), (ChannelId(2), 1)] {
-        let (key, expires) = (Some(0), None);
+        let key = Some(0);
+        let expires = None;
         Work::Parcels { from: 0, to: 1, channel, key, label, expires, count }.perform(world);
     }
 }
@@ -404,12 +416,14 @@ fn false_acknowledgements_and_repeated_deliveries_are_reported() {
 fn a_message_that_expires_too_early_is_reported() {
     let (world, _) = cluster();
     let found = |expires: Option<Duration>| {
-        let (to, channel, destination) =
-            (world.hosts()[1].name().id(), ChannelId::DEFAULT, Destination::Inbox);
+        let to = world.hosts()[1].name().id();
+        let channel = ChannelId::DEFAULT;
+        let destination = Destination::Inbox;
         let parcel = Parcel { from: 0, life: 1, to: 1, label: None, order: None, number: 1 };
         let payload = Said::Parcel(parcel).write();
         let send = SendReliable { channel, destination, expires, ..SendReliable::new(to, payload) };
-        let (ticket, command) = (Ticket(1), Command::SendReliable(send.into()));
+        let ticket = Ticket(1);
+        let command = Command::SendReliable(send.into());
         let result = Err(CommandError::NotAcknowledged(to));
         let given_up = Action::Reply { ticket, result };
         let sent = Event::Command { ticket, command };
@@ -464,8 +478,13 @@ fn a_violated_lane_order_is_reported() {
     // The channel has several lanes, and the first message is delayed, so the second one overtakes
     // it.
     let send = |world: &mut World| {
-        let (from, to, label, expires, count) = (0, 1, None, None, 2);
-        let (channel, key) = (ChannelId(2), Some(1));
+        let from = 0;
+        let to = 1;
+        let label = None;
+        let expires = None;
+        let count = 2;
+        let channel = ChannelId(2);
+        let key = Some(1);
         Work::Parcels { from, to, channel, key, label, expires, count }.perform(world);
     };
     assert_eq!(found(late_first(false), send), []);
@@ -477,7 +496,8 @@ fn repeated_and_late_node_signals_are_reported() {
     let (world, truth) = cluster();
     let process = world.processes(0)[0].serial;
     let peer = world.hosts()[1].node().unwrap();
-    let (instance, spec) = (peer.instance(), peer.spec().clone());
+    let instance = peer.instance();
+    let spec = peer.spec().clone();
     let unknown =
         Instance { node: world.hosts()[2].name().id(), incarnation: instance.incarnation };
     let told = |signal: Signal| Action::Signal { process, signal };
@@ -511,7 +531,8 @@ fn delay_exits(world: &mut World) {
 
 #[test]
 fn a_message_that_overtakes_an_exit_signal_is_reported() {
-    let (load, span) = (Load::Processes, Duration::from_secs(20));
+    let load = Load::Processes;
+    let span = Duration::from_secs(20);
     let found = |seed, prepare| {
         let run = Scenario { seed, nodes: 3, load, span, prepare, ..Scenario::default() };
         run.run().violations.first().map(|violation| (seed, violation.kind))

@@ -48,7 +48,8 @@ fn sweep(bug: &str, runs: &Scenario, expected: ViolationKind, needed: &[&str]) -
     let faults = small.plan().faults.into_iter().enumerate();
     let faults = faults.filter(|(number, _)| !small.without_faults.contains(number));
     let faults: Vec<_> = faults.map(|(_, (_, fault))| fault.name()).collect();
-    let (classes, seeds) = (&runs.faults, failing.seed + 1);
+    let classes = &runs.faults;
+    let seeds = failing.seed + 1;
     println!("| {bug} | {classes:?} | {kind:?} | {seeds} | {faults:?} | {seconds:.1} s |");
     assert_eq!(kind, expected);
     assert_eq!(faults, needed);

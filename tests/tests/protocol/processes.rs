@@ -37,7 +37,9 @@ fn second(world: &mut World) {
 
 fn tell(world: &mut World, from: usize, to: ProcessId, payload: &'static [u8]) {
     let destination = Destination::of(&Target::Process(to));
-    let (to, channel, payload) = (to.node, ChannelId::DEFAULT, Bytes::from_static(payload));
+    let to = to.node;
+    let channel = ChannelId::DEFAULT;
+    let payload = Bytes::from_static(payload);
     let send = Send { to, channel, key: None, destination, relay: false, payload };
     world.command(from, Command::Send(send));
 }
@@ -167,7 +169,8 @@ fn a_node_gets_the_result_of_its_own_call_unless_it_dies() {
     let mut world = cluster();
     let heard = Rc::new(std::cell::Cell::new(0));
     let ask = |world: &mut World| {
-        let (heard, there) = (heard.clone(), world.hosts()[1].name().id());
+        let heard = heard.clone();
+        let there = world.hosts()[1].name().id();
         let server = ServerRef::<Nobody>::named(there, name("nobody"));
         world.ask(0, &server, &(), None, move |_, reply| {
             let none = AnswerError::Call(CallError::Failed(Failure::NoProcess));
@@ -253,7 +256,8 @@ fn a_full_mailbox_holds_an_actor_of_another_node_until_its_process_goes_on() {
 #[test]
 fn a_node_without_processes_spawns_one_for_a_peer_and_ends_it_when_it_shuts_down() {
     let mut world = cluster();
-    let (worker, there) = (ProcessName::new("worker").unwrap(), world.hosts()[1].name().id());
+    let worker = ProcessName::new("worker").unwrap();
+    let there = world.hosts()[1].name().id();
     let call = |world: &mut World, function: &str, argument: Bytes| {
         let server = Server::Function(there, ProcessName::new(function).unwrap());
         let (_, told) = Probe::spawn(world, 0, move |cx| _ = cx.call(server, argument, None));

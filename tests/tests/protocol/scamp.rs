@@ -127,7 +127,8 @@ fn an_old_removal_does_not_end_a_later_stay_of_a_node_whose_clock_went_back() {
     for (seed, nodes) in [(157, 5), (393, 8)] {
         let strategy = StrategyConfig::ScampV1(ScampConfig::default());
         let manager = ManagerConfig::Pluggable(PluggableConfig { strategy, ..Default::default() });
-        let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+        let load = Load::Processes;
+        let faults = FaultClass::value_variants().to_vec();
         let run =
             Scenario { seed, nodes, manager, load, faults, bootstrap: None, ..Scenario::default() };
         assert_eq!(run.run().violations, [], "seed {seed}");

@@ -133,7 +133,8 @@ fn name() -> ProcessName {
 fn cluster(seed: u64, ledger: &Arc<Mutex<Ledger>>) -> World {
     let mut world = watched(seed, Config::default());
     let ids: Arc<Mutex<Vec<NodeId>>> = Arc::default();
-    let (ledger, known) = (Arc::clone(ledger), Arc::clone(&ids));
+    let ledger = Arc::clone(ledger);
+    let known = Arc::clone(&ids);
     world.set_program(std::rc::Rc::new(move |node, life| {
         if node == 0 {
             let bank = ServerProcess::new(Bank { life, sum: 0 });

@@ -78,7 +78,8 @@ impl Actor for Survey {
 fn cluster(seed: u64, failing: &Arc<Mutex<u32>>) -> World {
     let mut world = watched(seed, Config::default());
     let strategies = [Strategy::OneForOne, Strategy::OneForAll, Strategy::RestForOne];
-    let (inner, failing) = (strategies[(seed % 3) as usize], Arc::clone(failing));
+    let inner = strategies[(seed % 3) as usize];
+    let failing = Arc::clone(failing);
     world.set_program(std::rc::Rc::new(move |_, _| {
         let top = SupervisorProcess::new(tree(inner, &failing));
         let options = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
@@ -98,7 +99,8 @@ fn a_supervision_tree_recovers_from_any_killed_process() {
         let mut world = cluster(seed, &failing);
         for round in 0..40 {
             let dice = draw(seed, Label::Application, 7, round);
-            let (node, whom) = (dice as usize % NODES, dice >> 16);
+            let node = dice as usize % NODES;
+            let whom = dice >> 16;
             let whom = ["a", "b", "x", "y", "z", "below"][whom as usize % 6];
             let target = world.hosts()[node].name().id();
             let from = (dice >> 32) as usize % NODES;
@@ -124,7 +126,8 @@ fn a_supervision_tree_recovers_from_any_killed_process() {
         for node in 0..NODES {
             let processes = world.processes(node);
             assert_eq!(processes.len(), TREE, "seed {seed}, node {node}: {processes:?}");
-            let (answers, id) = (Arc::default(), world.hosts()[node].name().id());
+            let answers = Arc::default();
+            let id = world.hosts()[node].name().id();
             let survey = Survey { node: id, asked: Vec::new(), answers: Arc::clone(&answers) };
             world.spawn((node + 1) % NODES, survey);
             world.run_for(Duration::from_secs(20));

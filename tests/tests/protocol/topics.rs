@@ -88,7 +88,8 @@ fn topic_server() -> ProcessName {
 
 impl Actor for User {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        let (me, topic) = (cx.me(), self.reads.clone());
+        let me = cx.me();
+        let topic = self.reads.clone();
         let subscribe = TopicCall::Subscribe(topic.clone(), me, WhenFull::Miss);
         self.subscribing = TopicServer::on(me.node).call(cx, &subscribe, None).ok();
         let subscription = Subscription { topic, since: None, events: Vec::new() };
@@ -99,7 +100,8 @@ impl Actor for User {
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let (me, trial) = (cx.me(), self.trial.clone());
+        let me = cx.me();
+        let trial = self.trial.clone();
         let mut ledger = trial.ledger();
         match input {
             Input::Message { payload, .. } => {
@@ -204,7 +206,10 @@ impl Trial {
 
     fn spawn(&self, world: &mut World, node: usize, topics: [u64; 2], rounds: u64, ends: bool) {
         let [reads, writes] = topics.map(|it| TopicName::new(&format!("topic {it}")).unwrap());
-        let (trial, subscribing, publishing, joining) = (self.clone(), None, Vec::new(), None);
+        let trial = self.clone();
+        let subscribing = None;
+        let publishing = Vec::new();
+        let joining = None;
         let user = User { trial, reads, writes, rounds, ends, subscribing, publishing, joining };
         world.spawn(node, user);
     }
@@ -247,7 +252,10 @@ impl Ledger {
     fn untold(&self, user: ProcessId, alive: &BTreeSet<ProcessId>) -> Option<String> {
         let Subscription { topic, since, events } = self.subscribers.get(&user)?;
         let Some(since) = *since else { return Some("a subscription has no answer".into()) };
-        let (mut got, mut last, mut missed, mut gap) = (BTreeSet::new(), BTreeMap::new(), 0, None);
+        let mut got = BTreeSet::new();
+        let mut last = BTreeMap::new();
+        let mut missed = 0;
+        let mut gap = None;
         for (at, event) in events {
             match event {
                 TopicEvent::Message(it) if last.insert(it.0, it.1) < Some(it.1) => {
@@ -284,7 +292,9 @@ fn sweep(manager: &ManagerConfig, nodes: usize, seeds: u64) {
                 world.spawn_with(node, actor, options);
             }
         };
-        let (manager, faults, prepare) = (manager.clone(), FaultClass::ALL.to_vec(), Some(prepare));
+        let manager = manager.clone();
+        let faults = FaultClass::ALL.to_vec();
+        let prepare = Some(prepare);
         let load = Load::Groups;
         let scenario =
             Scenario { seed, nodes, manager, faults, load, prepare, ..Scenario::default() };
@@ -312,7 +322,8 @@ fn keep_their_promises_under_all_faults_where_most_nodes_are_no_neighbors() {
 
 /// Three nodes, of which the second has two subscribers of topic 0.
 fn subscribed() -> (World, Rc<Trial>) {
-    let (mut world, trial) = (World::new(WorldOptions::default()), Rc::<Trial>::default());
+    let mut world = World::new(WorldOptions::default());
+    let trial = Rc::<Trial>::default();
     world.run_application(trial.clone(), 3);
     world.add_nodes(3);
     (1..3).for_each(|node| _ = world.join(node, 0));
@@ -328,7 +339,8 @@ fn is_publication(flying: &InFlight<'_>) -> bool {
 
 #[test]
 fn a_publication_goes_once_to_each_node_with_a_subscriber_and_to_no_other() {
-    let ((mut world, trial), copies) = (subscribed(), Rc::new(Cell::new([0; 3])));
+    let (mut world, trial) = subscribed();
+    let copies = Rc::new(Cell::new([0; 3]));
     let counted = copies.clone();
     world.rule(move |flying: &InFlight<'_>| {
         let mut copies = counted.get();
@@ -405,10 +417,8 @@ impl GenServer for Released {
         let server = ServerRun { term: 0, birth, serial };
         let joined =
             |it| RecordChange { place: Place::Group(room()), process: Serial(it), joined: true };
-        let (state, changes) = (
-            RecordState { node, server, beat: 1, version: 2 },
-            vec![(1, joined(70)), (2, joined(71))],
-        );
+        let state = RecordState { node, server, beat: 1, version: 2 };
+        let changes = vec![(1, joined(70)), (2, joined(71))];
         let news = GroupNews::Record(RecordPart { state, after: 0, anew: false, changes });
         let payload = ServerRef::<Self>::write_cast(&news).unwrap();
         let handler = HandlerId::of(&GROUP_HANDLER.parse().unwrap());

@@ -12,12 +12,17 @@ use partisan_sim::{Scenario, tier};
 #[test]
 #[ignore = "long tier"]
 fn the_tree_is_whole_once_endless_exchanges_pause() {
-    let (interval, least_gain, least_saving) = (Duration::from_secs(1), 0, 0);
+    let interval = Duration::from_secs(1);
+    let least_gain = 0;
+    let least_saving = 0;
     let xbot = Some(XBotConfig { interval, least_gain, least_saving, ..XBotConfig::default() });
     let eager = HyParViewConfig { active_size: 3, joins_per_second: 1, xbot, ..Default::default() };
-    let (manager, load) = (ManagerConfig::from(eager), Load::Churn);
+    let manager = ManagerConfig::from(eager);
+    let load = Load::Churn;
     let faults = FaultClass::value_variants().to_vec();
-    let (seed, nodes, bootstrap) = (3_000_188, tier::pick(6, 16), None);
+    let seed = 3_000_188;
+    let nodes = tier::pick(6, 16);
+    let bootstrap = None;
     let run = Scenario { seed, nodes, manager, load, faults, bootstrap, ..Scenario::default() };
     assert_eq!(run.run().violations, []);
 }

@@ -87,7 +87,8 @@ async fn call_each_other(cluster: &LocalCluster) -> Outcome<usize> {
     }
     let mut callers = tokio::task::JoinSet::new();
     for caller in 0..12 {
-        let (node, server) = (nodes[caller % 3].clone(), servers[(caller + 1 + caller / 6) % 3]);
+        let node = nodes[caller % 3].clone();
+        let server = servers[(caller + 1 + caller / 6) % 3];
         callers.spawn(ask(node, server, caller as u64 * 1_000));
     }
     Ok(callers.join_all().await.into_iter().sum())

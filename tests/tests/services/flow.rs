@@ -18,7 +18,8 @@ async fn a_receiver_pauses(simulation: Simulation) -> Outcome {
     let driver = DriverConfig { mailbox_messages: 4, ..simulation.driver() };
     let cluster = LocalCluster::builder(3).driver(driver).start().await?;
     cluster.join_all(MINUTE).await?;
-    let (to, mut inbox) = (cluster.node(0).id(), cluster.node(0).inbox()?);
+    let to = cluster.node(0).id();
+    let mut inbox = cluster.node(0).inbox()?;
     for sender in 0..2_usize {
         let node = cluster.node(1 + sender).clone();
         tokio::spawn(async move {

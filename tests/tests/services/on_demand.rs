@@ -37,7 +37,8 @@ fn messages_calls_and_signals_of_tasks_keep_their_order_across_idle_ends() {
         let cluster = overlay(&simulation, IDLE).await?;
         let (here, there) = strangers(&cluster);
         let mut server = there.attach(SpawnOptions::default()).await?;
-        let (target, plain) = (server.id(), SendOptions::default());
+        let target = server.id();
+        let plain = SendOptions::default();
         for number in 0..80u64 {
             let call = here.send_request::<_, u64>(target, &number, CallOptions::default()).await?;
             here.send_to(target, &number, &plain).await?;
@@ -66,7 +67,9 @@ fn messages_calls_and_signals_of_tasks_keep_their_order_across_idle_ends() {
 fn a_send_to_an_unknown_node_fails_in_time_and_a_cast_is_counted() {
     Sweep::new(0..1).run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, IDLE).await?;
-        let (node, nobody, began) = (cluster.node(0), NodeId::from_u64(7), simulation.elapsed());
+        let node = cluster.node(0);
+        let nobody = NodeId::from_u64(7);
+        let began = simulation.elapsed();
         let error = node.send(nobody, "lost", &SendOptions::default()).await.unwrap_err();
         assert!(matches!(error, SendError::Command(CommandError::Unreachable { .. })), "{error}");
         node.cast((nobody, "server".parse::<partisan_tokio::ProcessName>()?), "lost").await;
@@ -137,8 +140,10 @@ fn a_host_that_stops_in_order_breaks_no_call_of_a_node_that_is_no_neighbor() {
     Sweep::new(tier::pick(4..5, 0..8)).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = overlay(&simulation, IDLE).await?;
         let (client, host) = strangers(&cluster);
-        let (voters, options) = (LeaseOptions::new(&[client.name()]), KeyedOptions::new("rooms")?);
-        let (_voter, id) = (client.leases(voters.clone()).await?, host.id());
+        let voters = LeaseOptions::new(&[client.name()]);
+        let options = KeyedOptions::new("rooms")?;
+        let _voter = client.leases(voters.clone()).await?;
+        let id = host.id();
         Keyed::start(&host.leases(voters).await?, options.clone(), move |_| Constant(id)).await?;
         let rooms = Keyed::<Constant<NodeId>>::client(client, options).await?;
         pass(Duration::from_secs(20)).await;
@@ -190,7 +195,8 @@ fn keyed_servers_spread_over_all_hosts_and_outlast_a_crash() {
         let options = KeyedOptions::new("rooms")?.idle(Duration::from_secs(3_600));
         let mut callers = Vec::new();
         for node in &cluster.nodes()[..NODES - 1] {
-            let (leases, id) = (node.leases(LeaseOptions::new(&voters)).await?, node.id());
+            let leases = node.leases(LeaseOptions::new(&voters)).await?;
+            let id = node.id();
             callers.push(Keyed::start(&leases, options.clone(), move |_| Constant(id)).await?);
         }
         pass(Duration::from_secs(20)).await;
@@ -218,7 +224,8 @@ fn hosts_of_keyed_servers_grow_no_broadcast_trees_of_their_own() {
         let cluster = overlay(&simulation, Duration::from_secs(60)).await?;
         let voters = LeaseOptions::new(&[cluster.node(0).name()]);
         for node in cluster.nodes() {
-            let (leases, id) = (node.leases(voters.clone()).await?, node.id());
+            let leases = node.leases(voters.clone()).await?;
+            let id = node.id();
             Keyed::start(&leases, KeyedOptions::new("rooms")?, move |_| Constant(id)).await?;
         }
         let heartbeats = |node: &Node| node.counters().protocol.broadcast.heartbeats;

@@ -17,8 +17,10 @@ async fn add_one(node: &Node, keeper: &Node) -> Result<(), RequestError> {
 
 async fn no_update_is_lost(simulation: Simulation) -> Outcome {
     let cluster = cluster(&simulation, 3).await?;
-    let (keeper, count) = (cluster.node(0), Arc::new(Mutex::new(0_u32)));
-    let (read, written) = (count.clone(), count.clone());
+    let keeper = cluster.node(0);
+    let count = Arc::new(Mutex::new(0_u32));
+    let read = count.clone();
+    let written = count.clone();
     keeper.register_function("read", move |()| {
         let count = *read.lock().unwrap();
         async move { Ok::<_, ()>(count) }
@@ -78,7 +80,8 @@ fn a_program_whose_runs_differ_is_told_from_when_on() {
         pass(MINUTE).await;
         // The order of a hash table is another one in each run.
         let numbers: HashSet<u64> = (0..100).collect();
-        let (here, there) = (cluster.node(0), cluster.node(1).name());
+        let here = cluster.node(0);
+        let there = cluster.node(1).name();
         for number in numbers {
             here.send(&there, &number, &SendOptions::default()).await?;
         }
@@ -115,8 +118,10 @@ async fn tell_of_the_end(simulation: Simulation, calls: bool) -> Outcome {
     let never = |()| std::future::pending::<Result<(), ()>>();
     cluster.node(1).register_function("never", never)?;
     for number in 0..20_u8 {
-        let (ending, other) = (cluster.node(0).clone(), cluster.node(1).clone());
-        let (mut mailbox, to) = (ending.register(&format!("m{number}"))?, cluster.node(2).name());
+        let ending = cluster.node(0).clone();
+        let other = cluster.node(1).clone();
+        let mut mailbox = ending.register(&format!("m{number}"))?;
+        let to = cluster.node(2).name();
         tokio::spawn(async move {
             if calls {
                 let options = CallOptions::default();

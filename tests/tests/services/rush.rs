@@ -49,7 +49,8 @@ fn a_report_tells_a_service_that_stays_overloaded_from_one_that_recovers() {
 fn the_frames_of_a_rush_are_counted() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
-        let (node, to) = (cluster.node(0).clone(), cluster.node(1).id());
+        let node = cluster.node(0).clone();
+        let to = cluster.node(1).id();
         cluster.node(1).register_function("echo", async |()| Ok::<_, ()>(()))?;
         let rush = Rush::new("echo", 100, move || {
             let node = node.clone();

@@ -48,7 +48,8 @@ async fn running(counters: &[Arc<AtomicU32>; 4]) -> [bool; 4] {
 #[test]
 fn a_pause_holds_a_whole_node_or_its_receivers() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
-        let (cluster, network) = (cluster(&simulation, 2).await?, simulation.network());
+        let cluster = cluster(&simulation, 2).await?;
+        let network = simulation.network();
         let (node, peer) = (cluster.node(0), cluster.node(1));
         let counters = counters(&simulation, node).await?;
         assert_eq!(running(&counters).await, [true; 4]);
@@ -114,7 +115,8 @@ fn an_orderly_stop_says_goodbye_and_a_rolling_restart_replaces_every_node() {
 #[test]
 fn a_node_without_state_takes_its_incarnation_from_the_wall_clock() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
-        let ([a, b], network) = (machines(&simulation).await, simulation.network());
+        let [a, b] = machines(&simulation).await;
+        let network = simulation.network();
         let before = network.node(a).ok_or("down")?.instance().incarnation;
         set_clock_back(&simulation, a, MINUTE);
         simulation.stop(a).await;
@@ -131,7 +133,8 @@ fn a_node_without_state_takes_its_incarnation_from_the_wall_clock() {
 fn bulk_data_delays_the_default_channel_while_it_lasts() {
     Sweep::new(0..1).run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
-        let (node, to) = (cluster.node(0), [cluster.node(1).id()]);
+        let node = cluster.node(0);
+        let to = [cluster.node(1).id()];
         let mut inbox = cluster.node(1).inbox()?;
         let mut delay = async |after| {
             pass(after).await;

@@ -140,7 +140,8 @@ fn uneven_stores_get_each_broadcast_or_are_told() {
                     failures: pick(&[0, 0, 0, 2]) as usize,
                     ..Store::slow(pick(&[0, 1, 20, 100]) * MILLISECOND)
                 };
-                let (node, kept) = (node.clone(), store.clone());
+                let node = node.clone();
+                let kept = store.clone();
                 let delay = pick(&[0, 0, 0, 2, 200]) * SECOND;
                 tokio::spawn(async move {
                     pass(delay).await;
@@ -157,7 +158,8 @@ fn uneven_stores_get_each_broadcast_or_are_told() {
                 write(writer, 1, 7 * MINUTE).await?;
             }
             for (node, store) in readers.iter().zip(&stores) {
-                let (merged, missed) = (store.len(), missed(node));
+                let merged = store.len();
+                let missed = missed(node);
                 assert!(
                     merged + missed >= count,
                     "{}: {merged} + {missed} of {count}",
@@ -416,7 +418,8 @@ impl partisan_tokio::messaging::BroadcastStore for Names {
 fn a_typed_store_gets_what_decodes_and_the_rest_is_forwarded_and_reported() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let cluster = line(&simulation, config(1_024)).await?;
-        let (typed, untyped) = (Arc::new(Names::default()), Store::default());
+        let typed = Arc::new(Names::default());
+        let untyped = Store::default();
         let _typed = cluster.node(1).keep_broadcasts_in(HANDLER, typed.clone())?;
         let _untyped = cluster.node(2).keep_broadcasts(HANDLER, untyped.clone())?;
         cluster.node(0).broadcast_with_key(HANDLER, &7_u32, "seven").await?;

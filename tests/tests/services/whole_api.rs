@@ -170,7 +170,8 @@ fn contact(host: &str) -> Contact {
 }
 
 async fn membership(task: &Task) -> Outcome {
-    let (node, peer) = (&task.node, task.peer);
+    let node = &task.node;
+    let peer = task.peer;
     let channel = node.channel("default").ok_or("no channel")?;
     let _callbacks = [
         node.on_up(None, |_| ()),
@@ -205,12 +206,15 @@ async fn membership(task: &Task) -> Outcome {
 }
 
 async fn messages(task: &Task) -> Outcome {
-    let (node, peer, name) = (&task.node, task.peer, task.name("box"));
-    let (mut mailbox, _inbox) = (node.register(name.as_str())?, node.inbox());
-    let (options, label) =
-        (SendOptions::default().destination(name.as_str())?, node.label("room")?);
-    let (bytes, mut heard) =
-        (Bytes::from(vec![task.number; 600]), node.broadcasts("default", Overflow::Wait)?);
+    let node = &task.node;
+    let peer = task.peer;
+    let name = task.name("box");
+    let mut mailbox = node.register(name.as_str())?;
+    let _inbox = node.inbox();
+    let options = SendOptions::default().destination(name.as_str())?;
+    let label = node.label("room")?;
+    let bytes = Bytes::from(vec![task.number; 600]);
+    let mut heard = node.broadcasts("default", Overflow::Wait)?;
     node.interpose("late", |_: &Passing<'_>| Verdict::Delay(SECOND / 100));
     report! { task;
         node.send(peer, &task.number, &options).await;
@@ -241,7 +245,9 @@ async fn messages(task: &Task) -> Outcome {
 }
 
 async fn functions(task: &Task) -> Outcome {
-    let (node, peer, number) = (&task.node, task.peer, &task.number);
+    let node = &task.node;
+    let peer = task.peer;
+    let number = &task.number;
     let name = task.name("function");
     report! { task;
         node.register_function_bytes(name.as_str(), |bytes| async { Ok(bytes) });
@@ -261,7 +267,10 @@ async fn functions(task: &Task) -> Outcome {
 }
 
 async fn processes(task: &Task) -> Outcome {
-    let (node, peer, name, number) = (&task.node, task.peer, task.name("process"), &task.number);
+    let node = &task.node;
+    let peer = task.peer;
+    let name = task.name("process");
+    let number = &task.number;
     let answer = |mut process: Process| async move {
         while let Some(Input::Request(request)) = process.receive().await {
             let _ = process.node().reply(request.reply_to, Ok(request.payload)).await;
@@ -269,8 +278,8 @@ async fn processes(task: &Task) -> Outcome {
     };
     let own = node.spawn(answer).await?;
     let mut me = node.attach(SpawnOptions::default().trap_exit()).await?;
-    let (mut monitor, mut nodes) =
-        (node.monitor(own).await?, node.monitor_nodes(NodeFilter::default()).await?);
+    let mut monitor = node.monitor(own).await?;
+    let mut nodes = node.monitor_nodes(NodeFilter::default()).await?;
     let there = || (peer, name.clone());
     report! { task;
         node.register_process(name.clone(), own).await;
@@ -298,7 +307,9 @@ async fn processes(task: &Task) -> Outcome {
 }
 
 async fn servers(task: &Task) -> Outcome {
-    let (node, name, number) = (&task.node, task.name("server"), &task.number);
+    let node = &task.node;
+    let name = task.name("server");
+    let number = &task.number;
     let named = node.start_named_server(name.clone(), Echo).await?;
     let all = [
         node.start_server(Echo).await?,
@@ -351,13 +362,14 @@ impl GenServer for Delegate {
 }
 
 async fn services(task: &Task) -> Outcome {
-    let (node, name) = (&task.node, task.name("files"));
+    let node = &task.node;
+    let name = task.name("files");
     let me = node.attach(SpawnOptions::default()).await?;
-    let (group, voters) =
-        (node.group("all").await?, MACHINES.map(|name| NodeName::new(name).unwrap()));
+    let group = node.group("all").await?;
+    let voters = MACHINES.map(|name| NodeName::new(name).unwrap());
     let leases = node.leases(LeaseOptions::new(&voters).length(SECOND)).await?;
-    let (mut followed, mut listener) =
-        (group.follow().await?, node.listen_for_streams(name.clone()).await?);
+    let mut followed = group.follow().await?;
+    let mut listener = node.listen_for_streams(name.clone()).await?;
     let read = async {
         let mut stream = listener.accept().await.ok_or(StreamError::Dropped)?;
         while stream.next().await?.is_some() {}
@@ -395,7 +407,8 @@ async fn services(task: &Task) -> Outcome {
 
 /// Changes the cluster, and ends the node in one of the possible ways.
 async fn end(task: &Task) -> Outcome {
-    let (node, peer) = (&task.node, task.peer);
+    let node = &task.node;
+    let peer = task.peer;
     if let Ok(partition) = node.inject_partition(1).await {
         report! { task; node.resolve_partition(partition).await; }
     }
@@ -480,7 +493,8 @@ fn the_whole_api_repeats() {
             |name| Settings::new(NodeName::new(name).unwrap()).driver(simulation.driver());
         let witness = Node::start(settings("witness@four")).await?;
         let clerk = Node::start_with(settings("clerk@five"), |options| {
-            let (me, config) = (options.me(), partisan_proto::config::PluggableConfig::default());
+            let me = options.me();
+            let config = partisan_proto::config::PluggableConfig::default();
             let manager = partisan_proto::membership::pluggable::Pluggable::new(
                 &me,
                 config,
@@ -495,7 +509,8 @@ fn the_whole_api_repeats() {
         witness.sync_join(Contact::from(&*clerk.spec()), MINUTE).await?;
         let seed = simulation.seed();
         for name in MACHINES {
-            let (witness, finished) = ((witness.clone(), clerk.id()), finished.clone());
+            let witness = (witness.clone(), clerk.id());
+            let finished = finished.clone();
             simulation.start(name, move |mut settings| {
                 if seed % 4 == 1 {
                     settings.config.manager = HyParViewConfig::default().into();

@@ -67,7 +67,8 @@ impl Addresses {
     }
 
     pub(super) fn on_session(&mut self, config: &Config, Peer { instance, spec, epoch }: Peer) {
-        let (known, epoch) = (Some((instance, spec)), Some(epoch));
+        let known = Some((instance, spec));
+        let epoch = Some(epoch);
         *self.entry(config, instance.node) = Entry { known, epoch, ..Entry::default() };
     }
 
@@ -132,7 +133,8 @@ impl Connections {
             self.on_sign_of_life(cx, from.node);
         }
         let Some(state) = &mut self.on_demand else { return };
-        let (addresses, me) = (&mut state.addresses, cx.me.instance.node);
+        let addresses = &mut state.addresses;
+        let me = cx.me.instance.node;
         for node in news.sought.iter().filter(|node| **node != me) {
             addresses.entry(cx.config, *node).asked_at = Some(cx.now);
             addresses.sought.remove(node);
@@ -225,8 +227,8 @@ mod tests {
 
     #[test]
     fn the_questions_for_one_node_become_rarer() {
-        let (mut node, mut addresses) =
-            (Environment::numbered(0, &Config::default()), Addresses::default());
+        let mut node = Environment::numbered(0, &Config::default());
+        let mut addresses = Addresses::default();
         node.neighbors = Neighbors::of([id(1)]);
         let mut pauses = Vec::new();
         for _ in 0..6 {
@@ -243,7 +245,8 @@ mod tests {
 
     #[test]
     fn the_oldest_address_makes_room() {
-        let (mut config, mut addresses) = (Config::default(), Addresses::default());
+        let mut config = Config::default();
+        let mut addresses = Addresses::default();
         config.on_demand.max_addresses = 2;
         (0..3).for_each(|node| _ = addresses.entry(&config, id(node)));
         assert_eq!([0, 1, 2].map(|node| addresses.get(id(node)).is_some()), [false, true, true]);

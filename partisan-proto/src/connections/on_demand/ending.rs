@@ -57,7 +57,8 @@ struct Ending {
 
 impl Use {
     pub(super) const fn new(now: Instant) -> Self {
-        let (used_at, next_sample) = (now, now);
+        let used_at = now;
+        let next_sample = now;
         Self {
             used_at,
             sent: None,
@@ -96,7 +97,8 @@ impl Connections {
         if next_sample > cx.now {
             return Some(next_sample);
         }
-        let (config, quiet) = (&cx.config.on_demand, self.sample(cx, users, node));
+        let config = &cx.config.on_demand;
+        let quiet = self.sample(cx, users, node);
         let is_crowded = self.peers.len() > config.max_sessions
             && self.live_session(node).is_some_and(|session| !session.is_for_leases)
             && self.bounded_sessions() > config.max_sessions;
@@ -174,7 +176,9 @@ impl Connections {
     fn propose_end(&mut self, cx: &mut Context<'_>, node: NodeId, is_urgent: bool) {
         let lanes: Vec<ConnectionId> = self.open_lanes_of(node).collect();
         let Some(entry) = self.use_of(node) else { return };
-        let (round, since, closed) = (entry.round, cx.now, Vec::new());
+        let round = entry.round;
+        let since = cx.now;
+        let closed = Vec::new();
         entry.ending =
             Some(Ending { since, lanes: None, is_drained: false, is_peer_drained: false, closed });
         cx.routes.set_gate(node, Some(Gate::Closed));
@@ -235,7 +239,8 @@ impl Connections {
         let Use { round, markers, ending: Some(ending), .. } = self.use_of(node)? else {
             return None;
         };
-        let (round, timeout) = (*round, cx.config.on_demand.timeout);
+        let round = *round;
+        let timeout = cx.config.on_demand.timeout;
         let arrived = if markers.0 == round { markers.1 } else { 0 };
         if !ending.is_drained {
             if ending.since + timeout <= cx.now {

@@ -96,7 +96,8 @@ impl Connections {
         };
         state.counters.failed += 1;
         let failures = &mut state.addresses.entry(cx.config, node).failures;
-        let (is_news, pause) = (*failures == 0, FAILURE_TIME * (1 << (*failures).min(2)));
+        let is_news = *failures == 0;
+        let pause = FAILURE_TIME * (1 << (*failures).min(2));
         *failures = failures.saturating_add((reason != ReachError::TooManySessions).into());
         self.suspend_dials(cx, node, Gate::Failed(reason), pause);
         is_news
@@ -150,9 +151,11 @@ impl Connections {
         users: &impl Users,
         node: NodeId,
     ) -> Option<Instant> {
-        let (has_session, is_ending) = (self.live_session(node).is_some(), self.is_ending(node));
+        let has_session = self.live_session(node).is_some();
+        let is_ending = self.is_ending(node);
         let demand = self.on_demand.as_mut()?.demands.get_mut(&node)?;
-        let (deadline, reason) = (demand.deadline, demand.reason);
+        let deadline = demand.deadline;
+        let reason = demand.reason;
         if is_ending {
             // The end has its own deadline.
             demand.deadline = cx.now + cx.config.on_demand.timeout;
@@ -183,8 +186,8 @@ impl Connections {
         let is_busy = peer.is_some_and(|peer| peer.dialling.is_some() || peer.session.is_some());
         let is_dialing = peer.is_some_and(|peer| peer.dialling.is_some());
         let state = self.on_demand.as_mut()?;
-        let (demand, entry) =
-            (state.demands.get_mut(&node)?, state.addresses.entry(cx.config, node));
+        let demand = state.demands.get_mut(&node)?;
+        let entry = state.addresses.entry(cx.config, node);
         let can_dial = entry.known.as_ref().is_some_and(|(_, spec)| !spec.addresses().is_empty());
         let mut next = demand.deadline;
         // Another program may have the address now, and stay silent.
@@ -232,7 +235,8 @@ impl Connections {
 
     /// `kind` holds the bits for the hello.
     fn dial_on_demand(&mut self, cx: &mut Context<'_>, node: NodeId, kind: u32) {
-        let (epoch, slot) = (self.remembered_epoch(node), Slot::membership(node));
+        let epoch = self.remembered_epoch(node);
+        let slot = Slot::membership(node);
         let Some(state) = &mut self.on_demand else { return };
         let known = state.addresses.get(node).and_then(|entry| entry.known.clone());
         let Some(((instance, spec), demand)) = known.zip(state.demands.get_mut(&node)) else {

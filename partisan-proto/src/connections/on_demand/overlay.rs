@@ -244,7 +244,9 @@ impl Connections {
         open_channels(session)
             .for_each(|channel| cx.notify(Notification::ChannelDown { node, channel }));
         let has_lasted = cx.now.since(session.began) >= cx.config.connections.retry_most;
-        let (instance, epoch, reason) = (peer.instance, peer.epoch, CloseReason::NotWanted);
+        let instance = peer.instance;
+        let epoch = peer.epoch;
+        let reason = CloseReason::NotWanted;
         cx.notify(Notification::NodeDown { instance, epoch, reason });
         self.set_standing(node, Standing::Outside);
         cx.routes.set_overlay(node, false);
@@ -301,7 +303,8 @@ impl Connections {
     }
 
     pub(super) fn session_peer(&self, node: NodeId) -> Option<interface::Peer> {
-        let (spec, session) = (self.peers.get(node)?.spec.clone(), self.live_session(node)?);
+        let spec = self.peers.get(node)?.spec.clone();
+        let session = self.live_session(node)?;
         Some(interface::Peer { instance: session.instance, spec, epoch: session.epoch })
     }
 

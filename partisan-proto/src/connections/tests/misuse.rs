@@ -56,7 +56,8 @@ impl Raw {
     }
 
     fn hello() -> Hello {
-        let (name, channel) = ("raw@h".parse().unwrap(), "membership".parse().unwrap());
+        let name = "raw@h".parse().unwrap();
+        let channel = "membership".parse().unwrap();
         Hello::of_stranger(Config::default().cluster, name, channel, [1; 32])
     }
 
@@ -259,7 +260,8 @@ fn connections_beyond_the_limit_of_handshakes_are_closed_at_once() {
 fn idle_connections_keep_no_peer_out_and_are_told_of_once() {
     let mut raw = Raw::new();
     raw.event(Event::Closed { connection: CONNECTION, reason: CloseReason::ClosedByPeer });
-    let (limit, source) = (Config::default().connections.max_pending as u64, [10, 0, 0, 7].into());
+    let limit = Config::default().connections.max_pending as u64;
+    let source = [10, 0, 0, 7].into();
     let idle = |raw: &mut Raw, numbers: core::ops::Range<u64>| {
         for connection in numbers.map(ConnectionId::accepted) {
             raw.event(Event::AcceptedFrom { connection, source });
@@ -283,7 +285,8 @@ fn a_node_with_certificates_does_not_believe_a_bare_hello_with_its_own_name() {
         if is_certified {
             node.encrypt(crate::config::Encryption::new(true, vec![]));
         }
-        let (name, later) = (node.spec().name().clone(), node.instance().incarnation.next());
+        let name = node.spec().name().clone();
+        let later = node.instance().incarnation.next();
         raw.say(Raw::hello_with(|hello| (hello.name, hello.incarnation) = (name, later)));
         let is_told = raw.net.take_notes(0).contains(&Notification::DuplicateName { at: None });
         assert_eq!(is_told, !is_certified);

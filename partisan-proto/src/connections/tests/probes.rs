@@ -18,7 +18,9 @@ struct Requester {
 
 impl Requester {
     fn with(others: usize) -> Self {
-        let (mut net, wishes, told) = (Net::new(), Shared::default(), Shared::default());
+        let mut net = Net::new();
+        let wishes = Shared::default();
+        let told = Shared::default();
         let keeper =
             Keeper { wishes: Arc::clone(&wishes), told: Arc::clone(&told), ..Keeper::default() };
         net.add(&Config::default(), 1, keeper);
@@ -78,7 +80,8 @@ fn a_failed_probe_is_reported_once_and_not_repeated() {
     let mut requester = Requester::with(1);
     requester.net.crash(1);
     let told = requester.probe(1);
-    let (node, error) = (requester.net.id(1), DialError::Open(OpenError::Refused));
+    let node = requester.net.id(1);
+    let error = DialError::Open(OpenError::Refused);
     assert_eq!(told, [Change::ProbeFailed { node, error }]);
     requester.net.run_for(Duration::from_secs(120));
     assert_eq!(requester.net.node(0).counters().dialled, 1);
@@ -108,7 +111,8 @@ fn releasing_a_probed_peer_ends_the_session_on_both_sides() {
 #[test]
 fn a_contact_may_be_dialed_without_lanes() {
     let mut requester = Requester::with(1);
-    let (contact, target) = (ContactId(7), Contact::at(address(1)));
+    let contact = ContactId(7);
+    let target = Contact::at(address(1));
     let told =
         requester.request(Change::DialContact { contact, target, lanes: false, failures: 0 });
     let reached = |change: &Change| matches!(change, Change::PeerUp { contact: Some(c), .. } if *c == contact);
@@ -119,12 +123,13 @@ fn a_contact_may_be_dialed_without_lanes() {
 #[test]
 fn a_contact_with_earlier_failures_is_dialed_later() {
     let mut requester = Requester::with(1);
-    let (contact, target) = (ContactId(7), Contact::at(address(1)));
+    let contact = ContactId(7);
+    let target = Contact::at(address(1));
     requester.request(Change::DialContact { contact, target, lanes: false, failures: 3 });
     assert_eq!(requester.net.links(), 0);
     let due = requester.net.node(0).timers().find(|(_, timer)| *timer == Timer::DialContact(7));
-    let (wait, least) =
-        (due.unwrap().0.since(requester.net.now), Config::default().connections.retry_least);
+    let wait = due.unwrap().0.since(requester.net.now);
+    let least = Config::default().connections.retry_least;
     assert!((2 * least..=4 * least).contains(&wait), "{wait:?}");
     requester.net.run_for(4 * least);
     assert_eq!(requester.net.links(), 1);

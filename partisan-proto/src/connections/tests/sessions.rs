@@ -26,7 +26,8 @@ fn pair(config: &Config) -> Net {
 
 fn send(to: NodeId, channel: u8, key: Option<u64>, text: &'static str) -> Command {
     let payload = Bytes::from_static(text.as_bytes());
-    let (channel, destination) = (ChannelId(channel), Destination::Inbox);
+    let channel = ChannelId(channel);
+    let destination = Destination::Inbox;
     Command::Send(Send { to, channel, key, destination, relay: false, payload })
 }
 
@@ -157,7 +158,8 @@ fn a_channel_goes_down_with_its_last_lane_and_up_with_its_first() {
     net.take_notes(1);
     net.cut(|a, b| a == (0, lane) || b == (0, lane));
     net.run_for(Duration::from_secs(2));
-    let (node, channel) = (net.id(0), net.node(1).config().channels.id("bulk").unwrap());
+    let node = net.id(0);
+    let channel = net.node(1).config().channels.id("bulk").unwrap();
     let changes: Vec<_> = net.take_notes(1);
     let changes: Vec<_> = changes
         .into_iter()

@@ -147,7 +147,8 @@ pub fn provider() -> Arc<CryptoProvider> {
 #[must_use]
 pub fn stretch(secret: &Secret, cluster: &ClusterName) -> StretchedKey {
     const ROUNDS: NonZeroU32 = NonZeroU32::new(StretchedKey::ROUNDS).expect("there are rounds");
-    let (salt, mut key) = (StretchedKey::salt(cluster), [0; 32]);
+    let salt = StretchedKey::salt(cluster);
+    let mut key = [0; 32];
     let algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
     pbkdf2::derive(algorithm, ROUNDS, salt.as_bytes(), secret.0.as_bytes(), &mut key);
     StretchedKey(key)

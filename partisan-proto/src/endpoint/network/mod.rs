@@ -183,7 +183,8 @@ impl Network {
 
     fn options(&self, index: usize) -> EndpointOptions {
         let name = NodeName::new(&format!("node{index}@memory")).expect("the name is valid");
-        let (started, mut draws) = (self.now.as_nanos(), 0);
+        let started = self.now.as_nanos();
+        let mut draws = 0;
         let entropy = move || {
             draws += 1;
             let mut seed = Seed::default();
@@ -263,7 +264,8 @@ impl Network {
         let socket = self.sockets.get(&(index, id)).filter(|socket| socket.wants_write);
         let peer = socket.and_then(|socket| socket.peer);
         let Some(peer) = peer.and_then(|peer| self.sockets.get_mut(&peer)) else { return false };
-        let (endpoint, before) = (&mut self.machines[index].endpoint, self.written);
+        let endpoint = &mut self.machines[index].endpoint;
+        let before = self.written;
         while let Some(bytes) = endpoint.write_buffer(id) {
             let count = bytes.len().min(SOCKET_BYTES.saturating_sub(peer.unread.len()));
             if count == 0 {

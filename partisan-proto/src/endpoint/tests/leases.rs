@@ -40,7 +40,8 @@ impl Machine {
     }
 
     fn lend_clocks(self: &Arc<Self>, options: &mut EndpointOptions) {
-        let (one, other) = (Arc::clone(self), Arc::clone(self));
+        let one = Arc::clone(self);
+        let other = Arc::clone(self);
         let suspended = move |it: &Self| Duration::from_millis(it.suspended_millis.load(Relaxed));
         let of_day = move || other.now().since(Instant::ZERO) + suspended(&other);
         options.set_clocks(move || one.now(), of_day);
@@ -101,7 +102,8 @@ impl AsyncServer for Slow {
 
 /// Starts the lease servers. Endpoint 0 is the only voter.
 fn leases(net: &mut Network, index: usize) -> Leases {
-    let (now, voter) = (net.now(), net[0].node().spec().name().clone());
+    let now = net.now();
+    let voter = net[0].node().spec().name().clone();
     net[index].leases(now, LeaseOptions::new(&[voter]).length(LENGTH)).unwrap()
 }
 
@@ -117,8 +119,9 @@ fn pair(has_clocks: bool) -> (Network, Arc<Machine>, Leases, Keyed<Slow>) {
         }
     });
     machine.set(net.now());
-    let ([_, leases], own, now) =
-        ([0, 1].map(|it| leases(&mut net, it)), Arc::clone(&machine), net.now());
+    let [_, leases] = [0, 1].map(|it| leases(&mut net, it));
+    let own = Arc::clone(&machine);
+    let now = net.now();
     let create = move |_| AsyncServerProcess::of_async(Slow(Arc::clone(&own)));
     let keyed = net[1].start_keyed(now, KeyedOptions::new("slow").unwrap(), create).unwrap();
     machine.run(&mut net, 2 * LENGTH);
@@ -147,7 +150,8 @@ fn a_holder_begins_no_step_after_its_lease_however_long_a_turn_takes() {
         let now = net.now();
         let holder =
             net[1].spawn(now, Slow(Arc::clone(&machine)), SpawnOptions::default()).unwrap();
-        let (lease, me) = (hold(&mut net, &machine, &leases, holder), attach(&mut net, 1));
+        let lease = hold(&mut net, &machine, &leases, holder);
+        let me = attach(&mut net, 1);
         let now = net.now();
         let work = |cx: &mut ActorContext<'_>| cx.send(&holder.into(), Bytes::new());
         (0..500).for_each(|_| net[1].act(now, me, work).unwrap());
@@ -163,7 +167,8 @@ fn a_keyed_server_begins_and_resumes_no_handler_after_its_lease_however_long_a_t
     for ((has_clocks, is_careless), keys) in DRIVERS.into_iter().flat_map(|it| [(it, 1), (it, 150)])
     {
         let (mut net, machine, _, keyed) = pair(has_clocks);
-        let (now, from) = (net.now(), net.now() + SECOND / 10);
+        let now = net.now();
+        let from = net.now() + SECOND / 10;
         // One handler waits in each of many servers, or many requests wait behind one handler.
         for key in (0..150).map(|number| number % keys) {
             net[1].request(now, keyed.call(&alloc::format!("{key}"), &from));
@@ -182,7 +187,8 @@ fn a_keyed_server_begins_and_resumes_no_handler_after_its_lease_however_long_a_t
 fn an_attached_holder_cannot_act_after_its_lease() {
     let (mut net, machine, leases, _) = pair(false);
     let me = attach(&mut net, 1);
-    let (lease, now) = (hold(&mut net, &machine, &leases, me), net.now());
+    let lease = hold(&mut net, &machine, &leases, me);
+    let now = net.now();
     assert!(net[1].check_lease(now, &lease).unwrap() > LENGTH / 2);
     assert_eq!(net[1].act(now + LENGTH, me, |_| ()), Err(CommandError::NoSuchProcess(me.serial)));
 }
@@ -243,7 +249,8 @@ fn a_turn_ends_at_its_steps_or_its_time() {
             (options.limits.turn_steps, options.limits.turn_time) = (turn_steps, turn_time);
             machine.lend_clocks(options);
         });
-        let (now, me) = (net.now(), attach(&mut net, 0));
+        let now = net.now();
+        let me = attach(&mut net, 0);
         let slow = net[0].spawn(now, Slow(Arc::clone(&machine)), SpawnOptions::default()).unwrap();
         machine.run(&mut net, SECOND);
         let work = |cx: &mut ActorContext<'_>| cx.send(&slow.into(), Bytes::new());
@@ -257,9 +264,11 @@ fn a_turn_ends_at_its_steps_or_its_time() {
 #[test]
 fn fencing_numbers_grow_across_restarts_of_a_machine_without_a_time_of_day() {
     let without_time = |options: &mut EndpointOptions| options.since_1970 = Duration::ZERO;
-    let (mut net, mut last) = (cluster(1, |_, options| without_time(options)), 0);
+    let mut net = cluster(1, |_, options| without_time(options));
+    let mut last = 0;
     for _ in 0..3 {
-        let (leases, me) = (leases(&mut net, 0), attach(&mut net, 0));
+        let leases = leases(&mut net, 0);
+        let me = attach(&mut net, 0);
         net.run_for(2 * LENGTH);
         let lease = ask(&mut net, 0, leases.hold("writer", me)).unwrap();
         // More than the voter stores at once.
@@ -276,11 +285,16 @@ fn fencing_numbers_grow_across_restarts_of_a_machine_without_a_time_of_day() {
 #[test]
 fn a_voter_confirms_a_number_only_in_the_turn_after_it_is_stored() {
     let mut net = cluster(1, |_, _| {});
-    let (now, me, name) = (net.now(), attach(&mut net, 0), net[0].node().spec().name().clone());
-    let (endpoint, mut stored) = (&mut net[0], 0);
+    let now = net.now();
+    let me = attach(&mut net, 0);
+    let name = net[0].node().spec().name().clone();
+    let endpoint = &mut net[0];
+    let mut stored = 0;
     let leases = endpoint.leases(now, LeaseOptions::single_node(&name)).unwrap();
     let bid = endpoint.request(now, leases.hold("writer", me));
-    let (mut lease, mut fence, mut numbers) = (None, None, 0);
+    let mut lease = None;
+    let mut fence = None;
+    let mut numbers = 0;
     for now in (0..2_000).map(|millis| now + Duration::from_millis(millis)) {
         let tasks: Vec<Io> = from_fn(|| endpoint.poll_io(now)).collect();
         lease = lease.or_else(|| endpoint.take_outcome(&bid)?.ok());
@@ -329,7 +343,8 @@ fn a_request_for_a_lease_whose_handle_is_dropped_leaves_no_lease() {
 fn a_second_lease_server_with_other_options_is_refused() {
     let mut net = cluster(1, |_, _| {});
     _ = [(); 2].map(|()| leases(&mut net, 0));
-    let (now, me) = (net.now(), net[0].id());
+    let now = net.now();
+    let me = net[0].id();
     let other = net[0].leases(now, LeaseOptions::new(&[]));
     assert_eq!(other.unwrap_err(), ServiceError::OtherOptions(me));
 }

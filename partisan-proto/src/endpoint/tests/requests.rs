@@ -38,7 +38,8 @@ fn events<E>(endpoint: &mut Endpoint, listener: &mut Listener<E>) -> Vec<Result<
 
 #[test]
 fn a_listener_gets_the_publications_of_another_node_until_it_is_dropped() {
-    let (mut net, topic) = (cluster(2, |_, _| {}), Topic::<u32>::new("prices").unwrap());
+    let mut net = cluster(2, |_, _| {});
+    let topic = Topic::<u32>::new("prices").unwrap();
     let now = net.now();
     let mut prices = net[1].listen(now, topic.events(WhenFull::Miss)).unwrap();
     assert!(!net[1].is_listening(&prices));
@@ -73,7 +74,8 @@ fn a_listener_gets_the_publications_of_another_node_until_it_is_dropped() {
 
 #[test]
 fn members_their_values_and_their_messages_are_typed() {
-    let (mut net, group) = (cluster(2, |_, _| {}), Group::new("room 1").unwrap());
+    let mut net = cluster(2, |_, _| {});
+    let group = Group::new("room 1").unwrap();
     let now = net.now();
     let mut changes = net[0].listen(now, group.changes()).unwrap();
     let mut members = [(); 2].map(|()| net[1].listen(now, group.messages::<String>()).unwrap());
@@ -102,7 +104,8 @@ fn members_their_values_and_their_messages_are_typed() {
 
 #[test]
 fn a_cluster_name_has_one_process() {
-    let (mut net, name) = (cluster(2, |_, _| {}), GlobalName::new("clock").unwrap());
+    let mut net = cluster(2, |_, _| {});
+    let name = GlobalName::new("clock").unwrap();
     let [first, second] = [0, 1].map(|index| attach(&mut net, index));
     assert_eq!(ask(&mut net, 0, name.register(first)), Ok(()));
     assert_eq!(ask(&mut net, 1, name.register(second)), Err(ServiceError::Taken(first)));
@@ -114,10 +117,12 @@ fn a_cluster_name_has_one_process() {
 /// One endpoint with a group whose one member has a full mailbox.
 fn full_member() -> (Network, Group, Listener<usize>) {
     let mut net = cluster(1, |_, _| {});
-    let (now, group) = (net.now(), Group::new("slow").unwrap());
+    let now = net.now();
+    let group = Group::new("slow").unwrap();
     let member = net[0].listen(now, group.messages()).unwrap();
     net.run_for(SECOND);
-    let (endpoint, destination) = (&mut net[0], Destination::of(&member.id().into()));
+    let endpoint = &mut net[0];
+    let destination = Destination::of(&member.id().into());
     let filler = Send { destination, ..message(endpoint.id(), vec![0; 1 << 20]) };
     while endpoint.send(now, filler.clone()).is_ok() {}
     (net, group, member)
@@ -141,7 +146,8 @@ fn messages_for_a_full_member_wait_in_order_and_in_bounds_and_an_offer_passes_it
 #[test]
 fn a_message_waits_for_a_full_member_until_its_deadline_or_until_the_member_leaves() {
     let (mut net, group, member) = full_member();
-    let (now, me) = (net.now(), net[0].id());
+    let now = net.now();
+    let me = net[0].id();
     let sent = net[0].send_to_group(now, &group, &0);
     assert_eq!(outcome(&mut net, 0, &sent).unwrap().unconfirmed, [me].into());
     let now = net.now();
@@ -154,7 +160,8 @@ fn a_message_waits_for_a_full_member_until_its_deadline_or_until_the_member_leav
 
 #[test]
 fn pick_returns_no_process_whose_down_was_seen() {
-    let (mut net, group) = (cluster(2, |_, _| {}), Group::new("workers").unwrap());
+    let mut net = cluster(2, |_, _| {});
+    let group = Group::new("workers").unwrap();
     let [me, first, second] = [0, 1, 1].map(|index| attach(&mut net, index));
     _ = [first, second].map(|it| ask(&mut net, 1, group.join(it)));
     ask(&mut net, 0, group.count()).unwrap();
@@ -165,7 +172,8 @@ fn pick_returns_no_process_whose_down_was_seen() {
     while net[0].receive(me).is_none() {
         net.step();
     }
-    let (count, pick) = (net[0].request(now, group.count()), net[0].request(now, group.pick(None)));
+    let count = net[0].request(now, group.count());
+    let pick = net[0].request(now, group.pick(None));
     assert_eq!(outcome(&mut net, 0, &count), Ok(2), "the group has not learned of the end");
     assert_eq!(outcome(&mut net, 0, &pick), Ok(Some(second)));
 }
@@ -188,7 +196,8 @@ fn each_request_has_an_outcome_when_the_node_stops() {
 
 #[test]
 fn later_requests_do_not_overtake_a_registration() {
-    let (mut net, name) = (cluster(1, |_, _| {}), GlobalName::new("boss").unwrap());
+    let mut net = cluster(1, |_, _| {});
+    let name = GlobalName::new("boss").unwrap();
     let now = net.now();
     let process = net[0].attach(now, Default::default()).unwrap();
     net[0].request(now, name.register(process));
@@ -201,7 +210,8 @@ fn later_requests_do_not_overtake_a_registration() {
 /// One node that votes alone, with small mailboxes, and two of its processes.
 fn lone_voter() -> (Network, Leases, [ProcessId; 2]) {
     let mut net = cluster(1, |_, options| options.host.mailbox.messages = 100);
-    let (now, node) = (net.now(), &mut net[0]);
+    let now = net.now();
+    let node = &mut net[0];
     let leases = node.leases(now, LeaseOptions::single_node(node.node().spec().name())).unwrap();
     let processes = [(); 2].map(|()| node.attach(now, Default::default()).unwrap());
     (net, leases, processes)

@@ -43,7 +43,8 @@ fn requests(net: &mut Network, index: usize, me: ProcessId) -> Vec<(Bytes, Optio
 }
 
 fn call(net: &mut Network, to: ProcessId, payload: Bytes, timeout: Option<Duration>) {
-    let (now, caller) = (net.now(), attach(net, 0));
+    let now = net.now();
+    let caller = attach(net, 0);
     let call = |cx: &mut ActorContext<'_>| {
         cx.set_trace(trace(1));
         cx.call(to.into(), payload, timeout)
@@ -55,7 +56,8 @@ fn call(net: &mut Network, to: ProcessId, payload: Bytes, timeout: Option<Durati
 #[test]
 fn each_keyed_call_passes_its_own_context_to_the_calls_of_its_handler() {
     let mut net = cluster(3, |_, _| {});
-    let (now, last) = (net.now(), attach(&mut net, 2));
+    let now = net.now();
+    let last = attach(&mut net, 2);
     let leases = LeaseOptions::new(&[net[1].node().spec().name().clone()]).length(SECOND);
     net[1].start_service(now, Service::Leases(leases)).unwrap();
     let options = KeyedOptions::new("relays").unwrap();
@@ -65,7 +67,8 @@ fn each_keyed_call_passes_its_own_context_to_the_calls_of_its_handler() {
     net.run_for(5 * SECOND);
 
     // All wait in the router, and then behind the first handler.
-    let (now, traces) = (net.now(), [trace(1), None, trace(2), None]);
+    let now = net.now();
+    let traces = [trace(1), None, trace(2), None];
     let _open = traces.map(|trace| {
         let request =
             trace.into_iter().fold(relays.call("a", &0), |it, trace| it.with_trace(trace));
@@ -79,7 +82,8 @@ fn each_keyed_call_passes_its_own_context_to_the_calls_of_its_handler() {
 fn a_context_gives_way_to_a_long_payload_and_to_a_long_timeout() {
     let mut net = cluster(2, |_, options| options.config.connections.max_frame = LIMIT as u32);
     let [here, there] = [0, 1].map(|index| attach(&mut net, index));
-    let (short, long) = (Bytes::from_static(b"ask"), Bytes::from(vec![1; LIMIT - 48]));
+    let short = Bytes::from_static(b"ask");
+    let long = Bytes::from(vec![1; LIMIT - 48]);
     for (index, to, payload, timeout, arrives) in [
         (0, here, &long, None, trace(1)),
         (1, there, &short, Some(9 * SECOND), trace(1)),
@@ -104,7 +108,8 @@ fn a_call_that_waits_for_its_session_keeps_its_context_if_that_fits() {
             net[0].node().routes().peers().all(|it| it.instance.node != net[*index].id())
         };
         let far = (1..14).find(is_far).unwrap();
-        let (server, payload) = (attach(&mut net, far), Bytes::from(vec![1; length]));
+        let server = attach(&mut net, far);
+        let payload = Bytes::from(vec![1; length]);
         call(&mut net, server, payload.clone(), Some(9 * SECOND));
         assert!(requests(&mut net, far, server) == [(payload, arrives)], "{length}");
     }

@@ -107,7 +107,8 @@ impl Node {
     fn tell_tree(&mut self, peer: Option<NodeName>, group: &str, mut parts: Vec<Term>) {
         parts.push(name_term(self.spec.name()));
         if let Some(peer) = peer {
-            let (to, cast) = (RefKind::Name(group.into()), gen_cast(Term::tuple(parts)));
+            let to = RefKind::Name(group.into());
+            let cast = gen_cast(Term::tuple(parts));
             // If it is lost, the next copy or announcement has the same effect.
             let _ = self.send_to(&peer, to, cast, Origin::Protocol);
         }
@@ -120,7 +121,8 @@ impl Node {
         let Term::Integer(round) = round else {
             return;
         };
-        let (round, me) = (Term::Integer(round.saturating_add(1)), name_term(self.spec.name()));
+        let round = Term::Integer(round.saturating_add(1));
+        let me = name_term(self.spec.name());
         let parts = [kind, id, payload, handler, &round, root, &me].map(Clone::clone);
         let Ok(frame) = self.push(Term::tuple(parts)) else {
             return;
@@ -170,7 +172,8 @@ impl Node {
         id: Term,
         payload: Term,
     ) -> Result<Answer, CommandError> {
-        let (me, name) = (name_term(self.spec.name()), Term::Atom(Atom::new(handler)?));
+        let me = name_term(self.spec.name());
+        let name = Term::Atom(Atom::new(handler)?);
         let kind = Term::atom("broadcast");
         let round = Term::Integer(0);
         let broadcast = Term::tuple([kind, id.clone(), payload, name, round, me.clone(), me]);

@@ -54,7 +54,8 @@ impl Node {
         self.timers.set(timer_at, Timer::Connection(connection));
         let stage = if target.is_some() { Stage::Opening } else { Stage::Nameless };
         let heard_at = self.now;
-        let (phase, binding) = (Phase::Start, None);
+        let phase = Phase::Start;
+        let binding = None;
         let known = Connection { stage, peer: None, target, phase, binding, heard_at, timer_at };
         self.connections.insert(connection, known);
     }
@@ -155,7 +156,8 @@ impl Node {
             return;
         };
         known.heard_at = self.now;
-        let (is_ready, node) = (known.stage == Stage::Ready, known.peer.clone());
+        let is_ready = known.stage == Stage::Ready;
+        let node = known.peer.clone();
         let incoming = Term::decode(frame, self.config.max_frame).map(Incoming::from_term);
         if let Phase::Named(name) = &known.phase {
             if !matches!(&incoming, Ok(Ok(Incoming::Hello(said, _))) if said == name) {

@@ -48,7 +48,8 @@ pub(super) struct Join {
 impl Node {
     fn open(&mut self, target: Target) -> ConnectionId {
         let connection = ConnectionId::dialled(self.next_number());
-        let (address, timeout) = (target.address, self.config.dial_timeout);
+        let address = target.address;
+        let timeout = self.config.dial_timeout;
         self.add_connection(connection, Some(target));
         self.actions.push(Action::Open { connection, address, timeout });
         connection

@@ -44,7 +44,8 @@ impl Node {
     /// Drops a frame of an unknown form, or such a message for a part of the node itself.
     pub(super) fn on_unknown(&mut self, node: Option<NodeName>, to: &str, message: &Term) {
         self.counters.ignored += 1;
-        let (to, form) = (shortened(to), form(message));
+        let to = shortened(to);
+        let form = form(message);
         self.notify_once(Notification::NotUnderstood { node, to, form });
     }
 
@@ -66,7 +67,8 @@ impl Node {
         let Some(known) = self.connections.get(&connection) else {
             return;
         };
-        let (is_ready, from) = (known.stage == Stage::Ready, known.peer.clone());
+        let is_ready = known.stage == Stage::Ready;
+        let from = known.peer.clone();
         let front = Term::decode_front(bytes).filter(|_| !connection.is_dialled());
         let forward = match front.and_then(|front| Incoming::from_term(front).ok()) {
             Some(Incoming::Forward { to, acknowledge, message }) => {

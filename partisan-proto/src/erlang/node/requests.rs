@@ -112,7 +112,8 @@ impl Node {
         let (to, request) = self.monitor_request(number, caller);
         // A request that cannot be sent ends as one that is lost.
         let _ = self.send_to(&to.node, to.kind, request, Origin::Protocol);
-        let (deadline, kind) = (self.now + CHECK_TIMEOUT, Kind::Monitor(Owner::Watcher(watcher)));
+        let deadline = self.now + CHECK_TIMEOUT;
+        let kind = Kind::Monitor(Owner::Watcher(watcher));
         self.checks += 1;
         self.wait(number, PendingRequest { ticket: None, node: to.node, deadline, kind });
     }
@@ -241,7 +242,8 @@ impl Node {
         if let Kind::Acknowledged(frame, again) = &mut request.kind {
             *again = self.now + self.config.retransmit_interval;
             self.timers.set(*again, Timer::Retransmit(number));
-            let (node, frame) = (request.node.clone(), frame.clone());
+            let node = request.node.clone();
+            let frame = frame.clone();
             self.send_if_ready(&node, frame);
         }
     }

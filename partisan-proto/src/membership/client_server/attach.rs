@@ -87,7 +87,9 @@ impl ClientServer {
         self.up.insert(from);
         self.forget_untold(cx, out);
         let Some(peer) = self.peers.get(&from) else { return };
-        let (instance, spec, joining) = (peer.instance, peer.spec.clone(), peer.joining);
+        let instance = peer.instance;
+        let spec = peer.spec.clone();
+        let joining = peer.joining;
         out.push(Outcome::Synced { node: from });
         let lacks_server = self.kept.len() < self.config.servers;
         let is_move = self.moves.on_synced(from, lacks_server);
@@ -219,7 +221,8 @@ impl ClientServer {
     /// others may be.
     pub(super) fn candidates(&self, now: Instant) -> (Vec<NodeId>, Option<Instant>) {
         let servers = self.known_servers().into_iter();
-        let (mut ready, mut next) = (Vec::new(), None);
+        let mut ready = Vec::new();
+        let mut next = None;
         for node in servers.filter(|node| !self.peers.contains_key(node)) {
             match self.attempts.0.get(&node) {
                 Some(Attempt { under_way: true, .. }) => {}

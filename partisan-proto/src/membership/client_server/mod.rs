@@ -118,7 +118,8 @@ impl ClientServer {
     ) -> Result<Pluggable, ConfigError> {
         let role = Role::of(&me.spec, config);
         if role == Role::Other {
-            let (server, client) = (config.server_tag.clone(), config.client_tag.clone());
+            let server = config.server_tag.clone();
+            let client = config.client_tag.clone();
             return Err(ConfigError::NoRole { server, client });
         }
         let node = me.instance.node;

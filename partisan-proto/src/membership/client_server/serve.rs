@@ -42,7 +42,8 @@ impl ClientServer {
         Self::send_entries(cx, from, entries, StarMessage::Servers);
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.synced) {
             peer.synced = true;
-            let (instance, spec) = (peer.instance, peer.spec.clone());
+            let instance = peer.instance;
+            let spec = peer.spec.clone();
             if cx
                 .routes
                 .membership_connection(from)
@@ -184,7 +185,8 @@ impl ClientServer {
                 continue;
             }
             if let Some(known) = self.full.set().presence(node) {
-                let (incarnation, spec) = (known.incarnation, known.spec.clone());
+                let incarnation = known.incarnation;
+                let spec = known.spec.clone();
                 cx.change(Change::Probe { instance: Instance { node, incarnation }, spec });
             }
         }

@@ -89,7 +89,8 @@ fn a_client_keeps_as_many_servers_as_configured() {
 }
 
 fn knock(machine: &mut Machine<Pluggable>, spec: Arc<NodeSpec>) -> Vec<Change> {
-    let (connection, instance) = (ConnectionId::accepted(9), instance(&spec, 1));
+    let connection = ConnectionId::accepted(9);
+    let instance = instance(&spec, 1);
     machine.change(Change::Knock { connection, instance, spec, known: None }).changes
 }
 
@@ -143,7 +144,8 @@ fn a_server_removed_by_a_client_is_gone_everywhere() {
     }
     // The removed server learns of it when it asks for a session.
     let removed = mesh.machines[2].me.spec.clone();
-    let (connection, instance) = (ConnectionId::accepted(9), instance(&removed, 10));
+    let connection = ConnectionId::accepted(9);
+    let instance = instance(&removed, 10);
     let knock = Change::Knock { connection, instance, spec: removed, known: None };
     let answer = mesh.machines[0].change(knock).changes;
     assert!(matches!(answer[..], [Change::TurnAway { refusal: Refusal::Removed(_), .. }]));
@@ -151,7 +153,8 @@ fn a_server_removed_by_a_client_is_gone_everywhere() {
 
 #[test]
 fn a_client_that_was_isolated_for_long_does_not_bring_back_a_removed_node() {
-    let (removal_spread, removal_memory) = (Duration::from_secs(5), Duration::from_secs(20));
+    let removal_spread = Duration::from_secs(5);
+    let removal_memory = Duration::from_secs(20);
     let config = ClientServerConfig { removal_spread, removal_memory, ..Default::default() };
     let mut mesh = joined(nodes_with(&config, 3, 1), 4);
     mesh.lose(3);
@@ -200,7 +203,8 @@ fn gossip_of_a_client_is_returned_as_an_error() {
     let client = spec_of("client", "c", 2);
     server.up(&client, 1, ConnectionId::accepted(2), None);
     let digest = crate::wire::Gossip::Digest(crate::wire::Digest::default());
-    let (from, message) = (instance(&client, 1), ControlMessage::Gossip(digest));
+    let from = instance(&client, 1);
+    let message = ControlMessage::Gossip(digest);
     server.run(|manager, cx| assert!(manager.receive(cx, from, message).is_err()));
 }
 
@@ -209,7 +213,8 @@ fn gossip_of_a_client_is_returned_as_an_error() {
 fn a_client_tells_a_server_what_only_it_knows() {
     let mut client = machine("client", "c", 1);
     client.start();
-    let (server, other) = (spec_of("server", "m", 2), spec_of("server", "n", 3));
+    let server = spec_of("server", "m", 2);
+    let other = spec_of("server", "n", 3);
     client.up(&server, 1, ConnectionId::dialled(1), None);
     let entries = |incarnation| {
         let incarnation = Incarnation(incarnation);

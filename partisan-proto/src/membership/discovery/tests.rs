@@ -165,7 +165,8 @@ fn a_manager_without_try_join_gets_sync_join_once() {
 #[test]
 fn failed_lookups_back_off_and_each_reason_is_reported_once() {
     let mut driver = Driver::with(&ManagerConfig::default());
-    let (mut pauses, mut steps) = (Vec::new(), Vec::new());
+    let mut pauses = Vec::new();
+    let mut steps = Vec::new();
     for reason in ["a", "a", "a", "b", "b", "b", "b", "b"] {
         let failed_at = driver.now;
         driver.discovery.on_failure(failed_at, reason.into());

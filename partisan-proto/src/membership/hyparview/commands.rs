@@ -97,7 +97,8 @@ impl MembershipCommands for HyParView {
                 let asked = self.join(cx, Contact::from(&spec));
                 joined = joined.and(asked);
             } else if !known.contains(&spec.id()) && !spec.addresses().is_empty() {
-                let (node, incarnation) = (spec.id(), Incarnation::NONE);
+                let node = spec.id();
+                let incarnation = Incarnation::NONE;
                 self.reserve(Known { node, incarnation, spec: spec.into() });
             }
         }

@@ -279,7 +279,8 @@ impl HyParView {
 
     /// Completes the joins that waited for a first neighbor. Called when `node` has become a neighbor.
     pub(super) fn finish_joins(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let (through, me) = (self.joining.is_through(node), cx.me.instance.node);
+        let through = self.joining.is_through(node);
+        let me = cx.me.instance.node;
         if through || self.joining.is_through(me) {
             // Stored at once: a node that was told that it joined finds its cluster again after a
             // crash.
@@ -311,7 +312,8 @@ impl HyParView {
         }
         self.recalling = !self.contacts.is_empty();
         for (contact, target) in (RECALLED..).map(ContactId).zip(self.contacts.clone()) {
-            let (lanes, failures) = (false, 0);
+            let lanes = false;
+            let failures = 0;
             cx.change(Change::DialContact { contact, target, lanes, failures });
         }
     }

@@ -129,7 +129,8 @@ impl HyParView {
         seed: &Seed,
         snapshot: Option<Snapshot>,
     ) -> Result<Self, ConfigError> {
-        let (config, incarnation) = (config.into(), me.instance.incarnation);
+        let config = config.into();
+        let incarnation = me.instance.incarnation;
         let mut manager = Self {
             me: me.instance.node,
             own: Member { incarnation, spec: me.spec.clone() },

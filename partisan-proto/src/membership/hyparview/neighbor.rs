@@ -153,7 +153,8 @@ impl HyParView {
         let Some(peer) = self.peers.get(node).filter(|peer| peer.sent == seen) else {
             return;
         };
-        let (room, newcomer) = (self.has_room(&peer.spec), peer.introduction());
+        let room = self.has_room(&peer.spec);
+        let newcomer = peer.introduction();
         match (peer.state, wish) {
             (State::Dialled(_), _) => {}
             (State::Active, _) => self.send_accept(cx, node),
@@ -320,7 +321,8 @@ impl HyParView {
             return;
         };
         peer.state = State::Active;
-        let (instance, spec) = (peer.instance(), peer.spec.clone());
+        let instance = peer.instance();
+        let spec = peer.spec.clone();
         self.count_gain(cx.now);
         cx.timers.cancel(Timer::Peer(node));
         self.passive.remove(node);
@@ -422,7 +424,8 @@ impl HyParView {
             return;
         };
         peer.seen = peer.seen.wrapping_add(1);
-        let (state, instance) = (peer.state, peer.instance());
+        let state = peer.state;
+        let instance = peer.instance();
         let known: Known = peer.introduction().into();
         if end.why == DisconnectReason::Leaving {
             return self.on_removal(cx, node, instance.node, instance.incarnation);

@@ -242,7 +242,8 @@ impl HyParView {
         let Some(peer) = self.peers.get(node).filter(|peer| over(peer.incarnation)) else {
             return;
         };
-        let (was_active, state) = (peer.state == State::Active, peer.state);
+        let was_active = peer.state == State::Active;
+        let state = peer.state;
         if !was_active && from != Some(node) {
             send_removal(cx, node, (node, upto));
         }

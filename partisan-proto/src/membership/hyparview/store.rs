@@ -98,9 +98,11 @@ impl HyParView {
 
 /// The entry that stores a contact.
 fn contact_entry(cx: &Context<'_>, contact: &Contact) -> Option<Entry> {
-    let (name, addresses) = (cx.me.spec.name().clone(), contact.addresses.clone());
+    let name = cx.me.spec.name().clone();
+    let addresses = contact.addresses.clone();
     let spec = NodeSpec::new(name, addresses, &Channels::default(), Vec::new()).ok()?;
-    let (incarnation, joined) = (Incarnation::NONE, Incarnation::NONE);
+    let incarnation = Incarnation::NONE;
+    let joined = Incarnation::NONE;
     let presence = Presence { incarnation, joined, spec: spec.into() };
     Some(Entry { node: cx.me.instance.node, removed: Incarnation::NONE, presence: Some(presence) })
 }

@@ -82,7 +82,8 @@ impl HyParView {
             && let Some(contact) = self.strays.begin(expected)
         {
             let target = Contact { name: None, addresses };
-            let (lanes, failures) = (false, 0);
+            let lanes = false;
+            let failures = 0;
             cx.change(Change::DialContact { contact, target, lanes, failures });
         }
     }

@@ -82,7 +82,10 @@ impl Joins {
         if self.under_way.len() >= self.limit {
             return Err(CommandError::TooManyJoins { limit: self.limit });
         }
-        let (reached, waiters, lasting, last) = (None, Vec::new(), false, None);
+        let reached = None;
+        let waiters = Vec::new();
+        let lasting = false;
+        let last = None;
         let join = Join { target, reached, waiters, lasting, last, began, failed: 0, lost: 0 };
         Ok(self.insert(join))
     }
@@ -236,7 +239,9 @@ impl Joins {
         for (ticket, waiter) in mem::take(&mut self.finishing) {
             let AwaitingLanes { target, lasting, last, .. } = waiter;
             let contact = self.find(&target).unwrap_or_else(|| {
-                let (reached, waiters, began) = (None, Vec::new(), now);
+                let reached = None;
+                let waiters = Vec::new();
+                let began = now;
                 let join =
                     Join { target, reached, waiters, lasting, last, began, failed: 0, lost: 0 };
                 self.insert(join)

@@ -108,7 +108,8 @@ impl Joining {
         lasting: bool,
         is_member: impl Fn(NodeId) -> bool,
     ) {
-        let (room, target) = (self.joins.check_waiters(), contact.clone());
+        let room = self.joins.check_waiters();
+        let target = contact.clone();
         let start = match room.and_then(|()| self.start_join(cx, contact, is_member)) {
             Ok(start) => start,
             Err(error) => return cx.reply(ticket, Err(error)),

@@ -106,7 +106,8 @@ fn refused(refusal: Refusal) -> DialError {
 
 #[test]
 fn a_join_survives_every_refusal_and_its_timeout_reports_the_last() {
-    let (mut machine, a) = (joiner(), spec_at("a", 2));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
     let contact = dialled(&machine.command(1, sync(&a)))[0].0;
     let answers = [
         refused(Refusal::Version),
@@ -137,7 +138,8 @@ fn a_join_survives_every_refusal_and_its_timeout_reports_the_last() {
 
 #[test]
 fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
-    let (mut machine, a) = (joiner(), spec_at("a", 2));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
     let peer = instance(&a, 1);
     let mut contact = dialled(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
     let began = machine.now;
@@ -162,7 +164,8 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
 
 #[test]
 fn the_first_refusal_by_a_manager_delays_the_next_dial() {
-    let (mut machine, a) = (joiner(), spec_at("a", 2));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
     let contact = dialled(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
     machine.up(&a, 1, ConnectionId::dialled(1), Some(contact));
     let answer = JoinError::Refused(Refusal::NotWanted);
@@ -172,7 +175,8 @@ fn the_first_refusal_by_a_manager_delays_the_next_dial() {
 
 #[test]
 fn the_application_ends_a_join() {
-    let (mut machine, a) = (joiner(), spec_at("a", 2));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
     let contact = dialled(&machine.command(1, sync(&a)))[0].0;
     let cancelled = CommandError::Join(JoinError::Cancelled);
     let output = machine.run(|joiner, cx| joiner.joining.cancel(cx, a.id(), &cancelled));
@@ -185,7 +189,8 @@ fn the_application_ends_a_join() {
 
 #[test]
 fn a_join_to_an_unconnected_member_dials_it() {
-    let (mut machine, a) = (joiner(), spec_at("a", 2));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
     machine.manager.members.push(a.id());
     assert_eq!(dialled(&machine.command(1, sync(&a))).len(), 1);
     // By its name alone the node cannot be dialed as a contact. The join succeeds at once, since
@@ -198,7 +203,8 @@ fn a_join_to_an_unconnected_member_dials_it() {
 
 #[test]
 fn a_sync_join_that_waits_for_lanes_reports_why_the_session_ended() {
-    let (mut machine, a) = (joiner(), spec_at("a", 2));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
     let contact = dialled(&machine.command(1, sync(&a)))[0].0;
     let peer = instance(&a, 1);
     machine.route(peer, ConnectionId::dialled(1), false);
@@ -214,7 +220,9 @@ fn a_sync_join_that_waits_for_lanes_reports_why_the_session_ended() {
 
 #[test]
 fn a_removal_during_a_join_restarts_the_join() {
-    let (mut machine, a, b) = (joiner(), spec_at("a", 2), spec_at("b", 3));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
+    let b = spec_at("b", 3);
     let first = dialled(&machine.command(1, sync(&a)))[0].0;
     machine.command(2, sync(&b));
     let peer = instance(&a, 1);
@@ -235,7 +243,9 @@ fn a_removal_during_a_join_restarts_the_join() {
 
 #[test]
 fn a_tried_join_ends_at_its_deadline_unless_another_command_wants_it() {
-    let (mut machine, a, b) = (joiner(), spec_at("a", 2), spec_at("b", 3));
+    let mut machine = joiner();
+    let a = spec_at("a", 2);
+    let b = spec_at("b", 3);
     let attempt = |spec: &NodeSpec| {
         let contact = Contact::from(spec);
         Command::TryJoin { contact, deadline: DEADLINE }

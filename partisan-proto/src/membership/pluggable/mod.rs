@@ -460,7 +460,8 @@ impl Manager for Pluggable {
                 self.on_contact_reached(cx, *contact, *node)
             }
             Change::NotMember { node, upto } => {
-                let (node, upto) = (*node, *upto);
+                let node = *node;
+                let upto = *upto;
                 self.step(cx, |strategy, cx, out| {
                     strategy.not_member(cx, out, node, upto);
                 });
@@ -468,7 +469,8 @@ impl Manager for Pluggable {
             Change::Outdated { refusal } => self.on_outdated(cx, *refusal),
             Change::Stopping => return self.stop(cx),
             Change::ProbeFailed { node, error } => {
-                let (node, error) = (*node, *error);
+                let node = *node;
+                let error = *error;
                 self.step(cx, |strategy, cx, out| strategy.probe_failed(cx, out, node, error));
             }
             Change::WrongPeer { expected, addresses } => {

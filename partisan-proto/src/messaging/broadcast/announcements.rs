@@ -76,9 +76,12 @@ impl Announcements {
     pub(super) fn take(&mut self, age: Age, mut send: impl FnMut(PlumtreeMessage)) -> u64 {
         let newer = self.runs.split_off(if age == Age::Any { self.len() } else { self.older });
         self.older = newer.len();
-        let (mut list, mut ranges, mut messages) = (Vec::new(), Vec::new(), 0);
+        let mut list = Vec::new();
+        let mut ranges = Vec::new();
+        let mut messages = 0;
         for (first, count) in core::mem::replace(&mut self.runs, newer) {
-            let (MessageId { origin, sequence }, last) = (first.id, id_after(first.id, count - 1));
+            let MessageId { origin, sequence } = first.id;
+            let last = id_after(first.id, count - 1);
             messages += count as u64;
             if count >= MIN_RANGE {
                 ranges.push(Range { origin, first: sequence, last: last.sequence });
@@ -112,7 +115,8 @@ mod tests {
 
     /// The numbers that are announced one by one, and the ranges.
     fn take(all: &mut Announcements, age: Age) -> (Vec<u64>, Vec<(u64, u64)>) {
-        let (mut numbers, mut ranges) = (Vec::new(), Vec::new());
+        let mut numbers = Vec::new();
+        let mut ranges = Vec::new();
         all.take(age, |message| match message {
             PlumtreeMessage::IHave(list) => numbers.extend(list.iter().map(|it| it.id.sequence)),
             PlumtreeMessage::Holdings(holdings) => {

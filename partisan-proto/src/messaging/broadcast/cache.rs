@@ -89,7 +89,8 @@ impl Cache {
         };
         let Some(entry) = self.entries.get_mut(&newest).filter(goes_on) else { return 0 };
         let room = (config.messages / ENTRY_SHARE).saturating_sub(entry.len());
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for message in run.iter().take(room) {
             let total = entry.bytes() + bytes + size(message);
             if message.payload.len() >= COPY_BELOW || total > config.bytes / ENTRY_SHARE {
@@ -205,7 +206,8 @@ impl Cache {
 
 impl Entry {
     fn new(message: &BroadcastMessage, via: Option<NodeId>) -> Self {
-        let (key, payload) = (own_memory(&message.key), own_memory(&message.payload));
+        let key = own_memory(&message.key);
+        let payload = own_memory(&message.payload);
         let first = BroadcastMessage { key, payload, ..*message };
         Self { first, contents: Vec::new(), ends: Vec::new(), via }
     }
@@ -283,7 +285,8 @@ mod tests {
     #[test]
     fn the_messages_of_a_run_share_entries_and_come_back_unchanged() {
         let config = CacheConfig { messages: 640, ..CacheConfig::default() };
-        let (mut cache, all) = (Cache::default(), run(1..=645));
+        let mut cache = Cache::default();
+        let all = run(1..=645);
         assert_eq!(cache.insert(&all[14..15], None, Instant::ZERO, &config), 0);
         assert_eq!(cache.insert(&all[..640], None, Instant::ZERO, &config), 0);
         assert_eq!((cache.messages, ranges(&cache)), (640, vec![(1, 640)]), "each once");
@@ -299,7 +302,9 @@ mod tests {
 
     #[test]
     fn own_messages_are_taken_from_the_middle_of_an_entry() {
-        let (mut cache, config, all) = (Cache::default(), CacheConfig::default(), run(1..=10));
+        let mut cache = Cache::default();
+        let config = CacheConfig::default();
+        let all = run(1..=10);
         cache.insert(&all, None, Instant::ZERO, &config);
         assert!(cache.take_own(all[3].id).iter().eq(all[..4].iter().map(|message| &**message)));
         assert_eq!(ranges(&cache), [(5, 10)]);
@@ -346,7 +351,8 @@ mod tests {
 
     #[test]
     fn kept_messages_are_listed_as_ranges() {
-        let (mut cache, config) = (Cache::default(), CacheConfig::default());
+        let mut cache = Cache::default();
+        let config = CacheConfig::default();
         for (node, n) in [(1, 1), (1, 2), (2, 3), (1, 4), (1, 3), (1, 9)] {
             cache.insert(&message(node, n, 1), None, Instant::ZERO, &config);
             cache.insert(&message(node, n, 1), None, Instant::ZERO, &config);

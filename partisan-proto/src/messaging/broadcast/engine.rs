@@ -235,7 +235,8 @@ impl Engine {
     }
 
     fn neighbor_up(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let (me, most) = (cx.me.instance.node, Links::most(cx.config));
+        let me = cx.me.instance.node;
+        let most = Links::most(cx.config);
         if self.links.wants(me, node, cx.neighbors, most) {
             self.add_link(cx, node);
         } else {
@@ -291,7 +292,8 @@ impl Engine {
             }
         }
         // With fewer neighbors, more of them can be links, perhaps all.
-        let (me, most) = (cx.me.instance.node, Links::most(cx.config));
+        let me = cx.me.instance.node;
+        let most = Links::most(cx.config);
         for node in self.links.choice(me, cx.neighbors, most) {
             self.add_link(cx, node);
         }
@@ -388,7 +390,8 @@ impl Engine {
         let config = &cx.config.broadcast;
         self.tidying = false;
         self.cache.expire(cx.now, &config.cache);
-        let (now, most) = (cx.now, config.idle_timeout);
+        let now = cx.now;
+        let most = config.idle_timeout;
         self.own.retain(|_, tree| now.since(tree.used) < most);
         if now.since(self.looked) >= config.cache.age {
             self.looked = now;

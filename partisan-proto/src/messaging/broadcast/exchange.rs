@@ -282,7 +282,8 @@ impl Engine {
                 _ => self.counters.exchanges_failed += 1,
             }
             if let Some(handler) = *handler {
-                let (exchange, peer) = (*exchange, *peer);
+                let exchange = *exchange;
+                let peer = *peer;
                 cx.notify(Notification::ExchangeEnded { exchange, handler, peer, outcome });
             }
         }

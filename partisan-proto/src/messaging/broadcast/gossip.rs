@@ -52,7 +52,8 @@ impl Engine {
         hops: u8,
         frame: usize,
     ) -> Result<ConnectionId, CommandError> {
-        let (channel, key) = (self.handlers.channel(handler), Some(id.origin.node.as_u64()));
+        let channel = self.handlers.channel(handler);
+        let key = Some(id.origin.node.as_u64());
         let lane = routes.lane(node, channel, key, frame, |_| 0)?;
         let is_full = |(other, room): &(_, Room)| {
             *other == lane && room.is_full(Share::of_broadcast(handler, hops))
@@ -112,7 +113,8 @@ impl Engine {
 
     /// Handles one message, or a run of [`Engine::plain_len`].
     fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, linked: bool) {
-        let (id, me) = (run[0].id, cx.me.instance);
+        let id = run[0].id;
+        let me = cx.me.instance;
         let forged = id.origin.node == me.node
             && (id.origin.incarnation > me.incarnation
                 || (id.origin == me && id.sequence > self.sequence));
@@ -132,7 +134,8 @@ impl Engine {
 
     /// Handles a run that has arrived for the first time.
     fn fresh(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, linked: bool) {
-        let (message, last) = (&run[0], &run[run.len() - 1]);
+        let message = &run[0];
+        let last = &run[run.len() - 1];
         self.counters.received += run.len() as u64;
         self.note_activity(cx, message.handler);
         self.seen.note_content_hash(last.id, hash_content(last));
@@ -151,7 +154,8 @@ impl Engine {
         }
         if linked {
             let me = cx.me.instance;
-            let (now, shapes) = (cx.now, Self::is_shaped_by_messages(cx, tree));
+            let now = cx.now;
+            let shapes = Self::is_shaped_by_messages(cx, tree);
             if let Some(tree) = self.tree_mut(tree) {
                 tree.used = now;
                 // If heartbeats shape the tree, a message does not make its link eager: it may have
@@ -233,7 +237,8 @@ impl Engine {
         self.counters.crowded_out += self.cache.insert(run, via, cx.now, &config.cache);
         self.tidy_later(cx);
         self.start_exchanges_later(cx);
-        let (tree, origin) = (self.tree_of(&run[0]), run[0].id.origin);
+        let tree = self.tree_of(&run[0]);
+        let origin = run[0].id.origin;
         // A later incarnation of the origin does not have the messages of earlier ones.
         let has = cx.neighbors.iter().any(|other| other == origin).then_some(origin.node);
         let takes_young = is_news(run[0].handler) && !Self::is_shaped_by_messages(cx, tree);

@@ -199,7 +199,9 @@ impl Engine {
     /// Floods a new heartbeat of this node.
     fn send_new_heartbeat(&mut self, cx: &mut Context<'_>, id: TreeId) {
         self.root_state.last_number += 1;
-        let (me, number, now) = (cx.me.instance, self.root_state.last_number, cx.now);
+        let me = cx.me.instance;
+        let number = self.root_state.last_number;
+        let now = cx.now;
         if let Some(tree) = self.tree_mut(id) {
             tree.lead(me, number);
             (tree.heard, tree.used) = (now, now);
@@ -397,8 +399,8 @@ impl Engine {
         }
         let idlest = self.own.iter().min_by_key(|(_, tree): &(&Instance, &Tree)| tree.used);
         let Some((root, tree)) = idlest else { return false };
-        let (root, idle) =
-            (*root, cx.now.since(tree.used) >= config.heartbeat_interval.saturating_mul(2));
+        let root = *root;
+        let idle = cx.now.since(tree.used) >= config.heartbeat_interval.saturating_mul(2);
         if idle {
             self.own.remove(&root);
         }

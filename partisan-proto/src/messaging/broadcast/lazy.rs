@@ -283,7 +283,8 @@ impl Engine {
     /// Returns whether to wait for the answer.
     fn ask_whether_stale(&mut self, cx: &mut Context<'_>, id: MessageId) -> bool {
         let Some(noted) = self.missing.get_mut(id) else { return false };
-        let (judged, subject) = (core::mem::replace(&mut noted.judged, true), &noted.subject);
+        let judged = core::mem::replace(&mut noted.judged, true);
+        let subject = &noted.subject;
         let Some(subject) = subject.as_ref().filter(|_| !judged) else {
             return false;
         };
@@ -292,7 +293,8 @@ impl Engine {
         if !keeps || self.questions.is_full(cx) || self.merges.is_busy(subject.handler) {
             return false;
         }
-        let (handler, key) = (subject.handler, subject.key.to_vec().into());
+        let handler = subject.handler;
+        let key = subject.key.to_vec().into();
         let question = cx.ask(Question::IsStale { handler, id, key });
         self.await_answer(cx, question, Asked::IsStale(id));
         self.missing.set_due(id, cx.now + cx.config.broadcast.question_timeout);
@@ -316,7 +318,8 @@ impl Engine {
     /// stores. Other neighbors may lack it, and can request it from the store.
     fn announce_stored(&mut self, cx: &mut Context<'_>, id: MessageId, noted: &Noted) {
         let hops = noted.shortest().map_or(0, |announcer| announcer.hops).saturating_add(1);
-        let (own, subject) = (noted.own, &noted.subject);
+        let own = noted.own;
+        let subject = &noted.subject;
         for place in 0..self.links.len() {
             let node = self.links.at(place);
             if !noted.has(node) && node != id.origin.node {
@@ -358,7 +361,9 @@ impl Engine {
     /// and the handler's key of the message.
     fn graft_details(&mut self, id: MessageId) -> (Option<TreeId>, Option<Box<Subject>>) {
         let Some(noted) = self.missing.get_mut(id) else { return (None, None) };
-        let (promote, own, subject) = (noted.promote, noted.own, noted.subject.clone());
+        let promote = noted.promote;
+        let own = noted.own;
+        let subject = noted.subject.clone();
         (promote.then(|| self.known_tree(own, id)), subject)
     }
 

@@ -38,7 +38,8 @@ pub(super) struct Link {
 
 impl Link {
     fn new(node: NodeId) -> Self {
-        let (answers, announce) = (Lag::default(), Announcements::default());
+        let answers = Lag::default();
+        let announce = Announcements::default();
         Self { node, round_trip: None, answers, announce, missing: 0, unconfirmed: 0 }
     }
 }
@@ -191,7 +192,8 @@ mod tests {
         let graph = chosen(300, 16);
         let mean = graph.iter().map(BTreeSet::len).sum::<usize>() as f64 / 300.0;
         assert!(graph.iter().all(|links| links.len() >= 8) && mean < 17.0, "{mean}");
-        let (mut reached, mut front) = (BTreeSet::from([0]), alloc::vec![0]);
+        let mut reached = BTreeSet::from([0]);
+        let mut front = alloc::vec![0];
         while let Some(next) = front.pop() {
             front.extend(graph[next].iter().filter(|other| reached.insert(**other)));
         }

@@ -165,7 +165,8 @@ impl Missing {
     /// What a neighbor has announced of a missing message, without the handler's key.
     pub(super) fn news(&self, id: MessageId, from: NodeId) -> Option<News> {
         let noted = self.messages.get(&id)?;
-        let (hops, Noted { own, promote, .. }) = (noted.announcer(from)?.hops, noted);
+        let hops = noted.announcer(from)?.hops;
+        let Noted { own, promote, .. } = noted;
         Some(News { id, hops, own: *own, promote: *promote, subject: None })
     }
 
@@ -175,8 +176,11 @@ impl Missing {
         let News { id, hops, own, promote, subject } = news;
         let noted = self.messages.entry(id).or_insert_with(|| {
             self.due.insert((due, id));
-            let (promote, subject, judged) = (false, None, false);
-            let (awaited, announcers) = (None, Vec::new());
+            let promote = false;
+            let subject = None;
+            let judged = false;
+            let awaited = None;
+            let announcers = Vec::new();
             Noted { since: now, due, own, promote, subject, judged, awaited, announcers }
         });
         noted.promote |= promote;

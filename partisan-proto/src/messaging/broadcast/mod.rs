@@ -253,7 +253,8 @@ impl Broadcasts {
         };
         let own = engine.own.keys().filter(|known| known.node == root).max();
         let tree = own.and_then(|root| engine.tree(TreeId::Own(*root)));
-        let (own, tree) = (tree.is_some(), tree.unwrap_or(&engine.shared));
+        let own = tree.is_some();
+        let tree = tree.unwrap_or(&engine.shared);
         BroadcastTree {
             own,
             root: tree.root.map(|root| root.node),

@@ -86,8 +86,10 @@ impl Engine {
         {
             return message;
         }
-        let (subject, longest) = ((message.id, message.handler), message.frame_len() + MAX_KEY);
-        let (mut key, mut reached) = (vec![DIRECT], vec![]);
+        let subject = (message.id, message.handler);
+        let longest = message.frame_len() + MAX_KEY;
+        let mut key = vec![DIRECT];
+        let mut reached = vec![];
         for node in cx.routes.nodes() {
             if cx.neighbors.contains(node)
                 && cx.routes.has_feature(node, FEATURE_DIRECT_NEWS)

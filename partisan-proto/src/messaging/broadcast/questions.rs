@@ -122,7 +122,8 @@ impl Engine {
         if !keeps || !self.seen.contains(id) || self.questions.is_full(cx) {
             return false;
         }
-        let (handler, key) = (*handler, bytes::Bytes::copy_from_slice(key));
+        let handler = *handler;
+        let key = bytes::Bytes::copy_from_slice(key);
         let question = cx.ask(Question::Fetch { handler, id, key: key.clone() });
         let own = matches!(tree, Some(TreeId::Own(_)));
         let payload = bytes::Bytes::new();

@@ -255,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_duplicate_is_recognized_however_late_it_arrives() {
-        let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
+        let mut seen = Seen::default();
+        let mut counters = BroadcastCounters::default();
         let config = BroadcastConfig::default();
         let mut insert = |at, id| seen.insert(id, Instant::from_secs(at), &config, &mut counters);
         assert!(insert(0, id(1, 1)));
@@ -268,7 +269,8 @@ mod tests {
 
     #[test]
     fn a_new_incarnation_accepts_known_messages_and_remembers_them() {
-        let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
+        let mut seen = Seen::default();
+        let mut counters = BroadcastCounters::default();
         let config = BroadcastConfig::default();
         let mut insert =
             |seen: &mut Seen, n| seen.insert(id(1, n), Instant::ZERO, &config, &mut counters);
@@ -282,7 +284,8 @@ mod tests {
 
     #[test]
     fn the_origins_silent_for_longest_are_removed_first() {
-        let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
+        let mut seen = Seen::default();
+        let mut counters = BroadcastCounters::default();
         let config = config(16, 4);
         for node in 0..40 {
             seen.insert(id(node, 1), Instant::from_secs(node), &config, &mut counters);
@@ -294,7 +297,8 @@ mod tests {
 
     #[test]
     fn gaps_beyond_the_limit_are_given_up() {
-        let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
+        let mut seen = Seen::default();
+        let mut counters = BroadcastCounters::default();
         let config = config(16, 4);
         for n in (1..=21).step_by(2) {
             seen.insert(id(1, n), Instant::ZERO, &config, &mut counters);
@@ -315,7 +319,8 @@ mod tests {
     /// A peer can send any number, so the counts must not overflow.
     #[test]
     fn losses_of_any_size_are_reported() {
-        let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
+        let mut seen = Seen::default();
+        let mut counters = BroadcastCounters::default();
         let config = config(16, 1);
         for (node, numbers) in [(1, [u64::MAX, 1, 3]), (2, [1, u64::MAX, 3]), (3, [1, 3, u64::MAX])]
         {
@@ -331,7 +336,8 @@ mod tests {
 
     #[test]
     fn messages_missing_at_two_checks_are_lost_and_counted_once() {
-        let (mut seen, mut counters) = (Seen::default(), BroadcastCounters::default());
+        let mut seen = Seen::default();
+        let mut counters = BroadcastCounters::default();
         let config = BroadcastConfig::default();
         let mut insert = |seen: &mut Seen, node, n| {
             seen.insert(id(node, n), Instant::ZERO, &config, &mut counters);

@@ -146,7 +146,8 @@ impl Engine {
         Broadcast { handler, key, payload }: Broadcast,
     ) -> Result<MessageId, CommandError> {
         let found = self.handlers.get(handler).ok_or(CommandError::UnknownHandler(handler))?;
-        let (stored, most) = (found.keeps(), found.options.max_payload as usize);
+        let stored = found.keeps();
+        let most = found.options.max_payload as usize;
         if key.len() > MAX_KEY {
             return Err(CommandError::KeyTooLong { bytes: key.len(), limit: MAX_KEY });
         }
@@ -229,8 +230,8 @@ impl Engine {
         let Some(handler) = handler.and_then(|id| self.handlers.get(id)) else {
             return Pace::Single;
         };
-        let (first, until) =
-            (MessageId { origin: me, sequence: self.sequence + 1 }, self.streak.due);
+        let first = MessageId { origin: me, sequence: self.sequence + 1 };
+        let until = self.streak.due;
         if until.since(now) > MIN_WAIT
             && let Some(node) = self.link_behind(config, routes, (first, handler.id))
         {

@@ -151,7 +151,8 @@ mod tests {
     #[test]
     fn it_has_the_entries_that_an_ordinary_map_has() {
         let mut random = Random::fork(&[1; 32], "steps");
-        let (mut map, mut model) = (AscendingMap::default(), BTreeMap::new());
+        let mut map = AscendingMap::default();
+        let mut model = BTreeMap::new();
         for step in 40..3_000 {
             let key = step - random.below(40);
             if random.below(4) == 0 {

@@ -127,7 +127,8 @@ impl Causal {
     /// barrier, with their own dates, so that they become old. It stays there itself as an expired
     /// one, because its receiver may still get it and must not deliver it after its successors.
     pub(super) fn failed(&mut self, now: Instant, config: &DeliveryConfig, stamp: &Stamp) {
-        let (key, number) = ((stamp.to, stamp.from), stamp.number);
+        let key = (stamp.to, stamp.from);
+        let number = stamp.number;
         let Some(own) = self.barrier.get(&key).copied().filter(|own| own.number == number) else {
             return;
         };
@@ -297,7 +298,9 @@ impl Causal {
         header: &CausalHeader,
         dated: Instant,
     ) {
-        let (now, me, number) = (cx.now, cx.me.instance, header.number);
+        let now = cx.now;
+        let me = cx.me.instance;
+        let number = header.number;
         raise(&mut self.delivered, Dependency { origin: from, number }, now);
         for before in predecessors(header, me) {
             if self.is_missing(before) {
@@ -363,7 +366,8 @@ fn reaches(last: &OrderedMap<Instance, Dated>, message: Dependency) -> bool {
 
 /// Makes a message the last one of its origin, unless `last` has a later one.
 fn raise(last: &mut OrderedMap<Instance, Dated>, message: Dependency, now: Instant) {
-    let (number, at) = (message.number, Date::of(now));
+    let number = message.number;
+    let at = Date::of(now);
     let last = last.entry(message.origin).or_insert(Dated { number, at });
     *last = Dated { number: last.number.max(number), at };
 }

@@ -151,7 +151,8 @@ impl Incoming {
             (self.from, self.content_hashes) = (from, ContentHashes::default());
         }
         if self.from != from {
-            let (owed, ids) = (self.owed, core::mem::take(&mut self.ids));
+            let owed = self.owed;
+            let ids = core::mem::take(&mut self.ids);
             *self = Self { owed, ids, ..Self::new(from) };
         }
         self.began.get_or_insert(now);
@@ -391,7 +392,8 @@ impl Incoming {
         at: Instant,
         most: usize,
     ) -> bool {
-        let (place, number) = (header.place, header.number);
+        let place = header.place;
+        let number = header.number;
         self.seen.insert(place);
         let fresh = Latest { number, content_hash, at, settled: true };
         if let Some(latest) = self.newest.get_mut(&place) {
@@ -489,35 +491,36 @@ mod tests {
     }
 
     proptest! {
-        /// Compares it with a set of all delivered numbers.
-        #[test]
-        fn behaves_like_a_set(numbers in prop::collection::vec((1..40u64, 1..40u64), 0..60)) {
-            let mut incoming = Incoming::new(from(1));
-            let (mut known, mut lowest) = (BTreeSet::new(), 1);
-            for (sequence, floor) in numbers {
-                let floor = floor.min(sequence);
-                lowest = lowest.max(floor);
-                let expected = match sequence < lowest || known.contains(&sequence) {
-                    true => Novelty::Known,
-                    false => Novelty::New,
-                };
-                incoming.give_up_below(floor);
-                prop_assert_eq!(incoming.judge(sequence, 100), expected);
-                incoming.delivered(from(1), sequence);
-                known.insert(sequence);
-                incoming.owe();
-                let told = incoming.acknowledgement().unwrap();
-                let covers = |number: &u64| {
-                    *number <= told.upto
-                        || told.also.iter().any(|(first, last)| (first..=last).contains(&number))
-                };
-                let all: Vec<u64> = (1..45).filter(covers).collect();
-                let expected: Vec<u64> =
-                    (1..45).filter(|number| *number < lowest || known.contains(number)).collect();
-                prop_assert_eq!(all, expected);
+            /// Compares it with a set of all delivered numbers.
+            #[test]
+            fn behaves_like_a_set(numbers in prop::collection::vec((1..40u64, 1..40u64), 0..60)) {
+                let mut incoming = Incoming::new(from(1));
+                let mut known = BTreeSet::new();
+    let mut lowest = 1;
+                for (sequence, floor) in numbers {
+                    let floor = floor.min(sequence);
+                    lowest = lowest.max(floor);
+                    let expected = match sequence < lowest || known.contains(&sequence) {
+                        true => Novelty::Known,
+                        false => Novelty::New,
+                    };
+                    incoming.give_up_below(floor);
+                    prop_assert_eq!(incoming.judge(sequence, 100), expected);
+                    incoming.delivered(from(1), sequence);
+                    known.insert(sequence);
+                    incoming.owe();
+                    let told = incoming.acknowledgement().unwrap();
+                    let covers = |number: &u64| {
+                        *number <= told.upto
+                            || told.also.iter().any(|(first, last)| (first..=last).contains(&number))
+                    };
+                    let all: Vec<u64> = (1..45).filter(covers).collect();
+                    let expected: Vec<u64> =
+                        (1..45).filter(|number| *number < lowest || known.contains(number)).collect();
+                    prop_assert_eq!(all, expected);
+                }
             }
         }
-    }
 
     #[test]
     fn a_message_far_ahead_is_refused_only_when_there_are_too_many_gaps() {

@@ -98,7 +98,9 @@ impl Deliveries {
         }
         if incoming.is_newest(&header, content_hash, cx.now, most) {
             self.counters.delivered += 1;
-            let (from, relayed, destination) = (from.node, false, header.destination);
+            let from = from.node;
+            let relayed = false;
+            let destination = header.destination;
             cx.act(Action::Deliver(Delivery { from, channel, relayed, destination, payload }));
         } else {
             self.counters.duplicates += 1;

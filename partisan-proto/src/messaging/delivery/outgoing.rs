@@ -274,9 +274,11 @@ impl Outgoing {
     pub(super) fn parcel(&self, to: NodeId, sequence: u64) -> Option<Parcel> {
         let message = self.messages.get(sequence)?;
         let Lane { channel, key } = message.lane;
-        let (floor, terms) = (self.floor(sequence), self.terms(sequence, message));
+        let floor = self.floor(sequence);
+        let terms = self.terms(sequence, message);
         let cargo = RelayedFrame::Reliable { sequence, floor, terms };
-        let (destination, payload) = (message.destination.clone(), message.payload.clone());
+        let destination = message.destination.clone();
+        let payload = message.payload.clone();
         Some(Parcel { to, channel, key, cargo, destination, payload })
     }
 

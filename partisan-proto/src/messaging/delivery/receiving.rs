@@ -28,7 +28,8 @@ impl Deliveries {
         cx: &mut Context<'_>,
         from: Instance,
     ) -> Option<&mut Incoming> {
-        let (known, peer) = (self.incoming.get(&from.node), cx.routes.session(from.node));
+        let known = self.incoming.get(&from.node);
+        let peer = cx.routes.session(from.node);
         let session = peer.map(|routes| (routes.instance, routes.epoch));
         if is_outdated(cx, from, known, session.map(|(instance, _)| instance)) {
             self.counters.refused += 1;
@@ -59,7 +60,8 @@ impl Deliveries {
     ) {
         let ahead = cx.config.delivery.max_ahead;
         let Some(incoming) = self.incoming_of(cx, from) else { return };
-        let (sequence, mut terms) = (header.sequence, header.terms);
+        let sequence = header.sequence;
+        let mut terms = header.terms;
         // The sender has given up the messages below the floor. Messages that waited for them are
         // delivered first.
         incoming.give_up_below(header.floor.min(sequence));
@@ -79,7 +81,8 @@ impl Deliveries {
         match novelty {
             Novelty::New => {
                 incoming.note_content_hash(sequence, content_hash);
-                let (from_node, destination) = (from.node, header.destination);
+                let from_node = from.node;
+                let destination = header.destination;
                 let delivery = Delivery { from: from_node, channel, relayed, destination, payload };
                 let arrival = Arrival { delivery, terms };
                 match header.causal {
@@ -112,8 +115,10 @@ impl Deliveries {
         (header, mut arrival): (CausalHeader, Arrival),
     ) {
         let config = &cx.config.delivery;
-        let (patience, most) = (config.causal_patience, config.max_waiting);
-        let (label, since) = (header.label, cx.now);
+        let patience = config.causal_patience;
+        let most = config.max_waiting;
+        let label = header.label;
+        let since = cx.now;
         let Some(barrier) = self.labels.get_mut(&label) else {
             return self.counters.unknown_label += 1;
         };
@@ -158,7 +163,8 @@ impl Deliveries {
             self.deliver(cx, from, sequence, arrival);
             return;
         };
-        let (most, patience) = (cx.config.delivery.max_waiting, cx.config.delivery.causal_patience);
+        let most = cx.config.delivery.max_waiting;
+        let patience = cx.config.delivery.causal_patience;
         if incoming.held() >= most
             || incoming.held_bytes >= cx.config.delivery.max_outstanding_bytes
         {
@@ -228,7 +234,8 @@ impl Deliveries {
             RelayedFrame::Reliable { sequence, floor, terms } => {
                 let Some(incoming) = self.incoming_of(cx, from) else { return };
                 incoming.note_relayed(parcel.channel);
-                let (causal, destination) = (None, parcel.destination.clone());
+                let causal = None;
+                let destination = parcel.destination.clone();
                 let header = ReliableHeader { sequence, floor, causal, terms, destination };
                 self.receive(cx, (from, parcel.channel, true), header, parcel.payload.clone());
             }
@@ -295,7 +302,8 @@ impl Deliveries {
     }
 
     fn deliver_in_causal_order(&mut self, cx: &mut Context<'_>, waiting: Waiting) {
-        let (label, number) = (waiting.header.label, waiting.header.number);
+        let label = waiting.header.label;
+        let number = waiting.header.number;
         let message = Dependency { origin: waiting.from, number };
         if self.labels.get(&label).is_some_and(|causal| causal.has_passed(message)) {
             return self.drop_overtaken(&waiting);
@@ -353,7 +361,8 @@ impl Deliveries {
 
     pub(super) fn set_causal_timer(&self, cx: &mut Context<'_>) {
         let config = &cx.config.delivery;
-        let (patience, expiry) = (config.causal_patience, config.expire_after);
+        let patience = config.causal_patience;
+        let expiry = config.expire_after;
         let due = self.labels.values().filter_map(|causal| causal.due(patience, expiry)).min();
         match due {
             Some(due) => cx.timers.set(Timer::Causal, due),
@@ -388,7 +397,8 @@ impl Deliveries {
                 }
                 (None, Some(channel)) => {
                     let cargo = RelayedFrame::Acknowledgement { life: from.incarnation };
-                    let (key, destination) = (None, Destination::Inbox);
+                    let key = None;
+                    let destination = Destination::Inbox;
                     let payload = acknowledgement.encode();
                     let parcel = Parcel { to: node, channel, key, cargo, destination, payload };
                     cx.change(Change::Relay(Box::new(parcel)));

@@ -32,7 +32,8 @@ impl Deliveries {
         ticket: Ticket,
         send: SendReliable,
     ) {
-        let (to, may_relay) = (send.to, send.relay);
+        let to = send.to;
+        let may_relay = send.relay;
         if let Err(error) = self.check(cx, &send) {
             return cx.reply(ticket, Err(error));
         }

@@ -86,7 +86,8 @@ impl Stamp {
     /// wait for them, but delivers them first if it has them.
     #[inline]
     pub(super) fn header(&self, now: Instant, config: &DeliveryConfig) -> CausalHeader {
-        let (label, number) = (self.label, self.number);
+        let label = self.label;
+        let number = self.number;
         let can_arrive = |before: &Before| before.expires(config) > now;
         if self.more.is_none() && self.after.as_ref().is_none_or(can_arrive) {
             let after = self.after.map_or_else(Bounded::new, |it| Bounded::of_one(it.message));

@@ -74,25 +74,26 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(256))]
+            #![proptest_config(ProptestConfig::with_cases(256))]
 
-        /// They always say what a set of all entries would say.
-        #[test]
-        fn times_are_those_of_the_entries_that_were_not_removed(
-            steps in prop::collection::vec((0..20_u64, 0..6_u64, any::<bool>()), 1..200),
-        ) {
-            let (mut times, mut all) = (Times::default(), BTreeSet::new());
-            for (second, number, add) in steps {
-                if add && all.insert((at(second), number)) {
-                    times.insert(at(second), number);
-                } else if !add {
-                    all.remove(&(at(second), number));
-                    times.remove(at(second), number);
+            /// They always say what a set of all entries would say.
+            #[test]
+            fn times_are_those_of_the_entries_that_were_not_removed(
+                steps in prop::collection::vec((0..20_u64, 0..6_u64, any::<bool>()), 1..200),
+            ) {
+                let mut times = Times::default();
+    let mut all = BTreeSet::new();
+                for (second, number, add) in steps {
+                    if add && all.insert((at(second), number)) {
+                        times.insert(at(second), number);
+                    } else if !add {
+                        all.remove(&(at(second), number));
+                        times.remove(at(second), number);
+                    }
+                    prop_assert_eq!(times.first(), all.first().map(|(at, _)| *at));
+                    let due = all.iter().take_while(|(due, _)| *due <= at(7));
+                    prop_assert_eq!(times.due(at(10), Duration::from_secs(3)), due.map(|(_, it)| *it).collect::<Vec<_>>());
                 }
-                prop_assert_eq!(times.first(), all.first().map(|(at, _)| *at));
-                let due = all.iter().take_while(|(due, _)| *due <= at(7));
-                prop_assert_eq!(times.due(at(10), Duration::from_secs(3)), due.map(|(_, it)| *it).collect::<Vec<_>>());
             }
         }
-    }
 }

@@ -76,7 +76,8 @@ mod tests {
 
     /// Adds frames of `size` bytes to the loads of four lanes until these have `total` bytes.
     fn fill(picker: &mut LanePicker, loads: &mut [usize; 4], size: usize, total: usize) {
-        let (node, anchor) = (NodeId::from_u64(1), ConnectionId::from_u64(9));
+        let node = NodeId::from_u64(1);
+        let anchor = ConnectionId::from_u64(9);
         let lanes = (0..4).map(|lane| Some(ConnectionId::from_u64(lane))).collect();
         let mut channels = vec![vec![Some(anchor)]; 2];
         channels[usize::from(ChannelId::DEFAULT.0)] = lanes;
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_thread_moves_to_a_lane_with_less_than_half_the_load() {
-        let (mut picker, mut loads) = (LanePicker::NEW, [0; 4]);
+        let mut picker = LanePicker::NEW;
+        let mut loads = [0; 4];
         fill(&mut picker, &mut loads, 100, STAY);
         assert_eq!(loads.iter().filter(|load| **load > 0).count(), 1);
         fill(&mut picker, &mut loads, 100, 8 * STAY);
@@ -109,7 +111,8 @@ mod tests {
 
     #[test]
     fn long_messages_take_the_least_loaded_lane() {
-        let (mut picker, mut loads) = (LanePicker::NEW, [0; 4]);
+        let mut picker = LanePicker::NEW;
+        let mut loads = [0; 4];
         fill(&mut picker, &mut loads, 100, STAY);
         fill(&mut picker, &mut loads, LOAD_STEP, 5 * STAY);
         loads.sort_unstable();

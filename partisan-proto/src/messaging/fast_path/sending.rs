@@ -80,7 +80,8 @@ mod tests {
     fn the_channel_and_the_receiver_decide_the_way_of_a_message() {
         let monotonic = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
         let channels = Channels::new([(ChannelName::new("news").unwrap(), monotonic)]).unwrap();
-        let (me, peer) = (NodeId::from_u64(1), NodeId::from_u64(2));
+        let me = NodeId::from_u64(1);
+        let peer = NodeId::from_u64(2);
         let path = |to, channel| SendPath::of(me, to, channel, &channels);
         assert_eq!(path(peer, ChannelId::DEFAULT), Ok(SendPath::Lane));
         assert_eq!(path(peer, ChannelId(2)), Ok(SendPath::Monotonic));
@@ -91,7 +92,9 @@ mod tests {
 
     #[test]
     fn a_link_stops_the_messages_of_all_senders_but_not_those_for_an_inbox() {
-        let (node, birth, serial) = (NodeId::from_u64(2), Incarnation(1), Serial(1));
+        let node = NodeId::from_u64(2);
+        let birth = Incarnation(1);
+        let serial = Serial(1);
         let link = ProcessAct::Link(ProcessId { node, birth, serial });
         assert_eq!(Fence::of(&link), Some(Fence::Node));
         assert!(Fence::stops(&Destination::name("server").unwrap()));

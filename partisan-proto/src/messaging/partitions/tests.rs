@@ -144,7 +144,8 @@ fn a_partition_can_be_resolved_at_any_node() {
 #[test]
 fn one_partition_ends_and_the_others_stay() {
     let mut world = World::linked(3, &line(3));
-    let (one, other) = (world.inject(0, 0), world.inject(0, 0));
+    let one = world.inject(0, 0);
+    let other = world.inject(0, 0);
     assert_ne!(one, other);
     world.resolve(0, one);
     assert_eq!(world.check(0, 1), Err(CommandError::Partitioned(id(1))));
@@ -248,7 +249,9 @@ fn a_reconnected_neighbor_is_asked_whether_the_partition_has_ended() {
     world.step(1, |partitions, cx| partitions.resolve(cx, partition));
     world.net.in_flight.clear();
     assert_eq!(world.reached(), [0], "it was not told");
-    let (instance, spec, epoch) = (instance(1), spec(1), Epoch(2));
+    let instance = instance(1);
+    let spec = spec(1);
+    let epoch = Epoch(2);
     let up = Change::PeerUp { instance, spec, epoch, contact: None };
     world.step(0, |partitions, cx| partitions.change(cx, &up));
     world.settle();

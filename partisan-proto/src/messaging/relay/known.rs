@@ -116,8 +116,8 @@ impl Known {
 
     /// Records the path on which a broadcast has come from its origin.
     pub(crate) fn hear(&mut self, id: MessageId, via: NodeId, bounds: Bounds) {
-        let (entry, number) =
-            (self.entry(id.origin.node, bounds), (id.origin.incarnation, id.sequence));
+        let entry = self.entry(id.origin.node, bounds);
+        let number = (id.origin.incarnation, id.sequence);
         if number > entry.broadcast || entry.broadcast_via.is_none() {
             (entry.broadcast, entry.broadcast_via) = (number, Some(via));
         }
@@ -370,25 +370,27 @@ mod tests {
     }
 
     proptest! {
-        /// Compares the window with a set of numbers.
-        #[test]
-        fn a_window_is_a_set_of_the_newest(steps in proptest::collection::vec(1..400u64, 1..300)) {
-            let (mut window, mut seen, mut newest) = (Window::default(), BTreeSet::new(), 0);
-            // The numbers rise with setbacks, and sometimes jump over the whole window.
-            let mut base = 1u64;
-            for step in steps {
-                let sequence = if step < 300 { base + step % 130 } else { base + step };
-                base = base.max(sequence.saturating_sub(100));
-                let expected = match newest {
-                    newest if sequence + 128 <= newest => Novelty::TooOld,
-                    _ if seen.insert(sequence) => Novelty::New,
-                    _ => Novelty::Seen,
-                };
-                newest = newest.max(sequence);
-                let held = window.holds(sequence);
-                prop_assert_eq!(held, expected != Novelty::New, "{}", sequence);
-                prop_assert_eq!(window.insert(sequence, 100), expected, "{}", sequence);
+            /// Compares the window with a set of numbers.
+            #[test]
+            fn a_window_is_a_set_of_the_newest(steps in proptest::collection::vec(1..400u64, 1..300)) {
+                let mut window = Window::default();
+    let mut seen = BTreeSet::new();
+    let mut newest = 0;
+                // The numbers rise with setbacks, and sometimes jump over the whole window.
+                let mut base = 1u64;
+                for step in steps {
+                    let sequence = if step < 300 { base + step % 130 } else { base + step };
+                    base = base.max(sequence.saturating_sub(100));
+                    let expected = match newest {
+                        newest if sequence + 128 <= newest => Novelty::TooOld,
+                        _ if seen.insert(sequence) => Novelty::New,
+                        _ => Novelty::Seen,
+                    };
+                    newest = newest.max(sequence);
+                    let held = window.holds(sequence);
+                    prop_assert_eq!(held, expected != Novelty::New, "{}", sequence);
+                    prop_assert_eq!(window.insert(sequence, 100), expected, "{}", sequence);
+                }
             }
         }
-    }
 }

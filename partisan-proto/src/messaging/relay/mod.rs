@@ -163,7 +163,8 @@ impl Relay {
         self.sequence += 1;
         let id = RelayId { origin, incarnation, sequence: self.sequence };
         let ttl = cx.config.relay.ttl;
-        let (hops, flooded) = (0, false);
+        let hops = 0;
+        let flooded = false;
         let header = RelayHeader { id, target, ttl, hops, flooded, key, cargo, destination };
         let passing = Passing { header, channel, payload, from: None };
         self.pass_on(cx, transport, &passing)?;
@@ -249,7 +250,8 @@ impl Relay {
         }
         let RelayHeader { id, target: to, key, cargo, destination, .. } = header;
         if cargo == RelayedFrame::Message {
-            let (from, relayed) = (id.origin, true);
+            let from = id.origin;
+            let relayed = true;
             return cx.act(Action::Deliver(Delivery {
                 from,
                 channel,
@@ -347,7 +349,8 @@ impl Relay {
             ahead.truncate(COPIES_IN_A_MESH);
         }
         let mut outcome = Err(CommandError::NoRelay(passing.header.target));
-        let (mut failed, mut closed) = (None, Vec::new());
+        let mut failed = None;
+        let mut closed = Vec::new();
         for node in ahead {
             let sent = self.transmit(cx, transport, passing, node, true);
             if let Err(CommandError::LaneDown(_)) = sent {
@@ -452,7 +455,8 @@ impl Relay {
         let RelayNotice { id, target, hops } = notice;
         if id.origin == cx.me.instance.node {
             let mine = id.incarnation == cx.me.instance.incarnation;
-            let (to, number) = (target, id.sequence);
+            let to = target;
+            let number = id.sequence;
             match message {
                 RelayMessage::Failed { reason, .. } if mine => {
                     cx.notify(Notification::RelayFailed { to, sequence: number, reason });
@@ -535,7 +539,8 @@ impl Relay {
                 }
             }
             Change::Relay(parcel) => {
-                let (to, cargo) = (parcel.to, parcel.cargo);
+                let to = parcel.to;
+                let cargo = parcel.cargo;
                 // After any other error, the part that left the message here tries again.
                 if let Err(CommandError::PayloadTooLarge { .. }) =
                     self.send(cx, transport, (**parcel).clone())

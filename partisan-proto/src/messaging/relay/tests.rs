@@ -586,7 +586,8 @@ fn equal_states_have_equal_fingerprints() {
         world.relays[1].fingerprint(&mut hasher);
         hasher.finish()
     };
-    let (mut one, mut other) = (World::new(3, &line(3)), World::new(3, &line(3)));
+    let mut one = World::new(3, &line(3));
+    let mut other = World::new(3, &line(3));
     assert_eq!(fingerprint(&one), fingerprint(&other));
     one.send(0, 2, "1").unwrap();
     assert_ne!(fingerprint(&one), fingerprint(&other));

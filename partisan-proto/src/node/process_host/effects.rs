@@ -182,7 +182,8 @@ impl EffectDriver for Port<'_> {
     }
 
     fn register(&mut self, name: &ProcessName) -> Attempt {
-        let (name, process) = (name.clone(), self.process);
+        let name = name.clone();
+        let process = self.process;
         match self.host.mailboxes.directory.claim(&name, process) {
             Ok(()) => self.host.ask_node(Command::Register { name, process }),
             Err(refused) => Attempt::Refused(refused.error(name)),
@@ -226,7 +227,8 @@ impl EffectDriver for Port<'_> {
     }
 
     fn wait(&mut self, place: Place, _: Obstacle) {
-        let (host, head) = (&mut *self.host, (self.process, place));
+        let host = &mut *self.host;
+        let head = (self.process, place);
         let Some(entry) = host.processes.get(&self.process) else { return };
         match entry.runner.output().get(place) {
             Some(Effect::Send(send)) if send.to == host.me.node => match host.full_mailbox(send) {

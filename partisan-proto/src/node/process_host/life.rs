@@ -110,7 +110,9 @@ impl ProcessHost {
             caught(|| drop(actor));
             return self.refuse(process, spawner, CommandError::Stopping);
         }
-        let (mut state, mut supervisor, mut limit) = (State::Spawning, None, None);
+        let mut state = State::Spawning;
+        let mut supervisor = None;
+        let mut limit = None;
         match &spawner {
             Spawner::Application => {}
             Spawner::Attaching => state = State::Attached,
@@ -119,7 +121,8 @@ impl ProcessHost {
             }
             Spawner::Peer(_, own) => limit = *own,
         }
-        let (id, name) = (self.id(process), options.name.as_ref());
+        let id = self.id(process);
+        let name = options.name.as_ref();
         let limit = limit.unwrap_or(self.options.mailbox);
         if let Err(refused) = self.mailboxes.add_process(id, limit, name, supervisor)
             && let Some(name) = name

@@ -77,7 +77,8 @@ impl ProcessHost {
             Destination::Process(at) => return Err(NameRefused::OfProcess(at.serial)),
             Destination::Name(_) => {
                 mailboxes.last_named += 1;
-                let (name, key) = (destination.as_name(), Key::Named(mailboxes.last_named));
+                let name = destination.as_name();
+                let key = Key::Named(mailboxes.last_named);
                 mailboxes.directory.open(name.ok_or(NameRefused::Reserved)?, key)?;
                 key
             }

@@ -11,7 +11,8 @@ impl ProcessHost {
     /// topics.
     #[must_use]
     pub fn overview(&self, now: Instant) -> Overview {
-        let (mut overview, directory) = (Overview::default(), &self.mailboxes.directory);
+        let mut overview = Overview::default();
+        let directory = &self.mailboxes.directory;
         for (key, mailbox) in &self.mailboxes.all {
             let (receiver, taken) = match key {
                 Key::Inbox => (Receiver::Inbox, 0),

@@ -34,10 +34,12 @@ struct Rig {
 
 impl Rig {
     fn new() -> Self {
-        let (now, config) = (Instant::ZERO, Arc::new(Config::default()));
+        let now = Instant::ZERO;
+        let config = Arc::new(Config::default());
         let addresses = vec!["127.0.0.1:9000".parse().unwrap()];
         let spec = NodeSpec::new("a@host".parse().unwrap(), addresses, &config.channels, vec![]);
-        let (spec, incarnation) = (spec.unwrap(), Incarnation(2));
+        let spec = spec.unwrap();
+        let incarnation = Incarnation(2);
         let start = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
         let node = Node::start(now, start, config, &mut Outbox::default()).unwrap();
         let mailbox = Load { messages: LIMIT, ..Load::MAILBOX };
@@ -206,7 +208,9 @@ fn a_full_mailbox_refuses_calls_and_a_call_behind_a_message_times_out() {
 fn senders_wait_for_an_unopened_inbox_only_during_its_grace() {
     let mut rig = Rig::new();
     let sender = rig.attach(plain());
-    let (to, channel, destination) = (sender.node, ChannelId::DEFAULT, Destination::Inbox);
+    let to = sender.node;
+    let channel = ChannelId::DEFAULT;
+    let destination = Destination::Inbox;
     let send = Send { to, channel, key: None, destination, relay: false, payload: "x".into() };
     rig.act(sender, |cx| (0..=LIMIT).for_each(|_| cx.send_with(send.clone())));
     assert!(!rig.host.has_room(&rig.node, &send));
@@ -222,7 +226,8 @@ fn senders_wait_for_an_unopened_inbox_only_during_its_grace() {
 #[test]
 fn a_name_has_one_owner_and_a_process_that_cannot_register_does_nothing_more() {
     let mut rig = Rig::new();
-    let (mail, server) = (Destination::name("mail").unwrap(), Destination::name("server").unwrap());
+    let mail = Destination::name("mail").unwrap();
+    let server = Destination::name("server").unwrap();
     rig.host.open(&mail, Load::MAILBOX).unwrap();
     let holder = rig.attach(named("server"));
     assert_eq!(rig.host.open(&server, Load::MAILBOX), Err(NameRefused::OfProcess(holder.serial)));
@@ -244,7 +249,8 @@ fn a_name_has_one_owner_and_a_process_that_cannot_register_does_nothing_more() {
 fn an_alias_leads_to_its_process_until_its_monitor_ends() {
     use crate::interface::{AliasUntil, MonitorOptions};
     let mut rig = Rig::new();
-    let (owner, watched) = (rig.attach(plain()), rig.host.spawn(Box::new(Quits), plain()));
+    let owner = rig.attach(plain());
+    let watched = rig.host.spawn(Box::new(Quits), plain());
     let options = MonitorOptions { alias: Some(AliasUntil::MonitorEnds), ..Default::default() };
     let alias = Target::from(rig.act(owner, |cx| cx.monitor_with(watched, options)));
     rig.act(owner, |cx| cx.send(&alias, "in time".into()));
@@ -338,7 +344,9 @@ fn an_overview_names_the_fullest_mailboxes_and_reads_the_servers_that_run() {
 fn a_message_that_can_never_be_sent_is_reported_and_one_for_an_absent_peer_is_not() {
     let mut rig = Rig::new();
     let sender = rig.attach(plain());
-    let (to, channel, destination) = (NodeId::from_u64(7), ChannelId::DEFAULT, Destination::Inbox);
+    let to = NodeId::from_u64(7);
+    let channel = ChannelId::DEFAULT;
+    let destination = Destination::Inbox;
     let send = Send { to, channel, key: None, destination, relay: false, payload: Bytes::new() };
     rig.act(sender, |cx| cx.send_with(send.clone()));
     assert_eq!(rig.host.counters().warnings, 0);
@@ -373,7 +381,8 @@ fn a_message_for_an_actor_that_takes_no_work_causes_no_search_of_its_mailbox() {
         }
     }
 
-    let (mut rig, searches) = (Rig::new(), Arc::new(AtomicUsize::new(0)));
+    let mut rig = Rig::new();
+    let searches = Arc::new(AtomicUsize::new(0));
     let [watched, sender] = [(); 2].map(|()| rig.attach(plain()));
     let full = rig.host.spawn(Box::new(Full(watched, Arc::clone(&searches))), plain());
     rig.settle();

@@ -80,7 +80,8 @@ impl StoreQuestion {
     pub fn of(question: &Question) -> Option<(HandlerId, Self)> {
         Some(match question {
             Question::Merge(message) => {
-                let (key, payload) = (message.key.to_vec(), message.payload.to_vec());
+                let key = message.key.to_vec();
+                let payload = message.payload.to_vec();
                 (message.handler, Self::Merge { key, payload })
             }
             Question::IsStale { handler, key, .. } => {
@@ -151,7 +152,8 @@ mod tests {
     }
 
     fn fetch() -> Question {
-        let (handler, id) = (HandlerId::from_u64(3), MessageId { origin: instance(), sequence: 1 });
+        let handler = HandlerId::from_u64(3);
+        let id = MessageId { origin: instance(), sequence: 1 };
         Question::Fetch { handler, id, key: Bytes::from_static(b"k") }
     }
 

@@ -70,7 +70,8 @@ pub struct Answers<R> {
 impl<P: Protocol> Servers<P> {
     /// Names the servers. Nothing checks that they exist or have the protocol `P`.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>, name: ProcessName) -> Self {
-        let (nodes, lane) = (nodes.into_iter().collect(), Lane::default());
+        let nodes = nodes.into_iter().collect();
+        let lane = Lane::default();
         Self { nodes, name, lane, protocol: core::marker::PhantomData }
     }
 
@@ -208,7 +209,8 @@ mod tests {
     fn asked(nodes: u64) -> (Solo<Asker>, Vec<u64>) {
         let counters = Servers::new((1..=nodes).map(node), ProcessName::new("c").unwrap());
         let mut solo = Solo::start(Asker { counters, asked: None, answers: None });
-        let (mut told, mut numbers) = (0, Vec::new());
+        let mut told = 0;
+        let mut numbers = Vec::new();
         for effect in solo.take_effects() {
             match effect {
                 Effect::Send(send) => {

@@ -116,7 +116,8 @@ mod tests {
             move |_: &[u8], _: Option<Vec<u8>>| {
                 let heard = Arc::clone(&heard);
                 Ok(OnMembers::new(move |update: &Update| {
-                    let (version, count) = (update.version, update.members.len());
+                    let version = update.version;
+                    let count = update.members.len();
                     heard.lock().unwrap_or_else(|it| it.into_inner()).push((who, version, count));
                     assert!(who != 'b' || count < 2, "too many");
                 }))
@@ -144,7 +145,8 @@ mod tests {
 
     fn members(names: &[&str]) -> Arc<[Member]> {
         let member = |name: &&str| {
-            let (name, channels) = (NodeName::new(name).unwrap(), Channels::default());
+            let name = NodeName::new(name).unwrap();
+            let channels = Channels::default();
             let spec = NodeSpec::new(name, vec![], &channels, vec![]).unwrap();
             Member { incarnation: Incarnation(1), spec: spec.into() }
         };

@@ -163,7 +163,8 @@ mod tests {
     fn calls_that_do_not_stay_are_abandoned() {
         let mut calls = PendingCalls::new();
         (1..=4).for_each(|number| calls.push(Pending::<u64>::new(number), number));
-        let (mut numbers, mut effects) = (4, Vec::new());
+        let mut numbers = 4;
+        let mut effects = Vec::new();
         let mut serials = || Serial(9);
         let me = ProcessId { node: NodeId::from_u64(1), birth: Incarnation(1), serial: Serial(1) };
         let mut cx = ActorContext::new(Instant::ZERO, me, &mut numbers, &mut serials, &mut effects);

@@ -76,7 +76,8 @@ struct Queue {
 impl Queue {
     /// Counts a message that begins or ends its wait at a position other than [`FRONT`].
     fn count(&mut self, outgoing: &Outgoing, change: fn(usize, usize) -> usize) {
-        let (load, bytes) = (&mut self.load, outgoing.message.bytes());
+        let load = &mut self.load;
+        let bytes = outgoing.message.bytes();
         let apply = |sum: &mut usize, amount| *sum = change(*sum, amount);
         let count = match &outgoing.message {
             CallMessage::Request(to, _) => {
@@ -223,7 +224,8 @@ impl Backlog {
     pub(super) fn push(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
         self.last_position += 1;
         let first = if outgoing.wait.is_of_library { FRONT } else { APPLICATION };
-        let (queue, position) = (self.queues.entry(route).or_default(), first + self.last_position);
+        let queue = self.queues.entry(route).or_default();
+        let position = first + self.last_position;
         queue.count(&outgoing, usize::saturating_add);
         if matches!(outgoing.message, CallMessage::Request(..) | CallMessage::Reply(_)) {
             self.positions.entry(outgoing.address).or_insert((route, position));

@@ -107,8 +107,9 @@ impl Callers {
         tally: &Arc<Tally>,
     ) -> bool {
         if !self.are_known() {
-            let (waits, queue, tally) =
-                (OrderedMap::new(), ServerQueue::default(), Arc::clone(tally));
+            let waits = OrderedMap::new();
+            let queue = ServerQueue::default();
+            let tally = Arc::clone(tally);
             self.source = Source::Copied(Box::new(Copied { waits, queue, tally }));
         }
         let Source::Copied(copied) = &mut self.source else { return true };

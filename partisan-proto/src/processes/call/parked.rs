@@ -34,8 +34,8 @@ impl<D: CallDriver> Calls<D> {
     pub fn resume_next(&mut self, peer: NodeId) -> bool {
         let Some((lane, mut outgoing)) = self.0.table().take_parked(peer) else { return false };
         self.fit_trace(peer, lane, &mut outgoing);
-        let (address, is_request) =
-            (outgoing.address, matches!(outgoing.message, CallMessage::Request(..)));
+        let address = outgoing.address;
+        let is_request = matches!(outgoing.message, CallMessage::Request(..));
         let bytes = match is_request {
             true => self.frame(peer, &outgoing, || self.0.now()).payload_frame_len(),
             false => 0,
@@ -80,7 +80,8 @@ impl<D: CallDriver> Calls<D> {
 
     #[cold]
     pub(super) fn park(&mut self, peer: NodeId, lane: Lane, outgoing: Outgoing) {
-        let (address, mut table) = (outgoing.address, self.0.table());
+        let address = outgoing.address;
+        let mut table = self.0.table();
         let is_request = matches!(outgoing.message, CallMessage::Request(..));
         if let Some(call) = table.open.get_mut(&address).filter(|_| is_request) {
             call.route = Some(CallRoute::parked(peer));

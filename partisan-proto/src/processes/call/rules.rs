@@ -151,7 +151,8 @@ impl<D: CallDriver> Calls<D> {
 
     /// Ends a call whose caller gave up. The caller gets no outcome.
     pub fn abandon(&mut self, request: RequestId) {
-        let (address, now) = (self.address(request), self.0.now());
+        let address = self.address(request);
+        let now = self.0.now();
         let ended = self.0.table().give_up(now, &address);
         if let Some(route) = ended.and_then(|call| call.route) {
             self.withdraw(route, address);
@@ -252,9 +253,12 @@ impl<D: CallDriver> Calls<D> {
     }
 
     fn make(&mut self, call: Call, limit: Limit, caller: D::Caller) {
-        let (Call { request, server, payload, timeout, lane }, now) = (call, self.0.now());
+        let Call { request, server, payload, timeout, lane } = call;
+        let now = self.0.now();
         let deadline = timeout.map(|timeout| Deadline::At(now + timeout));
-        let (address, node, to) = (self.address(request), server.node(), server.address());
+        let address = self.address(request);
+        let node = server.node();
+        let to = server.address();
         if node == address.node {
             let wait = Wait::new(Some(now), if is_built_in(&to) { Limit::Exempt } else { limit });
             return match self.find(to) {
@@ -268,7 +272,8 @@ impl<D: CallDriver> Calls<D> {
                 None => self.reject(address, caller, CallError::Failed(Failure::NoProcess)),
             };
         }
-        let (mut wait, is_for_library) = (Wait::new(Some(now), limit), is_of_library(&to));
+        let mut wait = Wait::new(Some(now), limit);
+        let is_for_library = is_of_library(&to);
         let purpose = Purpose::of(&to, &payload);
         wait.is_of_library = purpose != Purpose::Other
             && purpose.is_of_library(&self.0.table(), Some(request.owner));
@@ -304,7 +309,8 @@ impl<D: CallDriver> Calls<D> {
         caller: D::Caller,
     ) {
         wait.may_be_system = may_be_system(&payload);
-        let (reply_to, server) = (self.address(request), process_of(&servant));
+        let reply_to = self.address(request);
+        let server = process_of(&servant);
         let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
         let call = OpenCall { caller: Some(caller), route: None, server, deadline, wait };
         if self.begin(reply_to, call, fault, false).is_some() {
@@ -315,7 +321,8 @@ impl<D: CallDriver> Calls<D> {
 
     /// Returns `false` if the probe must wait for room.
     fn send_probe(&mut self, route: CallRoute, number: u64) -> bool {
-        let (birth, request) = (Incarnation::NONE, RequestId { owner: PROBER, number });
+        let birth = Incarnation::NONE;
+        let request = RequestId { owner: PROBER, number };
         let header = RequestHeader { birth, request, to: NOBODY }.into();
         let sent = self.0.send(route, Frame::Request { header, payload: Bytes::new() });
         let must_wait = sent.is_err_and(|error| is_temporary(&error));
@@ -383,7 +390,8 @@ impl<D: CallDriver> Calls<D> {
         fault: Option<CallError>,
         is_for_library: bool,
     ) -> Option<bool> {
-        let (mut table, deadline) = (self.0.table(), call.deadline);
+        let mut table = self.0.table();
+        let deadline = call.deadline;
         if call.wait.since.is_none() && table.has_queues() {
             drop(table);
             call.wait.since = Some(self.0.now());
@@ -408,7 +416,8 @@ impl<D: CallDriver> Calls<D> {
 
     /// Counts a call that cannot be made, and tells its caller.
     fn reject(&mut self, address: ReplyTo, caller: D::Caller, error: CallError) {
-        let (caller, wait) = (Some(caller), Wait::EXEMPT);
+        let caller = Some(caller);
+        let wait = Wait::EXEMPT;
         let call = OpenCall { caller, route: None, server: None, deadline: None, wait };
         self.begin(address, call, Some(error), false);
     }
@@ -495,7 +504,8 @@ impl<D: CallDriver> Calls<D> {
 
     /// Returns `false` if the message must wait. Otherwise it is sent, or can never be sent.
     fn try_send(&mut self, route: CallRoute, outgoing: &Outgoing) -> bool {
-        let (address, message) = (outgoing.address, &outgoing.message);
+        let address = outgoing.address;
+        let message = &outgoing.message;
         let frame = self.frame(route.peer, outgoing, || self.0.now());
         let mut sent = self.0.send(route, frame);
         let is_reply = matches!(message, CallMessage::Reply(_));

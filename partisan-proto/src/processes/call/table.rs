@@ -265,7 +265,8 @@ impl<C> CallTable<C> {
         fault: Option<CallError>,
         is_for_library: bool,
     ) -> Result<(), Refused<C>> {
-        let (is_made, is_remote) = (call.caller.is_some(), call.route.is_some());
+        let is_made = call.caller.is_some();
+        let is_remote = call.route.is_some();
         if self.open.contains(&address) {
             return Err(Refused::Duplicate);
         }

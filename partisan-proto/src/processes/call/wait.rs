@@ -48,7 +48,9 @@ impl Wait {
 
     #[inline]
     pub(super) const fn new(since: Option<Instant>, limit: Limit) -> Self {
-        let (may_be_system, is_of_library, is_traced) = (false, false, false);
+        let may_be_system = false;
+        let is_of_library = false;
+        let is_traced = false;
         Self { since, limit, stage: Stage::Queued, may_be_system, is_of_library, is_traced }
     }
 

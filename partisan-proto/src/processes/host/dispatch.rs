@@ -122,7 +122,8 @@ impl Scope {
     #[inline]
     #[must_use]
     pub fn of(effects: &[Effect]) -> Self {
-        let (mut scope, mut has_call) = (Self::Acts, false);
+        let mut scope = Self::Acts;
+        let mut has_call = false;
         for (position, effect) in effects.iter().enumerate() {
             match effect {
                 Effect::Send(_) | Effect::Act(ProcessAct::Reply { .. }) if !has_call => {
@@ -239,7 +240,8 @@ impl<D: EffectDriver> Dispatcher<D> {
 
     /// Performs an effect unless earlier ones are in its way.
     fn perform_in_order(&mut self, effect: Effect) {
-        let (now, holder) = (self.0.now(), self.holder(&effect));
+        let now = self.0.now();
+        let holder = self.holder(&effect);
         let Some(output) = self.0.output() else { return };
         match output.admit(|| now, effect, |_| holder) {
             Some(effect) if output.is_behind_lane(&effect) => {
@@ -319,7 +321,8 @@ impl<D: EffectDriver> Dispatcher<D> {
 
     /// Leaves an effect that found no room to the output.
     fn block(&mut self, effect: Effect, obstacle: Obstacle) {
-        let (now, holder) = (self.0.now(), self.holder(&effect));
+        let now = self.0.now();
+        let holder = self.holder(&effect);
         let Some(output) = self.0.output() else { return };
         match output.on_blocked(now, effect, |_| holder) {
             Some(own) => self.0.send_to_itself(own),

@@ -38,7 +38,8 @@ pub fn urgent_signal<'a>(
     actor: &(impl Actor + ?Sized),
     mailbox: impl IntoIterator<Item = Queued<'a>>,
 ) -> Option<usize> {
-    let (mut senders, mut last) = (OrderedSet::new(), None);
+    let mut senders = OrderedSet::new();
+    let mut last = None;
     mailbox.into_iter().position(|entry| match entry {
         Queued::Work(from) => {
             if last.replace(from) != Some(from) {

@@ -129,7 +129,8 @@ impl Lines {
     /// The line in which an effect for this destination must wait, if earlier ones are in its way.
     pub(super) fn ahead_of(&self, line: Line, effect: &Effect, here: NodeId) -> Option<Line> {
         let Line(node, receiver) = line;
-        let (processes, names) = (Receiver::Process(Serial(0)), Receiver::Name(ReceiverId(0)));
+        let processes = Receiver::Process(Serial(0));
+        let names = Receiver::Name(ReceiverId(0));
         let has = |from, to| self.loads.range(Line(node, from)..Line(node, to)).next().is_some();
         let is_ambiguous = match receiver {
             _ if node == here || matches!(effect, Effect::Act(ProcessAct::Reply { .. })) => false,
@@ -167,7 +168,8 @@ impl Lines {
                 self.deadlines.insert((deadline, number), place);
             }
         }
-        let (load, bytes) = (self.loads.entry(line).or_default(), bytes_of(&effect));
+        let load = self.loads.entry(line).or_default();
+        let bytes = bytes_of(&effect);
         load.add(bytes);
         self.total.add(bytes);
         if load.count == 1 && line.1 != Receiver::All {

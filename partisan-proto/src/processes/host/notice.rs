@@ -30,7 +30,8 @@ pub(crate) enum Notice {
 impl Notice {
     pub(crate) fn to(self, ProcessId { node, birth, serial }: ProcessId) -> Delivery {
         let destination = Destination::Process(ProcessAt { birth, serial });
-        let (channel, payload) = (ChannelId::DEFAULT, MARK.write(&self));
+        let channel = ChannelId::DEFAULT;
+        let payload = MARK.write(&self);
         Delivery { from: node, channel, relayed: false, destination, payload }
     }
 

@@ -88,7 +88,9 @@ impl<A: Actor + ?Sized> Runner<A> {
     pub fn new(actor: Box<A>, me: ProcessId, name: Option<&ProcessName>) -> Self {
         let (takes_runs, is_keyed_server) =
             caught(|| (actor.takes_runs(), actor.is_keyed_server())).unwrap_or_default();
-        let (output, is_waiting, backlog) = (Output::new(me, name), false, 0);
+        let output = Output::new(me, name);
+        let is_waiting = false;
+        let backlog = 0;
         Self {
             actor,
             me,
@@ -315,7 +317,8 @@ impl<A: Actor + ?Sized> Runner<A> {
     #[inline]
     fn run(&mut self, step: Step<'_>, code: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
         self.callers.handlers.resume();
-        let (Step { now, serials, effects, mailboxes, catch }, actor) = (step, &mut *self.actor);
+        let Step { now, serials, effects, mailboxes, catch } = step;
+        let actor = &mut *self.actor;
         let mut cx = ActorContext::new(now, self.me, &mut self.numbers, serials, effects)
             .serving(&mut self.callers);
         (cx.clock, cx.runs) = (Some(&self.clock), self.runs.as_deref());
@@ -323,7 +326,8 @@ impl<A: Actor + ?Sized> Runner<A> {
         if let Some(mailboxes) = mailboxes {
             cx = cx.offering(mailboxes);
         }
-        let (mut code, mut state) = (Some(code), None);
+        let mut code = Some(code);
+        let mut state = None;
         let outcome = catch(&mut || {
             code.take().into_iter().for_each(|code| code(actor, &mut cx));
             _ = actor.is_full();

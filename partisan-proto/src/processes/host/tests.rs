@@ -27,12 +27,16 @@ fn output() -> Output {
 
 fn send(target: impl Into<Target>, text: &'static str) -> Effect {
     let target = target.into();
-    let (to, destination, channel) = (target.node(), Destination::of(&target), ChannelId::DEFAULT);
+    let to = target.node();
+    let destination = Destination::of(&target);
+    let channel = ChannelId::DEFAULT;
     Effect::Send(Send { to, channel, key: None, destination, relay: false, payload: text.into() })
 }
 
 fn call(number: u64, server: ProcessId, timeout: Duration) -> Effect {
-    let (server, payload, lane) = (server.into(), Bytes::new(), Lane::default());
+    let server = server.into();
+    let payload = Bytes::new();
+    let lane = Lane::default();
     Effect::Act(ProcessAct::Call { number, server, payload, timeout: Some(timeout), lane })
 }
 
@@ -49,7 +53,8 @@ fn block(output: &mut Output, effect: Effect) -> Option<Send> {
 
 /// Gives all destinations room. Returns the payloads that leave, and all else that is due.
 fn drain(output: &mut Output) -> (Vec<Bytes>, Vec<Due>) {
-    let (mut sent, mut rest) = (Vec::new(), Vec::new());
+    let mut sent = Vec::new();
+    let mut rest = Vec::new();
     while let Some(due) = output.poll(NOW) {
         match due {
             Due::Head(place) => {
@@ -147,9 +152,11 @@ fn the_output_of_a_server_of_the_library_is_bounded_over_all_destinations() {
 
 #[test]
 fn only_a_step_that_changes_what_others_see_needs_the_thread_of_the_node() {
-    let (message, call) = (|| send(process(1, 2), ""), || call(1, process(1, 2), SECOND));
+    let message = || send(process(1, 2), "");
+    let call = || call(1, process(1, 2), SECOND);
     let timer = |after| {
-        let (target, payload) = (process(1, 1).into(), Bytes::new());
+        let target = process(1, 1).into();
+        let payload = Bytes::new();
         Effect::Act(ProcessAct::SendAfter { number: 2, after, target, payload })
     };
     assert_eq!(Scope::of(&[call(), timer(SECOND), call()]), Scope::Acts);
@@ -164,7 +171,8 @@ fn only_a_step_that_changes_what_others_see_needs_the_thread_of_the_node() {
 #[test]
 fn an_actor_pauses_and_then_ends_at_its_bounds() {
     for target in [Target::from(process(2, 7)), Target::from((NodeId::from_u64(1), name("me")))] {
-        let (mut output, is_itself) = (output(), target.node() == NodeId::from_u64(1));
+        let mut output = output();
+        let is_itself = target.node() == NodeId::from_u64(1);
         for count in 0..OUTPUT_MAX {
             assert_eq!(output.is_congested(), count >= OUTPUT_PAUSE && !is_itself);
             output.on_step(None);
@@ -214,7 +222,8 @@ impl Actor for Awaits {
 
 #[test]
 fn the_news_of_an_end_passes_only_the_work_of_other_nodes() {
-    let (target, reason) = (process(2, 7).into(), ExitReason::Normal);
+    let target = process(2, 7).into();
+    let reason = ExitReason::Normal;
     let down = Signal::Down { number: 1, target, reason, tag: 0 };
     let timer = Signal::Timer { number: 2, payload: Bytes::new() };
     let mailbox = |from| {
@@ -302,8 +311,8 @@ impl Actor for Panics {
 #[test]
 fn an_actor_keeps_its_effects_through_panics_and_ends_after_too_many() {
     for (panics, end) in [(MAX_PANICS, None), (MAX_PANICS + 1, Some("0 left"))] {
-        let (mut runner, mut effects) =
-            (Runner::new(Box::new(Panics(panics)), process(1, 1), None), Vec::new());
+        let mut runner = Runner::new(Box::new(Panics(panics)), process(1, 1), None);
+        let mut effects = Vec::new();
         let serials = &mut || Serial(2);
         runner.start(Step {
             now: NOW,
@@ -361,13 +370,15 @@ fn a_run_of_inputs_ends_with_an_effect_and_when_the_actor_is_full() {
         }
     }
     let mut runner = Runner::new(Box::new(Taker(false)), process(1, 1), None);
-    let (from, channel) = (NodeId::from_u64(1), ChannelId::DEFAULT);
+    let from = NodeId::from_u64(1);
+    let channel = ChannelId::DEFAULT;
     let inputs = ["", "", "act", "", "fill", ""];
     let mut inputs =
         inputs.map(|it| Input::Message { from, channel, payload: it.into() }).into_iter();
     for left in [3, 1] {
         assert!(runner.takes_run());
-        let (serials, effects) = (&mut || Serial(0), &mut Vec::new());
+        let serials = &mut || Serial(0);
+        let effects = &mut Vec::new();
         let catch = &|code: &mut dyn FnMut()| {
             code();
             Ok(())

@@ -118,8 +118,11 @@ fn a_closed_mailbox_takes_nothing_and_holds_up_no_sender() {
 fn a_connection_waits_in_vain_once_a_second() {
     let flow = &mut FlowControl::default();
     let full = filled(Admission::new(TWO), flow);
-    let (mut first, mut second, mut third) = (full.clone(), full.clone(), full);
-    let (mut patience, at) = (Patience::default(), Instant::from_millis);
+    let mut first = full.clone();
+    let mut second = full.clone();
+    let mut third = full;
+    let mut patience = Patience::default();
+    let at = Instant::from_millis;
     assert_eq!(patience.begin(at(0), &mut first), Some(at(100)));
     patience.expire(at(100), &mut first);
     assert!(first.admits(PLAIN, peer(1, 1), flow));
@@ -173,7 +176,8 @@ fn broadcast(sequence: u64) -> Arc<BroadcastMessage> {
 
 #[test]
 fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_told() {
-    let (flow, mut slow) = (&mut FlowControl::default(), Subscription::lossy(TWO));
+    let flow = &mut FlowControl::default();
+    let mut slow = Subscription::lossy(TWO);
     (1..=5).for_each(|sequence| slow.push(broadcast(sequence), flow));
     assert!(slow.admits(HandlerId::from_u64(1), peer(1, 1), flow));
     assert_eq!(requests(flow), []);
@@ -186,7 +190,8 @@ fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_told() {
 
 #[test]
 fn a_full_lossless_subscriber_holds_its_neighbors_at_once() {
-    let (flow, mut slow) = (&mut FlowControl::default(), Subscription::lossless(TWO));
+    let flow = &mut FlowControl::default();
+    let mut slow = Subscription::lossless(TWO);
     (1..=3).for_each(|sequence| slow.push(broadcast(sequence), flow));
     assert!(slow.admits(HandlerId::from_u64(1), peer(1, 1), flow));
     assert_eq!(slow.pop(flow), Some(Next::Message(broadcast(1))));
@@ -197,7 +202,8 @@ fn a_full_lossless_subscriber_holds_its_neighbors_at_once() {
 
 #[test]
 fn a_neighbor_goes_on_when_all_subscribers_of_the_handler_have_room() {
-    let (flow, mut both) = (&mut FlowControl::default(), [TWO; 2].map(Subscription::lossless));
+    let flow = &mut FlowControl::default();
+    let mut both = [TWO; 2].map(Subscription::lossless);
     for subscriber in &mut both {
         (1..=2).for_each(|sequence| subscriber.push(broadcast(sequence), flow));
         assert!(subscriber.admits(HandlerId::from_u64(1), peer(1, 1), flow));

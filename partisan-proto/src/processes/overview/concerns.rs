@@ -40,7 +40,8 @@ impl<N: Display> Overview<N> {
 
 fn voters<N: Display>(leases: &Leases<N>) -> Option<String> {
     let missing = leases.voters.iter().filter(|voter| !voter.is_connected);
-    let (connected, all) = (leases.connected(), leases.voters.len());
+    let connected = leases.connected();
+    let all = leases.voters.len();
     let verdict = if leases.has_majority() { "" } else { "no majority, so no leases: " };
     let head = format!("{verdict}{connected} of {all} voters connected; missing");
     list(&head, missing.map(|voter| voter.node.to_string()))

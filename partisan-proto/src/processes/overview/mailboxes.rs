@@ -88,7 +88,8 @@ impl Mailboxes {
             Receiver::Process(process, label) => (&mut self.processes, Some(process), None, label),
         };
         let Load { messages, bytes } = admission.load();
-        let (messages, is_full) = (messages.saturating_add(taken), !admission.has_room());
+        let messages = messages.saturating_add(taken);
+        let is_full = !admission.has_room();
         total.mailboxes += 1;
         total.full += usize::from(is_full);
         total.messages = total.messages.saturating_add(messages);

@@ -89,7 +89,8 @@ impl Overview {
 
 impl Default for Overview {
     fn default() -> Self {
-        let (mailboxes, keyed) = (Mailboxes::default(), Vec::new());
+        let mailboxes = Mailboxes::default();
+        let keyed = Vec::new();
         Self {
             mailboxes,
             groups: None,

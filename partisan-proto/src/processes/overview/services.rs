@@ -230,8 +230,8 @@ impl Losses {
     }
 
     fn worst(&self, now: Instant) -> Vec<Loss> {
-        let (mut worst, of) =
-            (Vec::new(), |loss: &Loss| (loss.is_recent(), loss.missed, loss.gaps));
+        let mut worst = Vec::new();
+        let of = |loss: &Loss| (loss.is_recent(), loss.missed, loss.gaps);
         for (name, &(at, missed, gaps)) in &self.by_topic {
             let loss = Loss { name: String::new(), missed, gaps, age: now.since(at) };
             rank(&mut worst, of, &of(&loss), || Loss { name: name.clone(), ..loss });

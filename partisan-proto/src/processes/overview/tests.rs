@@ -18,7 +18,8 @@ use crate::types::{
 const SECOND: Duration = Duration::from_secs(1);
 
 fn topics(losses: &Losses, seconds: u32) -> Topics {
-    let (all, now) = ([("a", 1), ("b", 2)].into_iter(), Instant::ZERO + SECOND * seconds);
+    let all = [("a", 1), ("b", 2)].into_iter();
+    let now = Instant::ZERO + SECOND * seconds;
     Topics::new(TopicCounts::default(), 9, 8, all, losses, now)
 }
 
@@ -28,8 +29,9 @@ fn voter(node: u64, is_connected: bool) -> Voter {
 
 fn keyed(kind: &str, role: Role, other: Role) -> Keyed {
     let router = |node, role| Router { node: NodeId::from_u64(node), role, proposed: 128 };
-    let (kind, shards, routers) =
-        (kind.into(), vec![3, 200], vec![router(1, role), router(2, other)]);
+    let kind = kind.into();
+    let shards = vec![3, 200];
+    let routers = vec![router(1, role), router(2, other)];
     Keyed {
         kind,
         role,
@@ -57,7 +59,8 @@ fn add(all: &mut Mailboxes, serial: u64, label: &str, bytes: usize, taken: usize
 
 /// An overview with one of everything, and with a problem in each part.
 fn troubled() -> Overview {
-    let (mut overview, mut losses) = (Overview::default(), Losses::default());
+    let mut overview = Overview::default();
+    let mut losses = Losses::default();
     add(&mut overview.mailboxes, 7, "room", 1_000, 2);
     losses.note(Instant::ZERO, "b", 12, 1);
     let voters = vec![voter(1, true), voter(2, false), voter(3, false)];
@@ -163,7 +166,8 @@ fn an_overview_keeps_its_encoding() {
 
 #[test]
 fn details_follow_only_for_a_node_that_asks_for_them() {
-    let (old, mut new) = (troubled(), troubled());
+    let old = troubled();
+    let mut new = troubled();
     new.problems.push("p".into());
     new.keyed[0].details = Some(KeyedDetails {
         is_drained: true,
@@ -173,7 +177,8 @@ fn details_follow_only_for_a_node_that_asks_for_them() {
         crashes: 5,
         shed: None,
     });
-    let (short, full) = (new.write(OVERVIEW).unwrap(), new.write(FULL_OVERVIEW).unwrap());
+    let short = new.write(OVERVIEW).unwrap();
+    let full = new.write(FULL_OVERVIEW).unwrap();
     assert_eq!(short, write_whole(&old).unwrap());
     let of_0_1_3 = [&short[..], &[1, 1, b'p', 1, 1, 1, 2, 3, 4, 5]].concat();
     assert_eq!(full, [&of_0_1_3[..], &[0, 1, 0]].concat());

@@ -246,7 +246,10 @@ impl<'a> ActorContext<'a> {
         serials: &'a mut dyn FnMut() -> Serial,
         effects: &'a mut Vec<Effect>,
     ) -> Self {
-        let (mailboxes, callers, deadline, skipped) = (None, None, None, Vec::new());
+        let mailboxes = None;
+        let callers = None;
+        let deadline = None;
+        let skipped = Vec::new();
         Self {
             now,
             me,
@@ -311,7 +314,8 @@ impl<'a> ActorContext<'a> {
     /// As [`ActorContext::send`], on a lane of your choice.
     pub fn send_on(&mut self, target: &Target, lane: Lane, payload: Bytes) {
         let Lane { channel, key } = lane;
-        let (to, destination) = (target.node(), Destination::of(target));
+        let to = target.node();
+        let destination = Destination::of(target);
         let send = Send { to, channel, key, destination, relay: false, payload };
         self.effects.push(Effect::Send(send));
     }
@@ -323,8 +327,11 @@ impl<'a> ActorContext<'a> {
 
     /// Sends a message, by way of other nodes where necessary.
     pub(crate) fn relay(&mut self, target: &Target, payload: Bytes) {
-        let (to, destination) = (target.node(), Destination::of(target));
-        let (channel, key, relay) = (ChannelId::DEFAULT, None, true);
+        let to = target.node();
+        let destination = Destination::of(target);
+        let channel = ChannelId::DEFAULT;
+        let key = None;
+        let relay = true;
         self.send_with(Send { to, channel, key, destination, relay, payload });
     }
 
@@ -360,7 +367,8 @@ impl<'a> ActorContext<'a> {
     /// of the monitor. The result works as an alias only if the options ask for one.
     pub fn monitor_with(&mut self, target: impl Into<Target>, options: MonitorOptions) -> Alias {
         let MonitorOptions { lane, tag, alias } = options;
-        let (number, target) = (self.number(), target.into());
+        let number = self.number();
+        let target = target.into();
         self.act(ProcessAct::Monitor { number, target, lane, tag, alias });
         Alias { process: self.me, number }
     }

@@ -51,7 +51,10 @@ impl Processes {
             Some(_) => self.limits.on_reached(cx, Limit::Links),
         };
         let target = TargetAt::Process(ProcessAt { birth: other.birth, serial: other.serial });
-        let (from, to, reason, linked) = (to, target, refused, true);
+        let from = to;
+        let to = target;
+        let reason = refused;
+        let linked = true;
         let refusal = ProcessMessage::Exit { from, to, reason, linked };
         self.signal(cx, other.node, Lane::default(), refusal);
     }

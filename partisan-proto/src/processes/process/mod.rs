@@ -386,7 +386,8 @@ impl Processes {
         reason: &ExitReason,
         linked: bool,
     ) {
-        let (from, reason) = (self.at(from), reason.clone());
+        let from = self.at(from);
+        let reason = reason.clone();
         self.signal(cx, node, Lane::default(), ProcessMessage::Exit { from, to, reason, linked });
     }
 

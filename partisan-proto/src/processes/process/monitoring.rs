@@ -32,7 +32,9 @@ impl Processes {
             self.watch(cx, (node, monitor), &at, lane)
         } else {
             let name = cx.config.channels.name(lane.channel).cloned();
-            let (target, channel, key) = (at, name, lane.key);
+            let target = at;
+            let channel = name;
+            let key = lane.key;
             let message = ProcessMessage::Monitor { monitor, target, channel, key };
             (!self.signal(cx, node, lane, message)).then_some(ExitReason::NoConnection)
         };

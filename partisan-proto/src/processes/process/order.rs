@@ -296,7 +296,8 @@ impl Processes {
             }
         } else if let Some((series, place)) = self.order.received.get_mut(&(node, connection)) {
             *place += 1;
-            let (series, place) = (*series, *place);
+            let series = *series;
+            let place = *place;
             if place % CONFIRM_EVERY == 0 {
                 send(cx, node, ProcessMessage::Handled { series, place });
             }

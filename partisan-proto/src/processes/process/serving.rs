@@ -107,7 +107,8 @@ impl<'a> ActorContext<'a> {
 
     #[inline]
     fn turn(&mut self, request: &ReplyTo, take: Take) -> (Turn, Option<TraceParent>) {
-        let (now, me) = (self.now(), self.me().serial);
+        let now = self.now();
+        let me = self.me().serial;
         self.callers
             .as_mut()
             .map_or((Turn::Begin(None), None), |it| it.take(now, me, request, take))

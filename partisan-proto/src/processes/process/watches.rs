@@ -93,7 +93,8 @@ impl Watches {
 
     /// The monitors of a process.
     pub(super) fn of(&self, owner: Serial) -> impl Iterator<Item = (MonitorId, &Watched)> {
-        let (first, last) = (0, u64::MAX);
+        let first = 0;
+        let last = u64::MAX;
         let range = MonitorId { owner, number: first }..=MonitorId { owner, number: last };
         self.monitors.range(range).map(|(monitor, watched)| (*monitor, watched))
     }

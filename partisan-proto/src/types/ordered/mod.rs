@@ -195,7 +195,9 @@ impl<K, V> OrderedMap<K, V> {
 
     /// The entries from `start` to `end`, without that at `end`.
     fn between(&self, start: Place, end: Place) -> Iter<'_, K, V> {
-        let (mut front, mut chunks, mut back) = ([].iter(), [].iter(), [].iter());
+        let mut front = [].iter();
+        let mut chunks = [].iter();
+        let mut back = [].iter();
         if start < end {
             if start.chunk == end.chunk {
                 front = self.chunks[start.chunk][start.entry..end.entry].iter();

@@ -54,7 +54,8 @@ fn check(map: &OrderedMap<u16, usize>) {
 }
 
 fn compare(steps: Vec<Step>) -> Result<(), TestCaseError> {
-    let (mut map, mut model) = (OrderedMap::new(), BTreeMap::new());
+    let mut map = OrderedMap::new();
+    let mut model = BTreeMap::new();
     for (number, step) in steps.into_iter().enumerate() {
         match step {
             Step::Insert(key) => {

@@ -161,7 +161,8 @@ impl<G: Grain> Silo<G> {
     /// Handles a request: gives it to the activation, passes it to another silo, or starts an
     /// attempt to serve its slot.
     fn take(&mut self, cx: &mut ActorContext<'_>, job: Job) {
-        let (slot, me) = (slot_of(&job.id), cx.me().node);
+        let slot = slot_of(&job.id);
+        let me = cx.me().node;
         if self.may_serve(slot, cx.now()) {
             return self.hand_over(cx, slot, job);
         }
@@ -182,7 +183,8 @@ impl<G: Grain> Silo<G> {
                 return job.caller.reply(cx, &SiloReply::Unavailable);
             }
             let (process, monitor) = cx.spawn_monitor(Box::new(Activation(G::activate(&job.id))));
-            let (used, waiting) = (cx.now(), Vec::new());
+            let used = cx.now();
+            let waiting = Vec::new();
             let active = Active { process, monitor, used, ending: false, waiting };
             self.active.insert(job.id.clone(), active);
         }
@@ -204,10 +206,13 @@ impl<G: Grain> Silo<G> {
 
     /// Asks all voters for a slot.
     fn attempt(&mut self, cx: &mut ActorContext<'_>, slot: Slot, waiting: Vec<Job>) {
-        let (asked, me) = (cx.now(), cx.me());
+        let asked = cx.now();
+        let me = cx.me();
         self.last_attempt += 1;
         let number = self.last_attempt;
-        let (mut granted, mut held_by, mut open) = (0, None, 0);
+        let mut granted = 0;
+        let mut held_by = None;
+        let mut open = 0;
         for voter in self.options.voters.clone() {
             if voter == me.node {
                 match self.vote(asked, slot, (me, number)) {

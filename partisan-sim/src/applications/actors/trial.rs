@@ -72,7 +72,8 @@ impl Application for Trial {
     }
 
     fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let (server, id) = (server_of::<Silo<Counter>>(world, node, &server_name()), id(dice));
+        let server = server_of::<Silo<Counter>>(world, node, &server_name());
+        let id = id(dice);
         let call = SiloCall::Ask(id.clone(), Vec::new());
         world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| match reply {
             Ok(SiloReply::Answer { activation, answer }) => {

@@ -105,7 +105,8 @@ impl Cache {
         self.database.write(key.clone(), value);
         self.values.remove(&key);
         if let Ok(payload) = ServerRef::<Self>::write_cast(&CacheCast::Forget(key)) {
-            let (handler, key) = (HandlerId::of(&handler_name()), Vec::new().into());
+            let handler = HandlerId::of(&handler_name());
+            let key = Vec::new().into();
             cx.act(move |cx| cx.broadcast(Broadcast { handler, key, payload }));
         }
         CacheReply::Stored

@@ -85,7 +85,8 @@ impl Trial {
         *self.written.borrow_mut() += 1;
         let number = *self.written.borrow();
         let server = server_of::<Cache>(world, node, &server_name());
-        let (call, key) = (CacheCall::Put(key.to_owned(), number.to_string()), key.to_owned());
+        let call = CacheCall::Put(key.to_owned(), number.to_string());
+        let key = key.to_owned();
         world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| match reply {
             Ok(CacheReply::Stored) => {
                 // Earlier values are replaced by now, unless they were written at the same time.
@@ -101,7 +102,9 @@ impl Trial {
     /// Reads a value. It must not be one that was replaced long ago.
     fn get(self: Rc<Self>, world: &mut World, node: usize, key: &str) {
         let server = server_of::<Cache>(world, node, &server_name());
-        let (begin, call, key) = (world.now(), CacheCall::Get(key.to_owned()), key.to_owned());
+        let begin = world.now();
+        let call = CacheCall::Get(key.to_owned());
+        let key = key.to_owned();
         world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| {
             let value = match reply {
                 Ok(CacheReply::Value(value)) => value.and_then(|value| value.parse().ok()),

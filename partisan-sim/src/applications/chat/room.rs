@@ -127,8 +127,9 @@ impl Room {
         let line = Line { dot, after: self.shown.clone(), nick, text };
         if let (Ok(key), Ok(payload)) = (postcard::to_allocvec(&dot), postcard::to_allocvec(&line))
         {
-            let (handler, key, payload) =
-                (HandlerId::of(&handler_name()), key.into(), payload.into());
+            let handler = HandlerId::of(&handler_name());
+            let key = key.into();
+            let payload = payload.into();
             cx.broadcast(Broadcast { handler, key, payload });
         }
         self.show(cx, line);

@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn concurrent_writes_become_siblings_until_a_later_write_replaces_them() {
-        let (mut here, mut there) = (Object::default(), Object::default());
+        let mut here = Object::default();
+        let mut there = Object::default();
         here.write(writer(1), &Context::default(), value("a"));
         there.write(writer(2), &Context::default(), value("b"));
         assert!(here.merge(there.clone()));
@@ -185,7 +186,8 @@ mod tests {
         let mut replicas = vec![Object::default(); 3];
         let mut read = vec![Context::default(); 3];
         for (at, other, what) in steps {
-            let (at, other) = (at % 3, other % 3);
+            let at = at % 3;
+            let other = other % 3;
             match what % 4 {
                 0 => read[at] = replicas[at].context().clone(),
                 1 => _ = replicas[at].write(writer(at as u64), &read[other], Some(vec![*what])),

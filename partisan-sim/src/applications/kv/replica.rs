@@ -287,7 +287,8 @@ mod tests {
 
     #[test]
     fn comparing_equal_replicas_takes_one_step() {
-        let (mut here, mut there) = (Replica::default(), Replica::default());
+        let mut here = Replica::default();
+        let mut there = Replica::default();
         put(&mut here, 1, 7);
         assert_eq!(exchange(&mut here, &mut there), 5);
         assert_eq!(here.root(), there.root());
@@ -296,7 +297,8 @@ mod tests {
 
     #[test]
     fn large_differences_need_several_comparisons() {
-        let (mut here, mut there) = (Replica::default(), Replica::default());
+        let mut here = Replica::default();
+        let mut there = Replica::default();
         (0..3_000).for_each(|key| put(&mut here, 1, key));
         let exchanges = (0..).find(|_| {
             exchange(&mut there, &mut here);
@@ -323,17 +325,18 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn an_exchange_makes_replicas_equal(
-            writes in proptest::collection::vec((any::<bool>(), 0..60_u16), 0..60),
-        ) {
-            let (mut here, mut there) = (Replica::default(), Replica::default());
-            for (at, key) in writes {
-                put(if at { &mut here } else { &mut there }, at.into(), key);
+            #[test]
+            fn an_exchange_makes_replicas_equal(
+                writes in proptest::collection::vec((any::<bool>(), 0..60_u16), 0..60),
+            ) {
+                let mut here = Replica::default();
+    let mut there = Replica::default();
+                for (at, key) in writes {
+                    put(if at { &mut here } else { &mut there }, at.into(), key);
+                }
+                exchange(&mut here, &mut there);
+                prop_assert_eq!(here.root(), there.root());
+                prop_assert!(here.iter().eq(there.iter()));
             }
-            exchange(&mut here, &mut there);
-            prop_assert_eq!(here.root(), there.root());
-            prop_assert!(here.iter().eq(there.iter()));
         }
-    }
 }

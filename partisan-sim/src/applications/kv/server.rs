@@ -180,7 +180,8 @@ impl Kv {
         if let (Ok(name), Ok(payload)) =
             (postcard::to_allocvec(&subject), postcard::to_allocvec(&update))
         {
-            let (handler, key) = (HandlerId::of(&handler_name()), name.into());
+            let handler = HandlerId::of(&handler_name());
+            let key = name.into();
             cx.broadcast(Broadcast { handler, key, payload: payload.into() });
         }
         let holders = vec![cx.me()];

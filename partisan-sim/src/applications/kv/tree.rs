@@ -120,7 +120,8 @@ impl Tree {
             return Vec::new();
         };
         let differs = |child: usize| {
-            let (level, index) = (theirs.level + 1, theirs.index * FANOUT as u32 + child as u32);
+            let level = theirs.level + 1;
+            let index = theirs.index * FANOUT as u32 + child as u32;
             match level {
                 LEVELS => Differs::Leaf(index),
                 _ => Differs::Branch { level, index },
@@ -137,7 +138,8 @@ mod tests {
 
     #[test]
     fn a_tree_depends_only_on_its_contents() {
-        let (mut here, mut there) = (Tree::default(), Tree::default());
+        let mut here = Tree::default();
+        let mut there = Tree::default();
         here.change(b"a", 0, 1);
         here.change(b"b", 0, 2);
         there.change(b"b", 0, 5);
@@ -152,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_difference_is_found_from_the_root_to_the_leaf() {
-        let (mut here, there) = (Tree::default(), Tree::default());
+        let mut here = Tree::default();
+        let there = Tree::default();
         here.change(b"a", 0, 1);
         let mut branch = there.branch(0, 0).unwrap();
         for _ in 1..LEVELS {

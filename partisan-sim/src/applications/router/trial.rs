@@ -43,7 +43,8 @@ enum Operation {
 
 impl Operation {
     const fn of(dice: u64) -> Self {
-        let (pick, topic) = (dice % EACH, dice / EACH % TOPICS);
+        let pick = dice % EACH;
+        let topic = dice / EACH % TOPICS;
         match dice / EACH / TOPICS % 8 {
             0 => Self::Subscribe { pick, topic, on: true },
             1 => Self::Subscribe { pick, topic, on: false },
@@ -317,7 +318,8 @@ impl Trial {
             let missing: Vec<u64> = missing.filter(|publication| !heard(publication)).collect();
             drop(ledger);
             if let Some(first) = missing.first() {
-                let (pick, count) = (listener_id.2, missing.len());
+                let pick = listener_id.2;
+                let count = missing.len();
                 let text =
                     format!("listener {pick} lacks {count} publications, the first is {first}");
                 let kind = ViolationKind::Undelivered;

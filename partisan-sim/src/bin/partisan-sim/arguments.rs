@@ -448,7 +448,8 @@ fn size(text: &str) -> Result<usize, String> {
 fn sizes(text: &str) -> Result<Range<usize>, String> {
     match text.split_once("..") {
         Some((least, most)) => {
-            let (least, most) = (size(least)?, size(most)?);
+            let least = size(least)?;
+            let most = size(most)?;
             if least > most { Err("the range is empty".into()) } else { Ok(least..most + 1) }
         }
         None => size(text).map(|number| number..number + 1),

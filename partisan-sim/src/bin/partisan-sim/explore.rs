@@ -105,7 +105,8 @@ fn show_examples() -> (u8, Value) {
         "{:<44} {:>6} {:>6} {:>9} {:>7} {:>16}",
         "protocol", "faults", "steps", "states", "s", "Filibuster runs"
     );
-    let (mut objects, mut code) = (Vec::new(), 0);
+    let mut objects = Vec::new();
+    let mut code = 0;
     for example in examples() {
         let explored = example.explore(example.faults.unwrap_or(3));
         let run = explored.counterexample.as_ref();

@@ -70,7 +70,8 @@ impl Causality {
         let Some(peer) = sender.routes().peer(to) else {
             return;
         };
-        let (by, to) = (sender.instance(), peer.instance);
+        let by = sender.instance();
+        let to = peer.instance;
         let clock = self.clocks.entry((label, by)).or_default();
         *clock.entry(by).or_default() += 1;
         let clock = clock.clone();
@@ -136,7 +137,8 @@ impl Checker for Causality {
         let Some(node) = world.hosts()[step.node].node() else {
             return;
         };
-        let (me, mut excused) = (node.instance(), 0);
+        let me = node.instance();
+        let mut excused = 0;
         let mut report = |text| {
             let kind = ViolationKind::Causality;
             found.push(Violation::new(kind, step.now, Some(step.node), text));

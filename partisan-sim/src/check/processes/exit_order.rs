@@ -67,8 +67,11 @@ impl ExitOrder {
     /// Creates a checker that uses this record of what really happened.
     #[must_use]
     pub fn new(truth: Truth) -> Self {
-        let (noted, exits, links) = (OrderedMap::new(), OrderedMap::new(), OrderedMap::new());
-        let (series, passed) = (SignalSeries::default(), OrderedMap::new());
+        let noted = OrderedMap::new();
+        let exits = OrderedMap::new();
+        let links = OrderedMap::new();
+        let series = SignalSeries::default();
+        let passed = OrderedMap::new();
         Self { truth, series, noted, left: OrderedMap::new(), exits, links, passed }
     }
 
@@ -89,7 +92,8 @@ impl ExitOrder {
         // A signal may have waited for a session on demand, while its sender has sent further messages.
         let may_have_waited = world.hosts()[from].rest.config.on_demand.enabled
             && !matches!(cause.told, Some(Event::Process { .. }));
-        let (noted, left) = (&self.noted, &self.left);
+        let noted = &self.noted;
+        let left = &self.left;
         let sender = |by: &ProcessAt| {
             let by = ProcessId { node: id(world, from), birth: by.birth, serial: by.serial };
             let after = if may_have_waited { left.get(&(by, to)) } else { noted.get(&by) };
@@ -98,7 +102,9 @@ impl ExitOrder {
         match message {
             ProcessMessage::Exit { from, to: target, reason, linked } => {
                 let (by, sent) = sender(from);
-                let (target, reason, linked) = (target.clone(), reason.clone(), *linked);
+                let target = target.clone();
+                let reason = reason.clone();
+                let linked = *linked;
                 let exit = Exit { to: target, reason, linked, sent };
                 self.exits.entry((by, to)).or_default().push(exit);
             }
@@ -106,7 +112,8 @@ impl ExitOrder {
             | ProcessMessage::Unlink { from, to: other } => {
                 let (by, sent) = sender(from);
                 let links = matches!(message, ProcessMessage::Link { .. });
-                let (birth, serial) = (other.birth, other.serial);
+                let birth = other.birth;
+                let serial = other.serial;
                 let other = ProcessId { node: id(world, to), birth, serial };
                 self.links.insert((by, other), (links, sent));
             }
@@ -206,7 +213,8 @@ impl Checker for ExitOrder {
                     if let Some(Said::Note(note)) = Said::read(&delivery.payload)
                         && let Some(text) = self.arrived(world, step.node, &note)
                     {
-                        let (kind, node) = (ViolationKind::Order, Some(step.node));
+                        let kind = ViolationKind::Order;
+                        let node = Some(step.node);
                         found.push(Violation::new(kind, step.now, node, text));
                     }
                 }

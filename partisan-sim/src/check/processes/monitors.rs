@@ -61,7 +61,9 @@ impl Monitors {
     /// Creates a checker that uses this record of what really happened.
     #[must_use]
     pub fn new(truth: Truth) -> Self {
-        let (open, spawning, ended) = (OrderedMap::new(), OrderedMap::new(), OrderedSet::new());
+        let open = OrderedMap::new();
+        let spawning = OrderedMap::new();
+        let ended = OrderedSet::new();
         Self { truth, open, spawning, ended, noted: OrderedMap::new() }
     }
 

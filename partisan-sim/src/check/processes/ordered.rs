@@ -35,7 +35,8 @@ impl Checker for Ordered {
                 && let Some(Said::Parcel(parcel)) = Said::read(&delivery.payload)
                 && let Some(text) = self.arrived(at, &parcel)
             {
-                let (kind, node) = (ViolationKind::Order, Some(step.node));
+                let kind = ViolationKind::Order;
+                let node = Some(step.node);
                 found.push(Violation::new(kind, step.now, node, text));
             }
         }

@@ -173,7 +173,8 @@ impl<A> Deed<A> {
             Self::Remind(after, Some(whom)) => Deed::Remind(after, Some(find(whom)?)),
             Self::Cancel(pick) => Deed::Cancel(pick),
             Self::Ask { whom, function, manner, timeout, road } => {
-                let (whom, manner) = (find(whom)?, manner.about(&mut find)?);
+                let whom = find(whom)?;
+                let manner = manner.about(&mut find)?;
                 Deed::Ask { whom, function, manner, timeout, road }
             }
             Self::Abandon(pick) => Deed::Abandon(pick),

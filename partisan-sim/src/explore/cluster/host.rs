@@ -262,9 +262,11 @@ impl Host {
         cause: Cause,
         out: &mut Output<Packet>,
     ) {
-        let (mut next, mut events) = (Some(cause), VecDeque::new());
+        let mut next = Some(cause);
+        let mut events = VecDeque::new();
         while let Some(cause) = next {
-            let (before, now) = (self.past.take(), out.now());
+            let before = self.past.take();
+            let now = out.now();
             self.past = Some(Rc::new(Past { before, now, cause: cause.clone() }));
             running
                 .step(now, cause, |action| self.perform(setup, action.clone(), &mut events, out));
@@ -345,7 +347,8 @@ impl Host {
     fn create(&self, setup: &Setup, me: usize, now: Instant) -> Running {
         let snapshot = self.disk[0].as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
-        let (config, tags) = (&setup.config, setup.tags.clone());
+        let config = &setup.config;
+        let tags = setup.tags.clone();
         let spec = NodeSpec::new(node_name(me), vec![address_of(me)], &config.channels, tags);
         let mut options = NodeOptions {
             spec: spec.expect("one address is within the limit"),

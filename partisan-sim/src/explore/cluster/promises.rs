@@ -50,11 +50,13 @@ impl<'a> After<'a> {
         together: u32,
         manager: &ManagerConfig,
     ) -> Result<(), String> {
-        let (last, left) = (self.records.len() - 1, self.up & !together);
+        let last = self.records.len() - 1;
+        let left = self.up & !together;
         let is_hyparview = matches!(manager, ManagerConfig::HyParView(_));
         let is_mesh = !manager.has_partial_view();
         for (node, record) in self.records.iter().enumerate() {
-            let (me, connected) = (1 << node, record.connected & self.up);
+            let me = 1 << node;
+            let connected = record.connected & self.up;
             let complete = || is_complete(manager, 1 << last, me, (connected, together & !me));
             if together & me != 0 && is_mesh && !complete() {
                 return Err(format!("n{node} is connected to {}", names(connected)));
@@ -112,7 +114,8 @@ impl<'a> After<'a> {
                 }
             }
             Load::Deliver if self.is_steady(0) && self.is_steady(1) => {
-                let (delivered, answered) = (&self.records[1].delivered, &self.records[0].answered);
+                let delivered = &self.records[1].delivered;
+                let answered = &self.records[0].answered;
                 let acknowledged = answered.iter().filter(|(_, acknowledged)| *acknowledged);
                 if *delivered == [1, 2] && acknowledged.count() == 2 {
                     return Ok(());

@@ -85,7 +85,8 @@ impl Machine for AlsbergDay {
         message: Message,
         out: &mut Output<Message>,
     ) {
-        let (asked, now) = (out.now(), Some(out.now()));
+        let asked = out.now();
+        let now = Some(out.now());
         match message {
             Message::Write(value) => {
                 node.value = value;

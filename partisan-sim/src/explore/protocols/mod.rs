@@ -47,7 +47,8 @@ impl Example {
         let mut total = Explored::default();
         for faults in 0..=most {
             let explored = (self.explore)(faults);
-            let (states, seconds) = (total.states, total.seconds);
+            let states = total.states;
+            let seconds = total.seconds;
             total = explored;
             total.states += states;
             total.seconds += seconds;
@@ -64,7 +65,8 @@ fn losing<M: Machine>(machine: &M, faults: usize) -> Explored {
 }
 
 fn with_faults<M: Machine>(machine: &M, faults: usize, kinds: &[Fault]) -> Explored {
-    let (kinds, end) = (kinds.to_vec(), Duration::from_secs(20));
+    let kinds = kinds.to_vec();
+    let end = Duration::from_secs(20);
     explore(machine, &Scope { faults, kinds, end, every_moment: false, ..Scope::default() })
 }
 

@@ -111,9 +111,11 @@ pub(super) struct Meter {
 
 impl Meter {
     pub(super) fn attach(world: &mut World) -> Self {
-        let (traffic, mut buffer) = (Rc::<RefCell<Traffic>>::default(), Vec::new());
+        let traffic = Rc::<RefCell<Traffic>>::default();
+        let mut buffer = Vec::new();
         let node = Rc::<Cell<Option<usize>>>::default();
-        let (counted, only) = (traffic.clone(), node.clone());
+        let counted = traffic.clone();
+        let only = node.clone();
         world.rule(move |sent| {
             let counts = only.get().is_none_or(|node| sent.from == node || sent.to == node);
             if counts && let Some(kind) = Kind::of(sent.frame) {

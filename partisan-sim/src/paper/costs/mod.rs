@@ -88,8 +88,10 @@ impl Costs {
     #[must_use]
     pub fn measure(&self) -> Vec<Cost> {
         assert!(self.nodes >= Self::NODES_MIN, "choose at least {} nodes", Self::NODES_MIN);
-        let (mut run, nodes) = (Run::new(self), self.nodes);
-        let (each, actor) = (("n", nodes), nodes / 2);
+        let mut run = Run::new(self);
+        let nodes = self.nodes;
+        let each = ("n", nodes);
+        let actor = nodes / 2;
         run.event("all nodes start the services, for each node", ("n", nodes * nodes), 30, |run| {
             for node in 0..nodes {
                 run.users.start(&mut run.lab.world, node, node < FEW);
@@ -135,7 +137,8 @@ impl Run {
         lab.world.hasten_processes();
         lab.join(Bootstrap::Random, PAUSE);
         lab.cycles(2);
-        let (meter, users) = (Meter::attach(&mut lab.world), Users::new(*has_topics));
+        let meter = Meter::attach(&mut lab.world);
+        let users = Users::new(*has_topics);
         let mut run = Self {
             lab,
             meter,

@@ -71,9 +71,11 @@ impl Users {
         self.all.retain(|node, _| world.hosts()[*node].node().is_some());
         let values: OrderedMap<_, _> = self.all.values().cloned().collect();
         let values = Rc::new(MemberReply::Values(values.into_iter().collect()));
-        let (call, right) = (MemberRequest::Values(group()).into(), Rc::new(Cell::new(0)));
+        let call = MemberRequest::Values(group()).into();
+        let right = Rc::new(Cell::new(0));
         for (node, (process, _)) in &self.all {
-            let (values, right) = (values.clone(), right.clone());
+            let values = values.clone();
+            let right = right.clone();
             world.ask(
                 *node,
                 &GroupServer::members_on(process.node),

@@ -101,7 +101,8 @@ fn draw_fault(stream: &mut Stream, class: FaultClass, nodes: usize) -> Fault {
     match class {
         FaultClass::Crash => {
             let death = [Death::Process, Death::Machine, Death::Drawn][stream.below(3)];
-            let (keep_state, new_address) = (!stream.one_in(3), stream.one_in(4));
+            let keep_state = !stream.one_in(3);
+            let new_address = stream.one_in(4);
             let restart = Restart { keep_state, new_address };
             let returns = !stream.one_in(4);
             Fault::Crash { node, death, restart: returns.then_some((span, restart)) }

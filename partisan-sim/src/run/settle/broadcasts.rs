@@ -116,7 +116,8 @@ fn tree_problem(world: &mut World, ledger: &Ledger, root: usize) -> Option<Viola
     let before = cost(world);
     Work::Broadcast { node: root, count: 1 }.perform(world);
     await_delivery(world, ledger, NEW);
-    let (copies, most) = (cost(world) - before, nodes as u64 - 1);
+    let copies = cost(world) - before;
+    let most = nodes as u64 - 1;
     crooked.or_else(|| {
         let text = format!("{copies} copies of one message for {most} nodes");
         let dear = Violation::new(ViolationKind::Tree, world.now(), Some(root), text);

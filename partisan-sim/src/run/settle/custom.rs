@@ -129,7 +129,8 @@ impl Cluster {
 
     fn problem(self, world: &World) -> Option<Violation> {
         let violation = |kind, text| Violation::new(kind, world.now(), None, text);
-        let (together, parts) = (self.nodes(world), self.parts(world));
+        let together = self.nodes(world);
+        let parts = self.parts(world);
         if parts != std::slice::from_ref(&together) {
             let text = format!("the parts are {parts:?} instead of {together:?}");
             return Some(violation(ViolationKind::Membership, text));

@@ -22,7 +22,8 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
     let before = world.frames();
     world.run_for(REST);
     judge(world);
-    let (sent, most) = (world.frames() - before, mesh::frames_at_rest(world, REST.as_secs()));
+    let sent = world.frames() - before;
+    let most = mesh::frames_at_rest(world, REST.as_secs());
     if sent > most {
         let text = format!("{sent} frames in {REST:?} at rest, at most {most} are needed");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));

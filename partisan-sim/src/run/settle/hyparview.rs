@@ -51,7 +51,8 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn
 /// Joins single nodes to the largest part, as an operator would do it, and later also parts that
 /// have not found each other.
 fn reunite(world: &mut World) {
-    let (begin, end) = (world.now(), world.now() + REUNION);
+    let begin = world.now();
+    let end = world.now() + REUNION;
     let good = |world: &World| !severed(world) && hyparview::problem(world, &[]).is_none();
     while world.now() < end && world.violations().is_empty() && !good(world) {
         let parts = hyparview::parts(world);

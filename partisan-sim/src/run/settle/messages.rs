@@ -122,7 +122,8 @@ pub(super) fn exchanges(world: &World, node: usize) -> bool {
 
 /// All nodes that can be reached from one node through neighbors, itself included.
 fn reached(world: &World, from: usize) -> BTreeSet<usize> {
-    let (mut reached, mut next) = (BTreeSet::from([from]), vec![from]);
+    let mut reached = BTreeSet::from([from]);
+    let mut next = vec![from];
     while let Some(node) = next.pop() {
         let Some(node) = world.hosts()[node].node() else {
             continue;

@@ -247,7 +247,8 @@ fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
 fn rest(world: &mut World, groups: &[Vec<usize>]) {
     let before = world.frames();
     world.run_for(REST);
-    let (sent, most) = (world.frames() - before, mesh::frames_at_rest(world, REST.as_secs()));
+    let sent = world.frames() - before;
+    let most = mesh::frames_at_rest(world, REST.as_secs());
     if let Some(problem) = mesh::problem(world, groups) {
         world.report(problem);
     } else if sent > most {

@@ -152,7 +152,9 @@ fn demand_nothing(world: &mut World) {
         let Some(node) = world.hosts()[number].node() else {
             continue;
         };
-        let (counts, calls, under_way) = (node.process_counts(), node.calls(), node.deliveries());
+        let counts = node.process_counts();
+        let calls = node.calls();
+        let under_way = node.deliveries();
         let clean = counts == Default::default() && calls == (0, 0) && under_way == (0, 0);
         if !clean {
             let text = format!(

@@ -37,7 +37,8 @@ pub(super) fn settle(
             return world.report(problem);
         }
     }
-    let (sent, most) = (world.frames() - before, mesh::frames_at_rest(world, REST.as_secs()));
+    let sent = world.frames() - before;
+    let most = mesh::frames_at_rest(world, REST.as_secs());
     if sent > most {
         let text = format!("{sent} frames in {REST:?} at rest, at most {most} are needed");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));

@@ -88,7 +88,9 @@ impl World {
     /// Sends a message from a node to one of its own processes.
     fn tell_process(&mut self, node: usize, process: ProcessId, said: &Said) {
         let destination = Destination::of(&Target::Process(process));
-        let (to, channel, payload) = (process.node, ChannelId::DEFAULT, said.write());
+        let to = process.node;
+        let channel = ChannelId::DEFAULT;
+        let payload = said.write();
         let send = Send { to, channel, key: None, destination, relay: false, payload };
         self.command(node, Command::Send(send));
     }
@@ -135,9 +137,11 @@ impl World {
         let order = odd.map(|key| (channel.0, key));
         let parcel = Parcel { from: from as u32, life, to: to as u32, label, order, number };
         let payload = Said::Parcel(parcel).write();
-        let (to, destination) = (self.hosts()[to].name().id(), Destination::Inbox);
+        let to = self.hosts()[to].name().id();
+        let destination = Destination::Inbox;
         let label = label_number.and_then(self::label);
-        let (relay, ordered) = (label.is_none() && number.is_multiple_of(2), order.is_some());
+        let relay = label.is_none() && number.is_multiple_of(2);
+        let ordered = order.is_some();
         let twice = label.is_none() && number.is_multiple_of(3);
         let id = twice.then_some(number.into());
         let send = SendReliable {
@@ -183,7 +187,8 @@ pub(super) fn draw_processes(
     let seconds = (span.as_secs() as usize).clamp(1, 100);
     for _ in 0..nodes * seconds * 2 {
         let at = Instant::ZERO + stream.span(Duration::ZERO, span);
-        let (node, process) = (stream.below(nodes), stream.below(64));
+        let node = stream.below(nodes);
+        let process = stream.below(64);
         let deed = draw_deed(&mut stream, nodes, channels);
         plan.push((at, Work::Deed { node, process, deed: Box::new(deed) }));
     }

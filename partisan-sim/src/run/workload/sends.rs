@@ -54,7 +54,8 @@ impl Sends {
         let (from, to) = draw_pair(stream, self.nodes);
         // No application messages are sent on the membership channel.
         let channel = ChannelId(1 + stream.below(usize::from(self.channels) - 1) as u8);
-        let (key, count) = (stream.below(4) as u64, 1 + stream.below(5) as u32);
+        let key = stream.below(4) as u64;
+        let count = 1 + stream.below(5) as u32;
         let key = (!stream.one_in(3)).then_some(key);
         (at, Work::Send { from, to, channel, key, relay: false, count })
     }

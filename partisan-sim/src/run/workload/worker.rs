@@ -185,7 +185,8 @@ impl Worker {
             false => Server::Process(target),
         };
         self.questions += 1;
-        let (by, number) = (cx.me(), self.questions);
+        let by = cx.me();
+        let number = self.questions;
         let payload = Said::Question { by, number, whom, manner }.write();
         let timeout = timeout.map(|timeout| Duration::from_millis(timeout.into()));
         self.asked.push(cx.call_on(server, payload, timeout, road.into()));

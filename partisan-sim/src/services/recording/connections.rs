@@ -32,7 +32,8 @@ struct Direction {
 impl Connections {
     /// Returns the frames that these bytes complete, decompressed, each with the offset of its end.
     pub(super) fn on_sent(&mut self, direction: u64, data: &[u8]) -> Vec<(Frame, usize)> {
-        let (direction, mut frames) = (self.0.entry(direction).or_default(), Vec::new());
+        let direction = self.0.entry(direction).or_default();
+        let mut frames = Vec::new();
         direction.sent += data.len();
         direction.partial.extend_from_slice(data);
         while !direction.is_foreign {

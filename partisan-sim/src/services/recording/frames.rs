@@ -33,7 +33,8 @@ impl Recording {
                 message(header.target, &header.destination, payload, Some(remark))
             }
             Frame::Request { header, payload } => {
-                let (mut header, mut payload) = (header.clone(), payload.clone());
+                let mut header = header.clone();
+                let mut payload = payload.clone();
                 header.take_trace(&mut payload);
                 header.take_timeout();
                 let call = ReplyTo { node: from, birth: header.birth, request: header.request };

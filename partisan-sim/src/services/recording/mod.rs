@@ -122,7 +122,8 @@ impl Recorder {
     /// Begins to record.
     pub(super) fn begin(&self, network: &SimulatedNetwork, scope: Scope) {
         *self.0.lock().unwrap_or_else(|lock| lock.into_inner()) = Some(Recording::new(scope));
-        let (one, other) = (self.clone(), self.clone());
+        let one = self.clone();
+        let other = self.clone();
         network.observe(move |at, event| _ = one.with(|it| it.on_network(at, event)));
         network.observe_nodes(move |at, node, activity| {
             other.with(|it| it.on_activity(at, node, activity));

@@ -209,7 +209,8 @@ impl<P: Protocol> ServerHandle<P> {
         payload: Bytes,
         options: CallOptions,
     ) -> Result<RequestHandle<R>, RequestError> {
-        let (mailbox, from) = (self.mailbox(), (&self.node, &self.node.driver.own));
+        let mailbox = self.mailbox();
+        let from = (&self.node, &self.node.driver.own);
         let to = (|| self.server.target().clone().into(), mailbox.as_deref());
         RequestHandle::ask_known(from, to, payload, options, decoded).await
     }
@@ -232,8 +233,8 @@ impl<P: Protocol> ServerHandle<P> {
             && !self.node.is_behind()
             && let Some(mailbox) = self.mailbox()
         {
-            let (driver, lane) =
-                (&self.node.driver, connections::PeerLane::local(self.node.id, channel));
+            let driver = &self.node.driver;
+            let lane = connections::PeerLane::local(self.node.id, channel);
             let at = |serial| ProcessAt { birth: driver.mailboxes.birth(), serial };
             let to = || mailbox.owner.map(at).map(Destination::Process).unwrap_or_default();
             match driver.machine.observe_delivery(to, payload, |it| mailbox.push_local(lane, it)) {
@@ -358,7 +359,8 @@ impl Node {
 
 impl<P> Clone for ServerHandle<P> {
     fn clone(&self) -> Self {
-        let (node, server) = (self.node.clone(), self.server.clone());
+        let node = self.node.clone();
+        let server = self.server.clone();
         Self { node, server, timeout: self.timeout, mailbox: self.mailbox.clone() }
     }
 }

@@ -79,7 +79,8 @@ impl<L, R> RequestCollection<L, R> {
     /// Adds a request. Several requests may have the same label (`reqids_add/3`).
     pub fn add(&mut self, label: L, request: RequestHandle<R>) -> RequestKey {
         self.last += 1;
-        let (number, woken) = (self.last, Arc::clone(&self.woken));
+        let number = self.last;
+        let woken = Arc::clone(&self.woken);
         let waker = Waker::from(Arc::new(WakeOne { number, woken }));
         // The answer may have arrived already.
         self.woken.lock().requests.insert(number);

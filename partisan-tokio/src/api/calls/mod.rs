@@ -206,7 +206,8 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> MultiReply<R> {
         let servers = nodes.into_iter().map(|node| Server::from((node, name.clone())));
-        let (mut replies, mut bad_nodes) = (Vec::new(), Vec::new());
+        let mut replies = Vec::new();
+        let mut bad_nodes = Vec::new();
         for (node, outcome) in self.ask_all(servers.collect(), request, options.into()).await {
             match outcome {
                 Ok(reply) => replies.push((node, reply)),
@@ -227,7 +228,8 @@ impl Node {
         let payload = write_whole(request);
         let mut pending = Vec::with_capacity(servers.len());
         for server in servers {
-            let (node, from) = (server.node(), (self, &self.driver.own));
+            let node = server.node();
+            let from = (self, &self.driver.own);
             let handle = match &payload {
                 Ok(payload) => {
                     RequestHandle::ask(from, server, payload.clone(), options, decoded).await

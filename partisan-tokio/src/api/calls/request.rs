@@ -36,7 +36,8 @@ impl<R: DeserializeOwned> RequestHandle<R> {
         request: &T,
         options: impl Into<CallOptions>,
     ) -> Result<Self, RequestError> {
-        let (server, options) = (server.into(), options.into());
+        let server = server.into();
+        let options = options.into();
         from.0.budget.spend().await;
         let payload = write_whole(request).map_err(RequestError::Encode)?;
         Self::ask(from, server, payload, options, decoded).await
@@ -77,7 +78,8 @@ impl<R> RequestHandle<R> {
         if caller.is_gone() {
             return Err(caller.gone().map_or(RequestError::Ended, RequestError::from));
         }
-        let (driver, owner) = (Arc::clone(&node.driver), caller.id.serial);
+        let driver = Arc::clone(&node.driver);
+        let owner = caller.id.serial;
         let call = match mailbox.and_then(|mailbox| Some((mailbox.owner?, mailbox))) {
             Some(server) => PendingCall::local(Cow::Owned(driver), owner, server, payload, timeout),
             None => {

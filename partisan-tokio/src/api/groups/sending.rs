@@ -61,7 +61,8 @@ impl Group {
         message: &T,
         options: &SendOptions,
     ) -> Result<SendOutcome, GroupError> {
-        let (payload, began) = (self.write(message, options)?, Instant::now());
+        let payload = self.write(message, options)?;
+        let began = Instant::now();
         if let Backend::Fake(fake) = &self.pubsub.0 {
             return self.send_to_fake(fake, payload).await;
         }

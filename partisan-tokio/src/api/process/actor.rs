@@ -166,7 +166,8 @@ pub(crate) fn actor_task(
         false => actor,
     };
     let about = (process.id(), process.operations().clone());
-    let (mut runner, effects) = (Runner::new(actor, process.id(), name), Vec::new());
+    let mut runner = Runner::new(actor, process.id(), name);
+    let effects = Vec::new();
     runner.set_time_of_day(driver.machine.time_of_day());
     runner.set_rtt_estimator(driver.rtt.clone());
     runner.share_callers(Arc::clone(&process.node().driver) as _);
@@ -273,7 +274,8 @@ impl ActorTask {
         }
         if self.runner.takes_run() {
             let Self { process, runner, effects, .. } = self;
-            let (driver, id) = (Arc::clone(&process.node().driver), process.id());
+            let driver = Arc::clone(&process.node().driver);
+            let id = process.id();
             with_step(&driver, id, effects, |it| runner.handle_run(it, || next_input(process)));
             process.state().mailbox.set_backlog(runner.backlog());
         } else if let Some(input) = next_input(&mut self.process) {
@@ -350,8 +352,8 @@ impl ActorTask {
     }
 
     fn perform_in(&mut self, event_loop: &mut EventLoop) {
-        let (operations, effects) =
-            (self.process.operations().clone(), mem::take(&mut self.effects));
+        let operations = self.process.operations().clone();
+        let effects = mem::take(&mut self.effects);
         let is_fenced = effects.len() > 1 && Scope::of(&effects) == Scope::Node;
         let fence = is_fenced.then(|| operations.fence());
         let mut dispatcher = self.dispatcher(Some(event_loop));
@@ -429,7 +431,8 @@ fn with_step(
             tracing::error!(%process, panic = text, "an actor panicked");
         })
     };
-    let (now, serials) = (driver.clock(), &mut || driver.serial());
+    let now = driver.clock();
+    let serials = &mut || driver.serial();
     let mailboxes = &mut |offer| driver.mailboxes.offer(offer);
     run(Step { now, serials, effects, mailboxes: Some(mailboxes), catch });
 }

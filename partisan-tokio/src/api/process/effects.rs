@@ -135,7 +135,8 @@ impl EffectDriver for Performer<'_> {
 
     fn spawn(&mut self, serial: Serial, actor: Box<dyn Actor>, options: interface::SpawnOptions) {
         let Some(event_loop) = &mut self.event_loop else { unreachable!("see `Scope::Node`") };
-        let (parent, supervisor) = (&self.actor.process, self.actor.runner.supervisor());
+        let parent = &self.actor.process;
+        let supervisor = self.actor.runner.supervisor();
         let state = parent.node().driver.new_process(serial, None);
         if let Some(monitor) = options.monitor.filter(|it| it.owner == parent.id().serial) {
             _ = parent.state().expect(monitor.number);
@@ -177,9 +178,11 @@ impl EffectDriver for Performer<'_> {
 
     fn wait(&mut self, place: Place, obstacle: Obstacle) {
         let Some(effect) = self.actor.runner.output().get(place) else { return };
-        let (node, mut turn) = (self.node().clone(), turn_of(self.node(), place, effect));
+        let node = self.node().clone();
+        let mut turn = turn_of(self.node(), place, effect);
         if let (Effect::Send(send), Obstacle::Connection) = (effect, obstacle) {
-            let (to, destination) = (send.to, send.destination.clone());
+            let to = send.to;
+            let destination = send.destination.clone();
             turn = Box::pin(async move {
                 let until_held = poll_fn(|task| match turn.poll_unpin(task) {
                     Poll::Pending if is_held(&node, to, &destination) => Poll::Ready(None),
@@ -202,7 +205,9 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
     };
     match effect {
         Effect::Send(send) => {
-            let (to, payload, options) = (send.to, send.payload.clone(), options_of(send));
+            let to = send.to;
+            let payload = send.payload.clone();
+            let options = options_of(send);
             Box::pin(async move { done(node.send_bytes(to, payload, &options).await) })
         }
         Effect::Broadcast(broadcast) => {
@@ -234,7 +239,8 @@ pub(super) fn log_report(Node { driver, .. }: &Node, process: ProcessId, report:
     if let Report::KeysKilled { servers, .. } = report {
         counters.servers_killed.fetch_add(*servers as u64, Ordering::Relaxed);
     }
-    let (name, about) = (report.name(), report.about());
+    let name = report.name();
+    let about = report.about();
     let reason = report.reason().map(one_line).map(tracing::field::display);
     match report.severity() {
         Severity::Progress => {

@@ -301,7 +301,8 @@ impl Process {
     /// the monitor in any case, but other processes can send to it only if the options ask for an
     /// alias.
     pub async fn monitor_with(&self, target: impl Into<Target>, options: MonitorOptions) -> Alias {
-        let (target, MonitorOptions { lane, tag, alias }) = (target.into(), options);
+        let target = target.into();
+        let MonitorOptions { lane, tag, alias } = options;
         self.node.signal_room(target.node()).await;
         let watch = |number| ProcessAct::Monitor { number, target, lane, tag, alias };
         let number = self.numbered(0, watch).await;
@@ -473,7 +474,8 @@ impl Process {
         target: impl Into<Target>,
         message: &T,
     ) -> Result<u64, SendError> {
-        let (target, payload) = (target.into(), write_whole(message));
+        let target = target.into();
+        let payload = write_whole(message);
         let payload = payload.map_err(SendError::Encode)?;
         let at = self.node.driver.clock_at(at.into()).ok_or(SendError::TooFar)?;
         let later = |number| ProcessAct::SendAt { number, at, target, payload };

@@ -61,7 +61,8 @@ pub struct Request {
 impl Request {
     /// `receiver` is the handle of the process that received the request.
     pub(crate) fn new(reply_to: ReplyTo, payload: Bytes, receiver: &Node) -> Self {
-        let (driver, receiver) = (Arc::clone(&receiver.driver), receiver.order.sender().clone());
+        let driver = Arc::clone(&receiver.driver);
+        let receiver = receiver.order.sender().clone();
         Self { reply_to, payload, driver, receiver }
     }
 

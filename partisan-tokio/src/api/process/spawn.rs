@@ -94,7 +94,8 @@ where
     Fut: Future<Output: IntoExitReason> + Send + 'static,
 {
     process.state().mailbox.set_label(|| std::any::type_name::<F>().into());
-    let (id, operations) = (process.id(), process.operations().clone());
+    let id = process.id();
+    let operations = process.operations().clone();
     let code = async move { run(process).await.into_exit_reason() };
     task((id, operations), Box::pin(code))
 }

@@ -111,7 +111,8 @@ impl Node {
         let room = self.driver.operations.room(0).await;
         let number = self.driver.own.number();
         let receiver = self.driver.own.expect_here(number)?;
-        let (watched, lane) = (target.clone(), Lane::default());
+        let watched = target.clone();
+        let lane = Lane::default();
         let act = ProcessAct::Monitor { number, target: watched, lane, tag: 0, alias: None };
         // From here on, dropping `monitor` ends the monitor.
         let monitor = Monitor { node: self.clone(), target, number, receiver, down: None };

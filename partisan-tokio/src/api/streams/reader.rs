@@ -90,7 +90,8 @@ impl StreamListener {
                 }
             }
             let Input::Request(request) = self.process.receive().await? else { continue };
-            let (node, opening) = (self.process.node().clone(), request.reply_to);
+            let node = self.process.node().clone();
+            let opening = request.reply_to;
             self.opening = match opening_header(&request.payload) {
                 Some(header) => Some(Box::pin(receive(node, opening, header, self.window))),
                 None => Some(Box::pin(refuse(node, opening, Failure::NotUnderstood))),
@@ -113,7 +114,8 @@ async fn receive(
     window: StreamWindow,
 ) -> Option<StreamReader> {
     // The window bounds both channels.
-    let ((to, pieces), (report, taken)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let (to, pieces) = mpsc::unbounded_channel();
+    let (report, taken) = mpsc::unbounded_channel();
     let receipts = VecDeque::new();
     let receiver =
         Receiver { opening, window, stream: None, to, taken, receipts, has_ended: false };

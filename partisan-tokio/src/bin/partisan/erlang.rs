@@ -38,7 +38,8 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     let mailbox = mailbox.map_err(|error| Failure::usage(error.to_string()))?;
     let log = Log::start(node.name().clone(), LogFormat::Text, None);
     let (console, lines) = Console::open(node.name(), log);
-    let (name, address) = (node.name(), node.address());
+    let name = node.name();
+    let address = node.address();
     console
         .print(&format!("{name} listens at {address}; messages to {} appear here", mailbox.name()));
     tokio::spawn(print_events(node.clone(), console.clone()));
@@ -268,7 +269,8 @@ mod tests {
             folder.path().join(name).display().to_string()
         };
         let bytes = [255, b'\n'].repeat(8);
-        let (text, binary) = (file("text", b"0123456789abcdef\n"), file("binary", &bytes));
+        let text = file("text", b"0123456789abcdef\n");
+        let binary = file("binary", &bytes);
         let keys = |options: &[&str]| read(options)?.config.authentication;
         assert_eq!(
             keys(&["--secret-file", &text]),

@@ -33,7 +33,9 @@ fn connections(rows: &[ConnectionRow]) -> String {
     let row = |row: &ConnectionRow| {
         let by = if row.dialled { "this node" } else { "the peer" };
         let session = if row.on_demand { "on demand" } else { "overlay" };
-        let (peer, channel, lane) = (row.peer.clone(), row.channel.clone(), row.lane.to_string());
+        let peer = row.peer.clone();
+        let channel = row.channel.clone();
+        let lane = row.lane.to_string();
         [peer, channel, lane, by.into(), yes_or_no(row.encrypted), session.into()]
     };
     table(["PEER", "CHANNEL", "LANE", "OPENED BY", "ENCRYPTED", "SESSION"], rows.iter().map(row))

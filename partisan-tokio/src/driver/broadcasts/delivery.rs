@@ -19,7 +19,8 @@ impl EventLoop {
         frames: Frames,
         count: usize,
     ) {
-        let (mut messages, mut malformed) = (Vec::with_capacity(count), None);
+        let mut messages = Vec::with_capacity(count);
+        let mut malformed = None;
         for decoded in frames {
             match decoded {
                 Ok(Decoded::Frame(Frame::Broadcast(message))) => messages.push(message),
@@ -66,7 +67,8 @@ impl EventLoop {
                     u64::from(mailboxes.deliver_local(lane, &destination, payload).is_err());
             }
         }
-        let (handler, count) = (first.handler, self.broadcasts.len() as u64);
+        let handler = first.handler;
+        let count = self.broadcasts.len() as u64;
         if !subscriptions.deliver(handler, self.broadcasts.drain(..)) && !has_process {
             unreceived = count;
         }

@@ -209,8 +209,10 @@ mod tests {
 
     #[test]
     fn a_busy_kind_seldom_reads_the_clock_and_its_durations_still_add_up() {
-        let (handled, took) = (Handled::new(), Duration::from_micros(2));
-        let (kind, mut timed) = (handled.kind(ServerKind::Keyed, "rooms"), 0);
+        let handled = Handled::new();
+        let took = Duration::from_micros(2);
+        let kind = handled.kind(ServerKind::Keyed, "rooms");
+        let mut timed = 0;
         for call in 0..1_000_000 {
             let now = Instant::ZERO + took * call;
             if let Some(timing) = handled.begin(kind, 7, || now) {

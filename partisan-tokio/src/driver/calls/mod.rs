@@ -74,7 +74,8 @@ impl Driver {
         else {
             return self.enqueue(lane, outgoing, admit);
         };
-        let (share, bytes) = (outgoing.share(), follower_bytes(&frame));
+        let share = outgoing.share();
+        let bytes = follower_bytes(&frame);
         if admit == Admit::IfRoom && lane.queue.is_full(share) {
             return Err(EnqueueError::Full);
         }

@@ -55,7 +55,8 @@ impl<'a> PendingCall<'a> {
         let (caller, outcome) = oneshot::channel();
         let mut port = Port::new(&driver).on(shard).traced(driver.spans.current());
         port.mailbox = Some(Cow::Borrowed(mailbox));
-        let (servant, caller) = (Servant::Process(server), Caller::Task(caller));
+        let servant = Servant::Process(server);
+        let caller = Caller::Task(caller);
         Calls(port).call_local(request, servant, payload, deadline, caller);
         Self::new(driver, request, outcome, timeout)
     }
@@ -78,7 +79,8 @@ impl<'a> PendingCall<'a> {
     /// Makes a call to any server. Only a call to a built-in function of this node waits, for room in
     /// the event loop. A cast has an outcome only if it is refused. Otherwise it goes on without this value.
     pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
-        let (request, timeout) = (call.request, call.timeout);
+        let request = call.request;
+        let timeout = call.timeout;
         let (caller, outcome) = oneshot::channel();
         let port = || Port::new(&driver).traced(driver.spans.current());
         match &call.server {

@@ -194,7 +194,8 @@ impl CallDriver for Port<'_> {
         let loaded = self.driver.published.load();
         let published = self.routes.unwrap_or(&loaded);
         let connection = published.connections.get(route.connection).ok_or_else(closed)?;
-        let (bytes, most) = (frame.payload_frame_len(), connection.max_frame());
+        let bytes = frame.payload_frame_len();
+        let most = connection.max_frame();
         if connection.is_cut() {
             return Err(CommandError::Partitioned(route.peer));
         }

@@ -228,7 +228,8 @@ impl Drop for ClientSpan {
 
 impl ActorObserver {
     pub(crate) fn new(driver: Arc<Driver>, mailbox: Arc<MailboxQueue>) -> Self {
-        let (mailbox, span) = (AssertUnwindSafe(mailbox), AssertUnwindSafe(Span::none()));
+        let mailbox = AssertUnwindSafe(mailbox);
+        let span = AssertUnwindSafe(Span::none());
         Self {
             driver,
             mailbox,

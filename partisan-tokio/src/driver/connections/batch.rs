@@ -179,7 +179,8 @@ impl Batch {
 
     /// Fills `slices` with the data to write next. Returns how many slices are used.
     pub(crate) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; MAX_SLICES]) -> usize {
-        let (mut used, mut offset) = (0, self.offset);
+        let mut used = 0;
+        let mut offset = self.offset;
         for number in self.piece..=2 * self.shared.len() {
             let piece = &self.piece(number)[offset..];
             offset = 0;
@@ -257,7 +258,8 @@ mod tests {
     fn records_for_one_destination_share_a_frame_until_another_frame_or_the_limit() {
         let [a, b] = ["a", "b"].map(|it| AppHeader { destination: Destination::name(it).unwrap() });
         let long = vec![7; MIN_FRAME_LIMIT as usize - 2 - a.encoded_len()];
-        let (mut joined, mut expected) = (Batch::default(), Batch::default());
+        let mut joined = Batch::default();
+        let mut expected = Batch::default();
         joined.put_app(&a, Payload::Record(b"cleared"));
         joined.clear();
         let frames: [(_, &[&[u8]]); 4] =

@@ -22,7 +22,8 @@ pub(super) fn watch(
         return None;
     }
     let (sender, renewals) = watch::channel(None);
-    let (connection, driver) = (Arc::clone(connection), Arc::clone(driver));
+    let connection = Arc::clone(connection);
+    let driver = Arc::clone(driver);
     let task = async move {
         let send = |renewal: RenewedCertificate| {
             let frame = Frame::Control(ControlMessage::Certificate(renewal.into()));

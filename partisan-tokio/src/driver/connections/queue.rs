@@ -176,7 +176,8 @@ impl Queue {
         let share = frame.share();
         let mut state = self.state.lock();
         let State { closed, frames, shares, app, control, gauge, .. } = &mut *state;
-        let (was_full, before) = (shares.is_full(share), app.bytes());
+        let was_full = shares.is_full(share);
+        let before = app.bytes();
         match frame {
             _ if *closed => return Err(EnqueueError::Closed),
             _ if self.is_sealed.load(Ordering::Relaxed)
@@ -205,7 +206,8 @@ impl Queue {
             *frames = frames.wrapping_add(u32::from(share != Share::Signals));
             self.load.store(self.load() + added, Ordering::Relaxed);
         }
-        let (has_filled, has_report) = (shares.is_full(share) != was_full, shares.has_report());
+        let has_filled = shares.is_full(share) != was_full;
+        let has_report = shares.has_report();
         let wake = std::mem::take(&mut state.idle);
         drop(state);
         if wake {
@@ -237,7 +239,8 @@ impl Queue {
         change(shares);
         // Calls ask the queue and not the core, so they may wait for a share that was never reported.
         let has_changed = shares.has_report() || had_full_calls != shares.is_full(Share::Calls);
-        let (mut woken, mut next) = (Vec::new(), line.keys().next().copied());
+        let mut woken = Vec::new();
+        let mut next = line.keys().next().copied();
         while let Some(place @ (share, _)) = next {
             let mut after = (share, u64::MAX);
             if !shares.is_full(share)
@@ -400,7 +403,8 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
         return None;
     }
     // A frame of the core does not count its length field.
-    let (mut encoded, mut out) = (Vec::with_capacity(FRAME_PREFIX + bytes), Vec::new());
+    let mut encoded = Vec::with_capacity(FRAME_PREFIX + bytes);
+    let mut out = Vec::new();
     match outgoing {
         Outgoing::App { header, payload } => {
             wire::encode_app(header, payload.len(), &mut encoded);
@@ -434,7 +438,8 @@ mod tests {
         QueueLimits { payload_bytes: 1024, control_frames: 16, signal_bytes: 100 };
 
     fn enqueue(queue: &Queue, payload: &Bytes) -> Result<bool, EnqueueError> {
-        let (header, payload) = (&AppHeader::default(), Payload::Shared(payload));
+        let header = &AppHeader::default();
+        let payload = Payload::Shared(payload);
         queue.enqueue(Outgoing::App { header, payload }, Admit::IfRoom)
     }
 
@@ -451,7 +456,8 @@ mod tests {
         }
         assert_eq!(queue.load(), 1024);
         assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full));
-        let (mut control, mut app) = (Batch::default(), Batch::default());
+        let mut control = Batch::default();
+        let mut app = Batch::default();
         assert!(queue.take(&mut control, &mut app));
         assert_eq!(enqueue(&queue, &message), Err(EnqueueError::Full), "not written yet");
         queue.written(512);
@@ -462,7 +468,8 @@ mod tests {
 
     #[test]
     fn a_full_share_is_not_reported_after_the_queue_has_drained() {
-        let (queue, message) = (Queue::new(LIMITS), Bytes::from(vec![0; 1018]));
+        let queue = Queue::new(LIMITS);
+        let message = Bytes::from(vec![0; 1018]);
         assert_eq!(enqueue(&queue, &message), Ok(true));
         queue.written(1024);
         assert_eq!(queue.report(), None);
@@ -504,7 +511,8 @@ mod tests {
         assert!(poll(waiting.as_mut()).is_ready());
         assert!(!queue.is_full(Share::Messages), "a sender would try again without waiting");
         assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Closed));
-        let (mut control, mut app) = (Batch::default(), Batch::default());
+        let mut control = Batch::default();
+        let mut app = Batch::default();
         assert!(queue.take(&mut control, &mut app), "queued frames can be flushed");
     }
 
@@ -519,7 +527,8 @@ mod tests {
             queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
         }
         assert_eq!(queue.enqueue(Outgoing::Frame(&ping), Admit::Always), Err(EnqueueError::Full));
-        let (mut control, mut app) = (Batch::default(), Batch::default());
+        let mut control = Batch::default();
+        let mut app = Batch::default();
         assert!(queue.take(&mut control, &mut app));
         assert!(!control.is_empty() && !app.is_empty());
         queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();
@@ -560,7 +569,8 @@ mod tests {
         let frame = Frame::App { destination: header.destination, payload };
         connection.compress_and_enqueue(Outgoing::Frame(&frame), Admit::Always).unwrap();
         let load = connection.queue.load();
-        let (mut control, mut app) = (Batch::default(), Batch::default());
+        let mut control = Batch::default();
+        let mut app = Batch::default();
         assert!(connection.queue.take(&mut control, &mut app));
         let mut slices = [IoSlice::new(&[]); MAX_SLICES];
         let used = app.slices(&mut slices);

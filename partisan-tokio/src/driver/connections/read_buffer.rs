@@ -148,7 +148,8 @@ mod tests {
     #[test]
     fn a_busy_reader_uses_memory_again_once_its_messages_are_dropped() {
         let mut buffer = ReadBuffer::new(true);
-        let (first, second) = (read(&mut buffer), read(&mut buffer));
+        let first = read(&mut buffer);
+        let second = read(&mut buffer);
         let place = first.as_ptr();
         drop(first);
         // This would take the place of the first buffer if that had been given back.

@@ -221,7 +221,8 @@ impl Reader {
         let mut frames = 0;
         let missing = loop {
             if self.frames.is_empty() && self.shaken {
-                let (limit, size) = (driver.config.connections.max_frame, self.buffer.size);
+                let limit = driver.config.connections.max_frame;
+                let size = self.buffer.size;
                 self.frames = Frames::take_detached(&mut self.buffer.bytes, limit, size);
             }
             if !driver.interception.is_active() {
@@ -350,7 +351,8 @@ impl Reader {
                 }
             }
             Some((passage, Some(delay))) => {
-                let (connection, own) = (Arc::clone(connection), Arc::clone(driver));
+                let connection = Arc::clone(connection);
+                let own = Arc::clone(driver);
                 driver.interception.spawn(async move {
                     if delay.passes(&connection).await {
                         for frame in passage.into_frames() {

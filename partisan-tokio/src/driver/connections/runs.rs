@@ -34,7 +34,8 @@ pub(super) async fn hand_over_run(
         driver.mailboxes.admit(lane, &run.destination).await;
     }
     let room = room_for(run.bytes, run.count, driver).await?;
-    let (connection, run) = (Arc::clone(connection), Box::new(run));
+    let connection = Arc::clone(connection);
+    let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Reliable { connection, run, number, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
 }
@@ -55,7 +56,8 @@ pub(super) async fn hand_over_broadcasts(
         driver.subscriptions.admit(lane, run.handler).await;
     }
     let room = room_for(run.bytes, run.count, driver).await?;
-    let (connection, run) = (connection.id, Box::new(run));
+    let connection = connection.id;
+    let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Broadcasts { connection, run, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
 }

@@ -342,7 +342,9 @@ mod tests {
         shake_hands(&mut all).await;
         let frames = [reliable(1), reliable(2), message("plain"), reliable(3)];
         all.peer.write_all(&encoded(&frames)).await.unwrap();
-        let (first, plain, last) = (&frames[..2], &frames[2..3], &frames[3..]);
+        let first = &frames[..2];
+        let plain = &frames[2..3];
+        let last = &frames[3..];
         let rooms = [encoded(first).len(), plain[0].payload_frame_len(), encoded(last).len()];
         for (frames, room) in [first, plain, last].into_iter().zip(rooms) {
             let frames = frames.iter().cloned().map(Decoded::Frame).collect();
@@ -376,7 +378,8 @@ mod tests {
         shake_hands(&mut all).await;
         let frames: Vec<_> = (1..=MAX_IN_RUNS as u64 + 1).map(reliable).collect();
         all.peer.write_all(&encoded(&frames)).await.unwrap();
-        let (mut held, mut count) = (Vec::new(), 0);
+        let mut held = Vec::new();
+        let mut count = 0;
         while count < MAX_IN_RUNS {
             let Some(LoopEvent::Reliable { run, room, .. }) = all.events.recv().await else {
                 panic!("no run");

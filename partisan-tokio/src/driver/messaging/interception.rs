@@ -204,7 +204,8 @@ impl Outgoing<'_> {
     pub(crate) fn to_frame(self) -> Option<Frame> {
         match self {
             Self::App { header: AppHeader { destination }, payload } => {
-                let (destination, payload) = (destination.clone(), payload.to_bytes());
+                let destination = destination.clone();
+                let payload = payload.to_bytes();
                 Some(Frame::App { destination, payload })
             }
             Self::Frame(frame) => Some(frame.clone()),

@@ -92,7 +92,8 @@ impl Mailbox {
             if let Some(message) = self.next_taken() {
                 return Some(message);
             }
-            let (queue, taken) = (&self.queue, &mut self.taken);
+            let queue = &self.queue;
+            let taken = &mut self.taken;
             if !poll_fn(|cx| queue.poll_refill(taken, Load::default(), cx)).await {
                 return None;
             }
@@ -255,7 +256,8 @@ impl MailboxQueue {
     /// Takes messages from the front of `arrived`, as long as they have the same destination as the
     /// first one. Returns `false` if the mailbox does not admit the next one.
     pub(crate) fn push_run(&self, lane: PeerLane, arrived: &mut VecDeque<Arrived>) -> bool {
-        let (mut state, mut flow) = (self.state.lock(), &*self.flow);
+        let mut state = self.state.lock();
+        let mut flow = &*self.flow;
         let mut last: Option<Destination> = None;
         let mut is_admitted = true;
         while is_admitted
@@ -359,7 +361,8 @@ impl MailboxQueue {
 
     /// Gives another mailbox [`Offer::ROOM`] when this one has room or is closed.
     pub(super) fn tell_of_room(&self, offerer: &Arc<Self>) {
-        let (mut state, new) = (self.state.lock(), Arc::downgrade(offerer));
+        let mut state = self.state.lock();
+        let new = Arc::downgrade(offerer);
         if state.admission.admits_local() {
             drop(state);
             return offerer.push_signal(Offer::ROOM);

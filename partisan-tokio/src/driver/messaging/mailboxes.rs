@@ -257,7 +257,8 @@ impl Mailboxes {
     /// Waits until the mailbox of a destination, if it exists, admits a message that the event loop
     /// will deliver.
     pub(crate) async fn admit(&self, lane: PeerLane, destination: &Destination) {
-        let (arrival, sender) = (Arrival::Indirect(destination), lane.sender());
+        let arrival = Arrival::Indirect(destination);
+        let sender = lane.sender();
         if let Some(mailbox) = self.find(destination)
             && !mailbox.update(|mailbox, flow| mailbox.admits(arrival, sender, flow))
         {
@@ -365,7 +366,8 @@ mod tests {
     #[test]
     fn messages_find_their_mailboxes_in_order() {
         let all = mailboxes(10, 1000);
-        let (mut inbox, mut named) = (all.inbox().unwrap(), all.register("n").unwrap());
+        let mut inbox = all.inbox().unwrap();
+        let mut named = all.register("n").unwrap();
         let mut batch = arrived(&[("", "1"), ("n", "2"), ("x", "3"), ("n", "4"), ("", "5")]);
         all.deliver(lane(), &mut batch, Instant::default).unwrap();
         assert_eq!(received(&mut inbox), ["1", "5"]);
@@ -445,7 +447,8 @@ mod tests {
 
     #[test]
     fn a_local_sender_does_not_wait_for_a_process_that_has_ended_and_is_still_listed() {
-        let (all, serial) = (mailboxes(10, 1000), Serial(1));
+        let all = mailboxes(10, 1000);
+        let serial = Serial(1);
         let queue = Arc::new(MailboxQueue::new(Some(serial), all.limits(), Arc::default()));
         all.directory.write().add(serial, Arc::clone(&queue), None, None).unwrap();
         queue.close();

@@ -62,7 +62,8 @@ mod tests {
     fn a_sender_is_behind_while_one_of_its_operations_is_under_way() {
         let order = Order::default();
         assert!(!order.is_behind());
-        let (one, two) = (order.sender().begin(), order.sender().begin());
+        let one = order.sender().begin();
+        let two = order.sender().begin();
         let other = |order: Order| order.is_behind();
         assert!(!other(order.clone()), "a clone is another sender");
         drop(one);

@@ -195,10 +195,11 @@ impl EventLoop {
         if self.processes.stops_at().is_some() || self.core.is_stopping() {
             return Err(CommandError::Stopping.into());
         }
-        let (process, name) = (state.id.serial, options.name.as_ref());
+        let process = state.id.serial;
+        let name = options.name.as_ref();
         if process != Serial::NODE {
-            let (mailbox, directory) =
-                (Arc::clone(&state.mailbox), &self.driver.mailboxes.directory);
+            let mailbox = Arc::clone(&state.mailbox);
+            let directory = &self.driver.mailboxes.directory;
             let added = directory.write().add(process, mailbox, name, supervisor);
             if let Some(name) = name {
                 added.map_err(|refused| name_error(name.as_str(), refused))?;

@@ -54,7 +54,8 @@ impl EventLoop {
         if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
             && !self.core.is_handing_over()
         {
-            let (now, grace) = (self.driver.clock(), self.driver.limits.process_grace);
+            let now = self.driver.clock();
+            let grace = self.driver.limits.process_grace;
             *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
         }
         let Some(stopping) = &mut self.processes.stopping else { return };

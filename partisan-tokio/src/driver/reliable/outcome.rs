@@ -72,7 +72,8 @@ pub(super) struct Outcomes {
 impl Outcomes {
     pub(super) fn open(&mut self) -> (OutcomeSender, DeliveryHandle) {
         let next = self.next.get_or_insert_with(Place::in_new_block);
-        let (sender, handle) = (OutcomeSender(Some(next.clone())), DeliveryHandle(next.clone()));
+        let sender = OutcomeSender(Some(next.clone()));
+        let handle = DeliveryHandle(next.clone());
         next.index += 1;
         self.next.take_if(|next| next.index == BLOCK);
         (sender, handle)

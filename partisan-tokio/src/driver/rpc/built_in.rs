@@ -26,7 +26,8 @@ impl EventLoop {
                 Err(failure) => Err(failure),
             },
             Ok(Served::Overview) => {
-                let (driver, function) = (&self.driver, overview_of(&self.driver, &name));
+                let driver = &self.driver;
+                let function = overview_of(&self.driver, &name);
                 match driver.functions.start(&name, (function, None), payload, reply_to, driver) {
                     Ok(()) => return,
                     Err(failure) => Err(failure),
@@ -62,9 +63,11 @@ impl EventLoop {
 
 /// The function that takes an overview. It runs in a task, because it may take long.
 fn overview_of(driver: &Arc<Driver>, name: &ProcessName) -> Function {
-    let (driver, name) = (Arc::clone(driver), name.clone());
+    let driver = Arc::clone(driver);
+    let name = name.clone();
     Arc::new(move |_| {
-        let (driver, name) = (Arc::clone(&driver), name.clone());
+        let driver = Arc::clone(&driver);
+        let name = name.clone();
         Box::pin(async move { driver.overview().await.write(name.as_str()) })
     })
 }

@@ -248,7 +248,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_application_neither_takes_nor_removes_a_function_of_the_library() {
-        let (functions, name) = (Functions::new(1), "partisan.store");
+        let functions = Functions::new(1);
+        let name = "partisan.store";
         let function = typed(|()| async { Ok::<_, ()>(()) });
         functions.add_reserved(name.parse().unwrap(), Arc::clone(&function));
         assert_eq!(functions.add(name, function), Err(NodeError::ReservedName(name.into())));

@@ -60,7 +60,8 @@ pub(crate) struct Runners {
 
 impl Runners {
     pub(super) fn new() -> Self {
-        let (runtime, span) = (Handle::current(), AssertUnwindSafe(Span::current()));
+        let runtime = Handle::current();
+        let span = AssertUnwindSafe(Span::current());
         Self { idle: Arc::default(), tasks: Mutex::default(), runtime, span }
     }
 

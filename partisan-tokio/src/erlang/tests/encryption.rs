@@ -37,7 +37,8 @@ async fn members_with_certificates_of_one_authority_form_a_cluster() {
     let folder = TempDir::new().unwrap();
     let trusted = folder.path().join("authority.pem");
     let files = files(folder.path(), &authority(&trusted)).authority(&trusted);
-    let (a, b) = (start_with("a", files.clone()).await, start_with("b", files.clone()).await);
+    let a = start_with("a", files.clone()).await;
+    let b = start_with("b", files.clone()).await;
     b.sync_join(a.address(), DEADLINE).await.unwrap();
     tokio::spawn(serve(a.register("calc").await.unwrap()));
     let calc = RemoteRef::name(a.name().clone(), "calc");
@@ -55,7 +56,8 @@ async fn members_with_certificates_of_one_authority_form_a_cluster() {
 
 #[tokio::test]
 async fn a_stranger_is_refused_and_learns_why() {
-    let (folder, foreign) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let folder = TempDir::new().unwrap();
+    let foreign = TempDir::new().unwrap();
     let trusted = folder.path().join("authority.pem");
     let own = files(folder.path(), &authority(&trusted)).authority(&trusted);
     let a = start_with("a", own).await;
@@ -110,10 +112,12 @@ async fn members_prove_their_key_with_and_without_tls() {
             settings.config.authentication = key.map(|key| Authentication::secret(key).unwrap());
             Node::start(settings).await.unwrap()
         };
-        let (a, b) = (start("a", Some([1; 16])).await, start("b", Some([1; 16])).await);
+        let a = start("a", Some([1; 16])).await;
+        let b = start("b", Some([1; 16])).await;
         b.sync_join(a.address(), DEADLINE).await.unwrap();
         tokio::spawn(serve(a.register("calc").await.unwrap()));
-        let (calc, long) = (RemoteRef::name(a.name().clone(), "calc"), "x".repeat(100_000));
+        let calc = RemoteRef::name(a.name().clone(), "calc");
+        let long = "x".repeat(100_000);
         assert_eq!(b.call(&calc, &Request::Text(long.clone()), DEADLINE).await, Ok(long));
 
         let demanded = AuthenticationError::Method(vec!["hmac_secret".into()]);

@@ -60,7 +60,8 @@ async fn eight_nodes_keep_few_neighbors_and_reach_each_other() {
 
 #[tokio::test]
 async fn a_node_with_another_manager_is_told_what_to_set() {
-    let (mesh, partial) = (super::start("a").await, start("b").await);
+    let mesh = super::start("a").await;
+    let partial = start("b").await;
     for (node, contact, advice) in [(&mesh, &partial, "hyparview"), (&partial, &mesh, "pluggable")]
     {
         let mut events = node.events();

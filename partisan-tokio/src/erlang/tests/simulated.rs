@@ -19,7 +19,8 @@ async fn add(from: &Node, to: &Node) -> Result<i64, NodeError> {
 /// A cluster survives a cut, a kill and a restart. Returns the fingerprint of its traffic.
 async fn run(seed: u64) -> u64 {
     let network = SimulatedNetwork::new(seed);
-    let (a, b) = (start_in(&network, "a@one", 0).await, start_in(&network, "b@two", 9000).await);
+    let a = start_in(&network, "a@one", 0).await;
+    let b = start_in(&network, "b@two", 9000).await;
     a.sync_join(b.address(), DEADLINE).await.unwrap();
     tokio::spawn(serve(b.register("calc").await.unwrap()));
     assert_eq!(add(&a, &b).await, Ok(5));

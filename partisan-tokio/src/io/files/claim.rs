@@ -105,7 +105,8 @@ impl Claim {
     /// than this node's. Without a note, or with the note of an earlier membership, the writer is
     /// unknown, and the membership counts as this node's.
     pub(crate) fn other_writer(&self, file: &Path, bytes: &[u8]) -> Option<String> {
-        let (mine, checksum) = (self.manager?, bytes.get(CHECKSUM)?);
+        let mine = self.manager?;
+        let checksum = bytes.get(CHECKSUM)?;
         let note = self.disk.read_now(&file.with_extension("manager")).ok()?;
         let note = String::from_utf8(note).ok()?;
         let (writer, noted) = note.trim().split_once(' ')?;

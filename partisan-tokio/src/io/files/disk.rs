@@ -71,7 +71,8 @@ impl Disk {
         path: impl AsRef<Path>,
         content: impl Into<Vec<u8>>,
     ) -> io::Result<()> {
-        let (path, content) = (path.as_ref().to_owned(), content.into());
+        let path = path.as_ref().to_owned();
+        let content = content.into();
         self.perform(move |disk| disk.write_now(&path, &content)).await
     }
 
@@ -80,7 +81,8 @@ impl Disk {
     /// # Errors
     /// Those of the operating system.
     pub async fn append(&self, path: impl AsRef<Path>, more: impl Into<Vec<u8>>) -> io::Result<()> {
-        let (path, more) = (path.as_ref().to_owned(), more.into());
+        let path = path.as_ref().to_owned();
+        let more = more.into();
         let append = move |disk: &Self| match &disk.0 {
             None => OpenOptions::new().append(true).create(true).open(&path)?.write_all(&more),
             Some(disk) => disk.files(|files| {
@@ -117,7 +119,8 @@ impl Disk {
     /// # Errors
     /// Those of the operating system.
     pub async fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-        let (from, to) = (from.as_ref().to_owned(), to.as_ref().to_owned());
+        let from = from.as_ref().to_owned();
+        let to = to.as_ref().to_owned();
         self.perform(move |disk| disk.rename_now(&from, &to)).await
     }
 
@@ -328,7 +331,8 @@ fn is_in(file: &Path, directory: &Path) -> bool {
 /// Reads a file of the real machine, of at most this many MiB. A device or a pipe has no length,
 /// and may never end.
 pub(crate) fn read_bounded(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
-    let (max, mut bytes) = (mib_max << 20, Vec::new());
+    let max = mib_max << 20;
+    let mut bytes = Vec::new();
     File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max {
         let text = format!("it has more than {mib_max} MiB; is it the right file?");

@@ -60,7 +60,8 @@ where
 {
     let patience = per_address.max(MIN_PATIENCE);
     let mut waiting = Waiting::default();
-    let (mut lookups, mut dials) = (JoinSet::new(), JoinSet::new());
+    let mut lookups = JoinSet::new();
+    let mut dials = JoinSet::new();
     for address in addresses {
         match &address.host {
             Host::Ip(ip) => waiting.add(SocketAddr::new(*ip, address.port)),

@@ -266,7 +266,8 @@ impl SimulatedNetwork {
     pub fn reset(&self, one: NodeId, other: NodeId) {
         let mut state = self.0.lock();
         state.on_activity(one, NodeActivity::Reset(other));
-        let (one, other) = (state.address(one), state.address(other));
+        let one = state.address(one);
+        let other = state.address(other);
         drop(state);
         for pipe in self.pipes() {
             let mut pipe = pipe.lock();
@@ -301,7 +302,8 @@ impl SimulatedNetwork {
         state.listeners.retain(|at, _| at.ip() != address);
         let host = state.host(node);
         host.disk.end_programs();
-        let (programs, name) = (std::mem::take(&mut host.programs), host.name.clone());
+        let programs = std::mem::take(&mut host.programs);
+        let name = host.name.clone();
         if let Some(name) = &name {
             state.emit(NetworkEvent::Stopped(name));
             state.on_activity(node, NodeActivity::Killed);
@@ -407,7 +409,8 @@ impl SimulatedNetwork {
 
     /// A seed for a node.
     pub(in crate::io) fn seed(&self) -> Seed {
-        let (mut seed, mut state) = (Seed::default(), self.0.lock());
+        let mut seed = Seed::default();
+        let mut state = self.0.lock();
         seed.fill_with(|| state.random.below(256) as u8);
         seed
     }

@@ -51,7 +51,8 @@ impl Files {
             (self.authority.as_ref(), is_certificate, usize::MAX),
             (self.revocation_list.as_ref(), |kind| kind == Kind::RevocationList, usize::MAX),
         ];
-        let (mut used, mut others) = (OrderedSet::new(), Vec::new());
+        let mut used = OrderedSet::new();
+        let mut others = Vec::new();
         for (file, is_wanted, mut room) in settings {
             let Some(file) = file else { continue };
             for part in file.parts()? {

@@ -60,12 +60,15 @@ impl Identity {
     ) -> Result<Self, StartError> {
         let (chain, places) = files.certificate.certificates()?;
         let own = Arc::new(certified_key(chain, files, provider)?);
-        let (chain, algorithms) = (read_all(&own.cert), provider.signature_verification_algorithms);
+        let chain = read_all(&own.cert);
+        let algorithms = provider.signature_verification_algorithms;
         let mut unused = files.unused()?;
         unused.extend(strays(&chain, &places, &files.certificate, algorithms));
         let mut periods = chain.iter().map(|certificate| certificate.validity.clone());
         let Some(authority) = &files.authority else {
-            let (own, validity, unused) = (Arc::clone(&own), periods.next(), bounded(unused));
+            let own = Arc::clone(&own);
+            let validity = periods.next();
+            let unused = bounded(unused);
             return Ok(Self { own, validity, is_revoked: false, trust: None, unused });
         };
         let check = |trust: &Trust, usage| {
@@ -94,7 +97,8 @@ impl Identity {
             }
         }
         let is_revoked = check(&trust, KeyUsage::server_auth()) == Err(TlsError::Revoked);
-        let (validity, unused) = (periods.find(|period| *period.end() == end), bounded(unused));
+        let validity = periods.find(|period| *period.end() == end);
+        let unused = bounded(unused);
         Ok(Self {
             own: Arc::clone(&own),
             validity,

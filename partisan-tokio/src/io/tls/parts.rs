@@ -56,7 +56,9 @@ pub(super) enum Kind {
 /// indented or lack line breaks. Comments between the parts are left out. The error is the place of a
 /// part that is damaged or cut off.
 pub(super) fn parts(file: &[u8]) -> Result<Vec<Part>, Place> {
-    let (mut parts, mut rest, mut line) = (Vec::<Part>::new(), file, 1);
+    let mut parts = Vec::<Part>::new();
+    let mut rest = file;
+    let mut line = 1;
     while let [first, after_first @ ..] = rest {
         let after = if is_blank(*first) {
             after_first

@@ -18,7 +18,8 @@ const SETTLE: Duration = Duration::from_millis(100);
 /// Uses new certificates, keys, authorities and revocation lists soon after their files have changed.
 /// Calls `warn` once for each thing that needs attention.
 pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
-    let (mut last_error, mut reported) = (None, Vec::new());
+    let mut last_error = None;
+    let mut reported = Vec::new();
     while tls.files.lock().is_some() {
         let concerns = tls.concerns();
         for (_, text) in concerns.iter().filter(|(concern, _)| !reported.contains(concern)) {

@@ -58,8 +58,10 @@ impl Tls {
             let why = "this node's certificate is revoked; issue a new one";
             return Err(files.certificate.unusable(why));
         }
-        let (identities, files) = (watch::Sender::new(Arc::new(identity)), Mutex::new(files));
-        let (config, failure) = (config.clone(), Mutex::new(None));
+        let identities = watch::Sender::new(Arc::new(identity));
+        let files = Mutex::new(files);
+        let config = config.clone();
+        let failure = Mutex::new(None);
         Ok(Self { provider, name, config, identities, files, failure })
     }
 
@@ -96,7 +98,8 @@ impl Tls {
     }
 
     fn credentials(&self, identity: &Identity) -> Credentials {
-        let (provider, own) = (Arc::clone(&self.provider), Arc::clone(&identity.own));
+        let provider = Arc::clone(&self.provider);
+        let own = Arc::clone(&identity.own);
         Credentials { provider, own, check: identity.trust.clone().map(|trust| trust as _) }
     }
 

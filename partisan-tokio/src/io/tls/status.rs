@@ -52,7 +52,8 @@ impl Tls {
 
     /// What needs attention now, each with its text.
     pub(super) fn concerns(&self) -> Vec<(Concern, String)> {
-        let (identity, now) = (self.identity(), UnixTime::now().as_secs());
+        let identity = self.identity();
+        let now = UnixTime::now().as_secs();
         let mut all = Vec::from_iter(identity.validity.as_ref().and_then(|it| expiry(it, now)));
         if identity.is_revoked {
             let text =

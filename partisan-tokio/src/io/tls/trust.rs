@@ -60,7 +60,8 @@ impl Trust {
         now: UnixTime,
     ) -> Result<u64, TlsError> {
         let certificate = EndEntityCert::try_from(certificate).map_err(cause)?;
-        let (algorithms, authorities) = (self.algorithms.all, &self.authorities);
+        let algorithms = self.algorithms.all;
+        let authorities = &self.authorities;
         let not_revoked = |path: &VerifiedPath<'_>| match self.revokes(path) {
             true => Err(Error::CertRevoked),
             false => Ok(()),
@@ -85,7 +86,8 @@ impl Trust {
         let mut signed = certificates.chain(path.intermediate_certificates()).zip(keys);
         self.revoked.contains(path.anchor())
             || signed.any(|(certificate, key)| {
-                let (issuer, serial) = (certificate.issuer(), certificate.serial());
+                let issuer = certificate.issuer();
+                let serial = certificate.serial();
                 self.lists.iter().any(|list| list.revokes(issuer, serial, &key, self.algorithms))
             })
     }

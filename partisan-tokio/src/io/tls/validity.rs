@@ -170,13 +170,16 @@ mod tests {
         let provider = ring::default_provider();
         let session = |role, binding| {
             let identity = Arc::new(Identity::anonymous(&provider).unwrap());
-            let (own, identities) = (Arc::clone(&identity.own), watch::channel(identity).1);
-            let (binding, chain) = (TlsBinding([binding; 32]), Vec::new());
+            let own = Arc::clone(&identity.own);
+            let identities = watch::channel(identity).1;
+            let binding = TlsBinding([binding; 32]);
+            let chain = Vec::new();
             Session { binding, role, peer: None, takes_renewals: true, identities, own, chain }
         };
         let algorithms = provider.signature_verification_algorithms;
         let trust = Trust::new(Vec::new(), algorithms);
-        let (sender, receiver) = (session(Role::Connector, 1), session(Role::Acceptor, 1));
+        let sender = session(Role::Connector, 1);
+        let receiver = session(Role::Acceptor, 1);
         let renewal = sender.sign().unwrap();
         assert_eq!(receiver.proven_chain(&trust, &renewal), Some(sender.own.cert.clone()));
         assert_eq!(session(Role::Acceptor, 2).proven_chain(&trust, &renewal), None);

@@ -43,7 +43,8 @@ impl<'a> Signed<'a> {
     pub(super) fn read(der: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let mut rest = Der(der);
         let mut parts = Der(rest.take(SEQUENCE)?);
-        let (covered, algorithm) = (parts.take_whole(SEQUENCE)?, parts.take(SEQUENCE)?);
+        let covered = parts.take_whole(SEQUENCE)?;
+        let algorithm = parts.take(SEQUENCE)?;
         let signature = parts.take(BIT_STRING)?.strip_prefix(&[0])?;
         Some((Self { covered, algorithm, signature }, rest.0))
     }
@@ -103,9 +104,11 @@ impl<'a> Certificate<'a> {
         let issuer = fields.take(SEQUENCE)?;
         let mut times = Der(fields.take(SEQUENCE)?);
         let validity = times.time()?..=times.time()?;
-        let (subject, public_key) = (fields.take(SEQUENCE)?, fields.take_whole(SEQUENCE)?);
+        let subject = fields.take(SEQUENCE)?;
+        let public_key = fields.take_whole(SEQUENCE)?;
         let mut key = Der(Der(public_key).take(SEQUENCE)?);
-        let (key_algorithm, key) = (key.take(SEQUENCE)?, key.take(BIT_STRING)?);
+        let key_algorithm = key.take(SEQUENCE)?;
+        let key = key.take(BIT_STRING)?;
         Some(Self { signed, serial, issuer, subject, validity, public_key, key_algorithm, key })
     }
 
@@ -172,7 +175,8 @@ impl RevocationList {
         let issuer = fields.take(SEQUENCE)?.to_vec();
         fields.time()?;
         let next_update = fields.time();
-        let (mut entries, mut serials) = (Der(fields.take(SEQUENCE).unwrap_or(&[])), Vec::new());
+        let mut entries = Der(fields.take(SEQUENCE).unwrap_or(&[]));
+        let mut serials = Vec::new();
         // Only extensions may follow. Anything else could be entries that were not understood.
         fields.take(EXTENSIONS);
         let mut is_indirect = false;
@@ -301,7 +305,8 @@ mod tests {
             let content = parts.concat();
             [&[tag, content.len() as u8], &content[..]].concat()
         };
-        let (empty, time) = (value(SEQUENCE, &[]), value(UTC_TIME, &[b"700102000000Z"]));
+        let empty = value(SEQUENCE, &[]);
+        let time = value(UTC_TIME, &[b"700102000000Z"]);
         let entry = |serial| value(SEQUENCE, &[&value(INTEGER, &[&[serial]]), &time]);
         let entries = value(SEQUENCE, &[&entry(9), &entry(3)]);
         let signed = value(SEQUENCE, &[&empty, &empty, &time, &time, &entries]);

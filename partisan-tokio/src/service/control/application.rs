@@ -79,7 +79,8 @@ async fn ask_hosts(node: &Node) -> (Vec<(NodeId, Result<Overview, String>)>, usi
 
 /// Drains a node of all its kinds of keyed servers, or undoes that.
 pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String, String> {
-    let (kinds, name) = (ask(node, of).await?.keyed, name(node, of));
+    let kinds = ask(node, of).await?.keyed;
+    let name = name(node, of);
     if kinds.is_empty() {
         return Err(format!("{name} has no keyed servers"));
     }

@@ -62,7 +62,8 @@ pub(super) async fn inject(
     let id = node.inject_partition(ttl).await.map_err(|error| error.to_string())?;
     if let Some(end) = end {
         ends.lock().insert(id, end);
-        let (node, ends) = (node.clone(), ends.clone());
+        let node = node.clone();
+        let ends = ends.clone();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -121,7 +122,8 @@ mod tests {
     async fn a_partition_is_reported_while_it_lasts_and_ends_on_time() {
         let cluster = LocalCluster::start(2).await.unwrap();
         cluster.join_all(DEADLINE).await.unwrap();
-        let (node, ends) = (cluster.node(0), Ends::default());
+        let node = cluster.node(0);
+        let ends = Ends::default();
         let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         let tell = move |text: &str| drop(tell.send(text.to_owned()));
         tokio::spawn(remind(node.clone(), ends.clone(), Duration::from_millis(5), tell));

@@ -129,7 +129,8 @@ mod unix {
             };
             match listener.accept().await {
                 Ok((stream, _)) => {
-                    let (host, monitors) = (host.clone(), Arc::clone(&monitors));
+                    let host = host.clone();
+                    let monitors = Arc::clone(&monitors);
                     tokio::spawn(async move {
                         // An error means that the client is gone and needs no answer.
                         let _ = converse(stream, &host, &monitors).await;

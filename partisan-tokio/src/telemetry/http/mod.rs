@@ -148,7 +148,8 @@ impl Node {
         let addresses = listeners.iter().filter_map(|listener| listener.local_addr().ok());
         let addresses = addresses.collect();
         let mut tasks = JoinSet::new();
-        let (events, recorded) = (self.events(), Arc::clone(&site));
+        let events = self.events();
+        let recorded = Arc::clone(&site);
         tasks.spawn(async move { recorded.recent.record(&recorded.node, events).await });
         for listener in listeners {
             tasks.spawn(accept(listener, Arc::clone(&site)));
@@ -160,7 +161,9 @@ impl Node {
 /// Accepts connections until the node has stopped.
 async fn accept(listener: TcpListener, site: Arc<Site>) {
     let pending = Arc::new(Mutex::new(Pending::default()));
-    let (mut tasks, mut open, mut number) = (JoinSet::new(), OrderedMap::new(), 0_u64);
+    let mut tasks = JoinSet::new();
+    let mut open = OrderedMap::new();
+    let mut number = 0_u64;
     loop {
         let accepted = tokio::select! {
             biased;
@@ -181,9 +184,11 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
             continue;
         };
         number += 1;
-        let (now, source) = (site.node.driver.clock(), from.ip());
+        let now = site.node.driver.clock();
+        let source = from.ip();
         let overflow = pending.lock().admit(now, number, Some(source), MAX_CONNECTIONS, PATIENCE);
-        let (here, heard) = (Arc::clone(&site), Arc::clone(&pending));
+        let here = Arc::clone(&site);
+        let heard = Arc::clone(&pending);
         let task = tasks.spawn(async move {
             serve(stream, here, || heard.lock().on_heard(number)).await;
             number

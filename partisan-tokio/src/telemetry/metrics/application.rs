@@ -173,7 +173,8 @@ fn details(kinds: &[Keyed]) -> [Metric; 5] {
         });
         Metric::new(kind, name, help, values.collect())
     };
-    let (gauge, counter) = (Kind::Gauge, Kind::Counter);
+    let gauge = Kind::Gauge;
+    let counter = Kind::Counter;
     [
         metric(gauge, "keyed_drained", "1 if this node is drained.", |it| it.is_drained.into()),
         metric(gauge, "keyed_shards_moving", "Shards that wait to move.", |it| it.moving),

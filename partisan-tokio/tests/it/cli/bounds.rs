@@ -57,7 +57,8 @@ fn ctl_fails_when_it_cannot_write_its_answer() {
 #[test]
 fn a_certificate_that_is_not_there_yet_allows_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let (settings, late) = (directory.path().join("a.toml"), directory.path().join("late.pem"));
+    let settings = directory.path().join("a.toml");
+    let late = directory.path().join("late.pem");
     let text = format!("[tls]\ncertificate = {late:?}\nkey = {late:?}\nauthority = {late:?}\n");
     std::fs::write(&settings, text).unwrap();
     let ended = output(&["node", "--name", "a", "--config", settings.to_str().unwrap()]);

@@ -11,7 +11,8 @@ use crate::support::program::{Process, errors, partisan};
 const SECRET: &str = "hush hush, not a word";
 
 fn get(port: &str, path: &str) -> String {
-    let (mut stream, mut answer) = (TcpStream::connect(port).unwrap(), String::new());
+    let mut stream = TcpStream::connect(port).unwrap();
+    let mut answer = String::new();
     write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
     stream.read_to_string(&mut answer).unwrap();
     answer
@@ -24,7 +25,8 @@ fn free_port() -> String {
 #[test]
 fn no_output_of_a_running_node_has_the_secret() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, port) = (directory.path().join("a.toml"), free_port());
+    let file = directory.path().join("a.toml");
+    let port = free_port();
     fs::write(&file, format!("[config]\nsecret = '{SECRET}'\n")).unwrap();
     let flags = ["--log-format", "json", "--log-level", "trace", "--http", &port, "--config"];
     let mut a =
@@ -50,7 +52,8 @@ fn no_output_of_a_running_node_has_the_secret() {
 #[test]
 fn a_secret_in_the_wrong_place_is_not_repeated() {
     let directory = tempfile::tempdir().unwrap();
-    let (secret, file) = ("c0ffee".repeat(10), directory.path().join("secret"));
+    let secret = "c0ffee".repeat(10);
+    let file = directory.path().join("secret");
     fs::write(&file, &secret).unwrap();
     let cases: [(&[&str], &str); 8] = [
         (&["--secret-file", &secret], "UNUSED"),
@@ -89,7 +92,8 @@ fn a_secret_file_of_the_settings_is_needed_unless_a_flag_replaces_it() {
 
 #[test]
 fn unencrypted_peers_the_expiry_and_a_failed_renewal_are_shown_by_default() {
-    let (authority, port) = (Authority::new(), free_port());
+    let authority = Authority::new();
+    let port = free_port();
     authority.issue_until("a", host(), SystemTime::now() + Duration::from_secs(3 * 3600 + 1800));
     let at = |file: &str| authority.path(file).to_str().unwrap().to_owned();
     let settings = |more: &str| {

@@ -117,7 +117,8 @@ async fn the_number_of_processes_is_limited() {
     let mut config = crate::support::config();
     config.processes.max_processes = 3;
     let node = Node::start(settings("a@127.0.0.1").config(config)).await.unwrap();
-    let (_one, two) = (me(&node).await, me(&node).await);
+    let _one = me(&node).await;
+    let two = me(&node).await;
     let full = CommandError::TooManyProcesses { limit: 3 };
     assert_eq!(node.spawn(ends_as_told).await.unwrap_err(), NodeError::Command(full));
     drop(two);

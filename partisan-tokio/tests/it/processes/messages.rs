@@ -26,7 +26,8 @@ async fn messages_reach_a_process_by_identifier_and_by_name_from_either_node() {
 async fn a_message_for_a_process_that_ended_or_of_another_incarnation_is_counted() {
     let (a, b) = pair().await;
     let receiver = me(&a).await;
-    let (id, serial) = (receiver.id(), receiver.id().serial);
+    let id = receiver.id();
+    let serial = receiver.id().serial;
     let old = ProcessId { birth: Incarnation(1), ..id };
     b.send_to(old, "another run", &SendOptions::default()).await.unwrap();
     eventually(|| a.counters().undeliverable == 1).await;
@@ -62,7 +63,8 @@ async fn a_full_mailbox_makes_senders_wait_but_accepts_signals() {
     let tight = DriverConfig { lane_queue_bytes: 16 << 10, ..DriverConfig::default() };
     let (a, b) = pair_with(tight).await;
     let mut receiver = a.attach(SpawnOptions::default().mailbox(4, 1 << 20)).await.unwrap();
-    let (id, other) = (receiver.id(), b.spawn(ends_as_told).await.unwrap());
+    let id = receiver.id();
+    let other = b.spawn(ends_as_told).await.unwrap();
     let number = receiver.monitor(other).await;
     let payload = Bytes::from(vec![0; 8 << 10]);
     let sending = tokio::spawn({

@@ -192,7 +192,8 @@ async fn node_up_arrives_before_the_first_message_of_the_node() {
         settled(&receiver).await;
         let to = Target::from((b.id(), named("r")));
         let sending = tokio::spawn({
-            let (a, node) = (a.clone(), b.id());
+            let a = a.clone();
+            let node = b.id();
             async move {
                 let mut events = a.events();
                 while !a.is_connected(node) {

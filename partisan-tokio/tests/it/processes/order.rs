@@ -8,7 +8,8 @@ async fn messages_and_calls_stay_in_order() {
     let (a, b) = pair().await;
     for node in [&a, &b] {
         let mut receiver = me(&a).await;
-        let (id, sender) = (receiver.id(), me(node).await);
+        let id = receiver.id();
+        let sender = me(node).await;
         let mut requests = Vec::new();
         for number in 0..200_u32 {
             let by_process = sender.send_request::<_, ()>(id, &number, CallOptions::default());
@@ -45,7 +46,8 @@ async fn a_monitor_learns_the_reason_of_an_end_that_a_later_message_causes() {
             assert_eq!(down(&mut watcher).await.1, why("told to"));
             // The same by two handles.
             let process = node.spawn(ends_as_told).await.unwrap();
-            let (watching, sending) = (a.clone(), a.clone());
+            let watching = a.clone();
+            let sending = a.clone();
             let mut monitor = watching.monitor(process).await.unwrap();
             sending.cast(process, "told to").await;
             assert_eq!(soon(monitor.down()).await.reason, why("told to"));

@@ -52,7 +52,8 @@ async fn the_settings_form_a_cluster_with_leases_that_is_ready_when_it_runs() {
     let cluster = "join = ['one:9000']\n[leases]\nvoters = ['a@one', 'b@two']\nlength = '2s'";
     let a = Service::start(simulated(&network, "a@one").toml(cluster)).await.unwrap();
     let b = Service::start(simulated(&network, "b@two").toml(cluster)).await.unwrap();
-    let (node, leases) = (b.node().clone(), b.leases().unwrap().clone());
+    let node = b.node().clone();
+    let leases = b.leases().unwrap().clone();
     node.wait_until(DEADLINE, |view| view.is_connected(a.node().id())).await.unwrap();
     let voters = [a.node().name(), node.name()];
     node.leases(LeaseOptions::new(&voters).length(Duration::from_secs(2))).await.unwrap();
@@ -71,7 +72,9 @@ async fn the_settings_form_a_cluster_with_leases_that_is_ready_when_it_runs() {
 async fn the_work_ends_while_the_node_still_serves_and_is_no_longer_ready() {
     let network = SimulatedNetwork::new(1);
     let service = Service::start(simulated(&network, "a@one")).await.unwrap();
-    let (node, stopping, began) = (service.node().clone(), service.stopping(), Instant::now());
+    let node = service.node().clone();
+    let stopping = service.stopping();
+    let began = Instant::now();
     let work = async {
         stopping.await;
         let _ = node.wait_until(Duration::from_secs(1), |_| false).await;
@@ -87,7 +90,8 @@ async fn work_that_does_not_end_has_only_its_grace() {
     let network = SimulatedNetwork::new(1);
     let options = simulated(&network, "a@one").toml("stop_grace = '7s'");
     let service = Service::start(options).await.unwrap();
-    let (id, began) = (service.node().id(), Instant::now());
+    let id = service.node().id();
+    let began = Instant::now();
     let running = service.run_with(pending::<Result<(), ()>>());
     assert_eq!(tokio::join!(running, network.terminate(id)).0, Ok(()));
     assert_eq!(began.elapsed().as_secs(), 7);

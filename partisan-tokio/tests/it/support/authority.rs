@@ -75,7 +75,8 @@ impl Authority {
         let (pem, key_file) = (format!("{file}.pem"), format!("{file}.key"));
         self.write(&pem, params.signed_by(&key, &self.issuer).unwrap().pem() + &self.chain);
         self.write(&key_file, key.serialize_pem());
-        let (pem, key) = (self.path(&pem), self.path(&key_file));
+        let pem = self.path(&pem);
+        let key = self.path(&key_file);
         let mut tls = TlsConfig::default().with_files(pem, key, self.path("authority"));
         tls.reload_interval = Duration::from_millis(20);
         tls

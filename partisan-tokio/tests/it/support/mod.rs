@@ -85,7 +85,8 @@ pub async fn pair_with(driver: DriverConfig) -> (Node, Node) {
 }
 
 pub async fn pair_of(a: Settings, b: Settings) -> (Node, Node) {
-    let (a, b) = (Node::start(a).await.unwrap(), Node::start(b).await.unwrap());
+    let a = Node::start(a).await.unwrap();
+    let b = Node::start(b).await.unwrap();
     b.sync_join(contact(&a), DEADLINE).await.unwrap();
     fully_connected(&a, &b).await;
     fully_connected(&b, &a).await;

@@ -43,7 +43,8 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = Address::from(listener.local_addr().unwrap());
         let cut = watch::Sender::new(Cut::default());
-        let (mut tasks, cuts) = (JoinSet::new(), cut.subscribe());
+        let mut tasks = JoinSet::new();
+        let cuts = cut.subscribe();
         let passing = Arc::new(Mutex::new(Passing::default()));
         let all = Arc::clone(&passing);
         tasks.spawn(async move {
@@ -51,9 +52,10 @@ impl Proxy {
             while let Ok((from, _)) = listener.accept().await {
                 let target = target.borrow().clone().expect("a target");
                 let Ok(to) = TcpStream::connect(target.to_string()).await else { continue };
-                let ((from_read, from_write), (to_read, to_write)) =
-                    (from.into_split(), to.into_split());
-                let (there, back) = ((from_read, to_write), (to_read, from_write));
+                let (from_read, from_write) = from.into_split();
+                let (to_read, to_write) = to.into_split();
+                let there = (from_read, to_write);
+                let back = (to_read, from_write);
                 ways.spawn(pass(there, Arc::clone(&all), cuts.clone(), |cut| cut.there));
                 ways.spawn(pass(back, Arc::clone(&all), cuts.clone(), |cut| cut.back));
             }

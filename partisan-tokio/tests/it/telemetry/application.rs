@@ -60,8 +60,8 @@ impl Chat {
 
         let member = b.attach(SpawnOptions::default()).await.unwrap();
         b.group("<i>").await.unwrap().join(member.id()).await.unwrap();
-        let (here, small) =
-            (a.topic(HOSTILE).await.unwrap(), SpawnOptions::default().mailbox(2, 999));
+        let here = a.topic(HOSTILE).await.unwrap();
+        let small = SpawnOptions::default().mailbox(2, 999);
         let there = b.topic::<u8>(HOSTILE).await.unwrap();
         let subscriber = here.subscribe_with(WhenFull::Miss, small).await.unwrap();
         for number in 0..5 {
@@ -104,7 +104,8 @@ async fn metrics_and_the_page_tell_what_is_wrong_with_a_chat_backend() {
 
     let metrics = Exposition::parse(&get(at, "/metrics").await.1).unwrap();
     let value = |name: &str, labels: &[_]| metrics.value(&format!("partisan_{name}"), labels);
-    let (topic, kind) = ([("topic", HOSTILE)], [("kind", "rooms")]);
+    let topic = [("topic", HOSTILE)];
+    let kind = [("kind", "rooms")];
     assert_eq!(value("behind_messages", &[("receiver", &room)]), STUCK as f64);
     assert_eq!(value("fullest_mailbox_messages", &[]), STUCK as f64);
     assert_eq!(value("full_mailboxes", &[("mailbox", "process")]), 1.0);

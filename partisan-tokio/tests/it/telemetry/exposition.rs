@@ -14,7 +14,8 @@ impl Exposition {
         if !text.ends_with('\n') {
             return Err("the last line has no end".into());
         }
-        let (mut all, mut seen) = (Self::default(), BTreeSet::new());
+        let mut all = Self::default();
+        let mut seen = BTreeSet::new();
         let mut lines = text.lines().peekable();
         while let Some(help) = lines.next() {
             let name = described(help, "# HELP ").ok_or(help)?.0;
@@ -84,7 +85,8 @@ fn sample(line: &str, name: &str) -> Option<(Labels, f64)> {
 
 /// The text up to the closing quote, and what follows it.
 fn quoted(text: &str) -> Option<(String, &str)> {
-    let (mut value, mut chars) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut chars = text.chars();
     loop {
         value.push(match chars.next()? {
             '"' => return Some((value, chars.as_str())),

@@ -202,7 +202,8 @@ async fn a_node_that_never_found_its_cluster_is_not_ready() {
 #[test]
 fn a_node_whose_event_loop_hangs_is_not_live() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (of_node, of_server) = (runtime(), runtime());
+    let of_node = runtime();
+    let of_server = runtime();
     let node = of_node.block_on(async {
         let node = start("a@h").await;
         let (_server, at) = serve(&node).await;

@@ -46,7 +46,8 @@ impl Subscriber for Spans {
     }
 
     fn new_span(&self, span: &Attributes<'_>) -> Id {
-        let (mut state, mut fields) = (self.0.lock().unwrap(), BTreeMap::new());
+        let mut state = self.0.lock().unwrap();
+        let mut fields = BTreeMap::new();
         span.record(&mut |field: &Field, value: &dyn Debug| {
             fields.insert(field.name(), format!("{value:?}").replace('"', ""));
         });
@@ -187,7 +188,8 @@ impl AsyncServer for Bank {
 
 async fn requests_have_a_trace_each(driver: DriverConfig) {
     // With only one subscriber, `tracing` lets the first thread that meets a span decide for all threads.
-    let (spans, _second) = (Spans::default(), Dispatch::new(Spans::default()));
+    let spans = Spans::default();
+    let _second = Dispatch::new(Spans::default());
     let _installed = tracing::subscriber::set_default(spans.clone());
     let cluster = LocalCluster::builder(3).driver(driver).start().await.unwrap();
     cluster.join_all(DEADLINE).await.unwrap();
@@ -197,7 +199,8 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
     back.register_function("book", book).unwrap();
     let bank = back.start_async_server(Bank(back.clone())).await.unwrap();
     let voters = LeaseOptions::new(&[host.name()]).length(Duration::from_secs(2));
-    let (options, reference) = (KeyedOptions::new("shops/east").unwrap(), bank.reference().clone());
+    let options = KeyedOptions::new("shops/east").unwrap();
+    let reference = bank.reference().clone();
     let create = move |_| AsyncServerProcess::of_async(Shop(reference.clone()));
     let _hosted =
         Keyed::start(&host.leases(voters).await.unwrap(), options.clone(), create).await.unwrap();
@@ -210,7 +213,8 @@ async fn requests_have_a_trace_each(driver: DriverConfig) {
     buy().await;
     bank.call(&()).await.unwrap();
 
-    let (host_name, back_name) = (host.name(), back.name());
+    let host_name = host.name();
+    let back_name = back.name();
     let at_book = format!("outgoing_call {back_name} book > call {back_name} book > booked");
     let at_bank = format!("call {back_name} Bank > {at_book}");
     let to_shop = format!("outgoing_call {} shops/east a/b", front.name());

@@ -81,7 +81,8 @@ async fn certificates_cover_both_hellos() {
         let a = Node::start(certified("a", authority.issue("a", host()))).await.unwrap();
         let b = Node::start(certified("b", authority.issue("b", host()))).await.unwrap();
         let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (mut on_a, mut on_b) = (a.events(), b.events());
+        let mut on_a = a.events();
+        let mut on_b = b.events();
         b.join(Contact::at(Address::from(relay.local_addr().unwrap()))).await.unwrap();
         let mut near = soon(relay.accept()).await.unwrap().0;
         let mut far = TcpStream::connect(a.spec().addresses()[0].to_string()).await.unwrap();
@@ -119,7 +120,9 @@ fn with_sha_512(authority: &Authority, name: &str) -> TlsConfig {
 #[tokio::test]
 #[ignore = "long tier"]
 async fn a_wrong_certificate_is_refused_and_the_error_names_the_cause() {
-    let (ours, foreign, now) = (Authority::new(), Authority::new(), SystemTime::now());
+    let ours = Authority::new();
+    let foreign = Authority::new();
+    let now = SystemTime::now();
     let strict = ours.issue("a", host()).with_revocation_list(ours.revoke(&["gone"], 4000));
     let a = Node::start(certified("a", strict).config(secret())).await.unwrap();
     for (text, mut tls, expected) in [
@@ -132,7 +135,8 @@ async fn a_wrong_certificate_is_refused_and_the_error_names_the_cause() {
         // This node does not check certificates, not even its own.
         tls.authority = None;
         let b = Node::start(settings(text).config(secret()).tls(tls)).await.unwrap();
-        let (mut on_a, mut on_b) = (a.events(), b.events());
+        let mut on_a = a.events();
+        let mut on_b = b.events();
         b.join(contact(&a)).await.unwrap();
         notified(&mut on_a, failed(expected)).await;
         notified(&mut on_b, failed(TlsError::OwnCertificate)).await;
@@ -145,13 +149,16 @@ async fn a_wrong_certificate_is_refused_and_the_error_names_the_cause() {
 
 #[tokio::test]
 async fn a_node_does_not_start_with_unusable_files_and_says_why() {
-    let (ours, foreign, now) = (Authority::new(), Authority::new(), SystemTime::now());
+    let ours = Authority::new();
+    let foreign = Authority::new();
+    let now = SystemTime::now();
     let with_key = |file: &str, key: &str| {
         let tls = ours.issue(file, host());
         ours.write(&format!("{file}.key"), key);
         tls
     };
-    let (curve, mut inline) = (ours.issue("curve", host()), ours.issue("inline", host()));
+    let curve = ours.issue("curve", host());
+    let mut inline = ours.issue("inline", host());
     // P-384 becomes P-521.
     patch(&ours, "curve", b"\x2b\x81\x04\x00\x22", b"\x2b\x81\x04\x00\x23");
     let key = ours.read("inline.key");
@@ -195,13 +202,15 @@ async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_ends_the
     let short = |name| certified(name, authority.issue_until(name, host(), end));
     let (a, b) = pair_of(short("a"), short("b")).await;
     let c = Node::start(short("c")).await.unwrap();
-    let (mut on_a, mut on_c) = (a.events(), c.events());
+    let mut on_a = a.events();
+    let mut on_c = c.events();
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
     let lanes = || {
         let all = a.view().connections.to_vec();
         Vec::from_iter(all.into_iter().filter(|it| it.peer == b.id()).map(|it| it.connection))
     };
-    let (before, mut inbox) = (lanes(), b.inbox().unwrap());
+    let before = lanes();
+    let mut inbox = b.inbox().unwrap();
     assert!(c.certificate().unwrap().warnings[0].contains("expires in"));
     _ = ["a", "b"].map(|name| authority.issue(name, host()));
     notified(&mut on_a, failed(TlsError::Expired)).await;
@@ -219,7 +228,8 @@ async fn a_renewed_certificate_keeps_all_connections_and_an_expired_one_ends_the
 
 #[tokio::test]
 async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails() {
-    let (root, earlier) = (Authority::new(), Authority::new());
+    let root = Authority::new();
+    let earlier = Authority::new();
     let below = root.intermediate();
     // An authority of the same name lists the same serial number.
     earlier.revoke(&["b"], 4000);
@@ -234,7 +244,8 @@ async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails()
     let (a, b) = pair_of(with("a", &root), with("b", &root)).await;
     let c = Node::start(with("c", &below)).await.unwrap();
     c.sync_join(contact(&a), DEADLINE).await.unwrap();
-    let (mut on_a, mut on_b) = (a.events(), b.events());
+    let mut on_a = a.events();
+    let mut on_b = b.events();
     root.write("a.pem", "broken");
     warned(&mut on_a, "the old certificates stay in use").await;
     assert!(a.certificate().unwrap().renewal_failed);
@@ -253,7 +264,8 @@ async fn a_revoked_certificate_ends_its_connections_even_while_a_renewal_fails()
 
 #[tokio::test]
 async fn the_authority_changes_without_a_break_and_a_node_of_the_old_one_is_shut_out() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let start = |name| certified(name, old.issue(name, host()));
     let (a, b) = pair_of(start("a"), start("b")).await;
     let c = Node::start(start("c")).await.unwrap();

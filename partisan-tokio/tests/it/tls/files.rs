@@ -42,7 +42,8 @@ async fn start(name: &str, tls: TlsConfig) -> Node {
 }
 
 async fn refuses_as_revoked(node: &Node, peer: TlsConfig) {
-    let (mut events, peer) = (node.events(), start("b", peer).await);
+    let mut events = node.events();
+    let peer = start("b", peer).await;
     peer.join(contact(node)).await.unwrap();
     notified(&mut events, failed(TlsError::Revoked)).await;
     assert_eq!(node.members().len(), 1);
@@ -56,7 +57,8 @@ fn warnings(node: &Node) -> Vec<String> {
 #[tokio::test]
 async fn both_lists_of_a_file_count_however_it_is_saved() {
     let ours = Authority::new();
-    let (one, other) = (list(&ours, &["one"]), list(&ours, &["other"]));
+    let one = list(&ours, &["one"]);
+    let other = list(&ours, &["other"]);
     let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let files: [Vec<u8>; 5] = [
         format!("{MARK}{one}{MARK}{other}").into(),
@@ -77,7 +79,8 @@ async fn both_lists_of_a_file_count_however_it_is_saved() {
 
 #[tokio::test]
 async fn one_file_with_byte_order_marks_serves_all_settings() {
-    let (ours, theirs) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let theirs = Authority::new();
     let below = ours.intermediate();
     below.issue("a", host());
     let texts =
@@ -94,8 +97,11 @@ async fn one_file_with_byte_order_marks_serves_all_settings() {
 
 #[tokio::test]
 async fn each_part_that_does_not_count_is_named_with_its_place() {
-    let (ours, foreign) = (Authority::new(), Authority::new());
-    let (good, root, revoking) = (list(&ours, &[]), ours.read("authority"), list(&ours, &["b"]));
+    let ours = Authority::new();
+    let foreign = Authority::new();
+    let good = list(&ours, &[]);
+    let root = ours.read("authority");
+    let revoking = list(&ours, &["b"]);
     ours.issue("next", host());
     let cases: [(_, Vec<u8>, _); 9] = [
         ("lists", with_sha_512(&revoking), "is not used: it is signed with ECDSA with SHA-512"),
@@ -110,7 +116,8 @@ async fn each_part_that_does_not_count_is_named_with_its_place() {
     ];
     for (file, part, expected) in cases {
         ours.write("authority", &root);
-        let (tls, before) = (with_lists(&ours, &good), ours.read(file));
+        let tls = with_lists(&ours, &good);
+        let before = ours.read(file);
         ours.write(file, [before.as_bytes(), &part].concat());
         let place = match part[0] {
             b'-' => format!("{file}, line {}: ", before.lines().count() + 1),
@@ -128,7 +135,8 @@ async fn each_part_that_does_not_count_is_named_with_its_place() {
 #[tokio::test]
 async fn lists_that_are_cut_off_or_cannot_count_do_not_replace_those_in_use() {
     let ours = Authority::new();
-    let (empty, revoking) = (list(&ours, &[]), list(&ours, &["b"]));
+    let empty = list(&ours, &[]);
+    let revoking = list(&ours, &["b"]);
     let a = start("a", with_lists(&ours, &revoking)).await;
     for (file, expected) in [
         ([der(&empty), der(&revoking)[..50].to_vec()].concat(), "damaged or cut off"),
@@ -162,9 +170,11 @@ async fn a_revoked_intermediate_is_not_trusted_although_it_is_an_authority() {
 #[tokio::test]
 async fn an_old_list_blocks_no_renewal_by_the_next_intermediate() {
     let root = Authority::new();
-    let (old, next) = (root.intermediate(), root.intermediate());
+    let old = root.intermediate();
+    let next = root.intermediate();
     let tls = with_lists(&old, list(&old, &["b"]));
-    let (a, end) = (start("a", tls.clone()).await, SystemTime::now() + DAY * 3 / 2);
+    let a = start("a", tls.clone()).await;
+    let end = SystemTime::now() + DAY * 3 / 2;
     next.issue_until("a", host(), end);
     _ = ["a.pem", "a.key"].map(|file| old.write(file, next.read(file)));
     eventually(|| a.certificate().unwrap().expires > end - DAY / 4).await;
@@ -176,7 +186,8 @@ async fn an_old_list_blocks_no_renewal_by_the_next_intermediate() {
 #[tokio::test]
 async fn the_list_of_a_peer_s_intermediate_counts_alone() {
     let root = Authority::new();
-    let (ours, theirs) = (root.intermediate(), root.intermediate());
+    let ours = root.intermediate();
+    let theirs = root.intermediate();
     let a = certified("a", with_lists(&ours, list(&ours, &[])));
     let (a, b) = pair_of(a, certified("b", theirs.issue("b", host()))).await;
     ours.write("lists", list(&theirs, &["b"]));
@@ -185,7 +196,8 @@ async fn the_list_of_a_peer_s_intermediate_counts_alone() {
 
 #[tokio::test]
 async fn an_old_list_does_not_keep_its_authority() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     for authority in [&old, &new] {
         authority.write("authority", old.certificate() + &new.certificate());
     }

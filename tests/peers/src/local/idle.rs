@@ -18,7 +18,8 @@ fn memory() -> Option<usize> {
 
 pub(crate) async fn measure(processes: usize) {
     let node = node("bob@127.0.0.1").await;
-    let (before, began) = (memory(), Instant::now());
+    let before = memory();
+    let began = Instant::now();
     let mut starters = JoinSet::new();
     for _ in 0..STARTERS {
         let node = node.clone();

@@ -68,7 +68,8 @@ const CASTS: usize = 256;
 
 /// Lets this many senders work, and returns how many messages the server handled in a second.
 async fn measure(subject: &Subject, how: Use, senders: usize, time: Duration) -> f64 {
-    let (before, began) = (subject.call().await, Instant::now());
+    let before = subject.call().await;
+    let began = Instant::now();
     let mut running = JoinSet::new();
     for _ in 0..senders {
         let subject = subject.clone();

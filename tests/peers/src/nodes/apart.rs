@@ -72,7 +72,8 @@ impl Receiver {
 }
 
 pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) -> Vec<Bar> {
-    let (mut rows, mut receivers) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut receivers = Vec::new();
     if plan.includes("partisan") {
         let (node, address) = partisan::publisher().await;
         let load = async |shape, counters| partisan::in_turn(node, shape, counters).await;
@@ -144,7 +145,8 @@ fn report(counters: &[Counter]) {
 
 /// Returns a function that gives one of these after the other, again and again.
 pub(super) fn rotation<T: Sync + 'static>(all: Vec<T>) -> impl Fn() -> &'static T + Copy + Send {
-    let (all, next) = (keep(all), keep(AtomicUsize::new(0)));
+    let all = keep(all);
+    let next = keep(AtomicUsize::new(0));
     move || {
         let place = next.load(Ordering::Relaxed);
         next.store(if place + 1 < all.len() { place + 1 } else { 0 }, Ordering::Relaxed);

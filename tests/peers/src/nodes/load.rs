@@ -123,7 +123,8 @@ async fn send_until<F: Future<Output = ()>>(
     until: Instant,
 ) -> u64 {
     counters.iter().for_each(|counter| counter.count.store(0, Ordering::SeqCst));
-    let (mut sent, ahead) = (0, AHEAD.max(AHEAD_MIN * copies));
+    let mut sent = 0;
+    let ahead = AHEAD.max(AHEAD_MIN * copies);
     while Instant::now() < until {
         for _ in 0..BETWEEN_LOOKS {
             send().await;

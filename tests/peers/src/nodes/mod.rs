@@ -113,7 +113,8 @@ async fn run(plan: &Plan, title: &str, mut rows: Vec<Row>, mut processes: Vec<u3
 
 async fn measure(load: &Load, time: Duration, processes: &[u32]) -> Cell {
     let cpu = || processes.iter().map(|id| cpu_seconds(*id).unwrap_or(f64::NAN)).sum::<f64>();
-    let (before, began) = (cpu(), Instant::now());
+    let before = cpu();
+    let began = Instant::now();
     let count = load.run(began + time).await as f64;
     let rate = count / began.elapsed().as_secs_f64();
     Cell { rate, cpu: 1e9 * (cpu() - before) / count }

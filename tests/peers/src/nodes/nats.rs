@@ -70,7 +70,8 @@ impl Drop for NatsServer {
 }
 
 pub(super) async fn rows(server: &NatsServer) -> Vec<Row> {
-    let (sender, mut receivers) = (connect(&server.address).await, Vec::new());
+    let sender = connect(&server.address).await;
+    let mut receivers = Vec::new();
     for _ in 0..RECEIVERS {
         receivers.push(connect(&server.address).await);
     }

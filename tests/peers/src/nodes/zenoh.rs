@@ -17,7 +17,8 @@ use super::load::{Counter, Load};
 use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
 
 pub(super) async fn rows() -> Vec<Row> {
-    let (mut endpoints, mut receivers) = (Vec::new(), Vec::new());
+    let mut endpoints = Vec::new();
+    let mut receivers = Vec::new();
     for number in 0..RECEIVERS {
         endpoints.push(free_endpoint());
         receivers.push(open(&endpoints[number..], &[]).await);
@@ -58,8 +59,8 @@ async fn publications(sender: &Session, receivers: &[&Session], key: &'static st
         subscriber.background().await.expect("declared");
     }
     let publisher = sender.declare_publisher(key).congestion_control(CongestionControl::Block);
-    let (publisher, payload) =
-        (keep(publisher.await.expect("declared")), keep(ZBytes::from(PAYLOAD)));
+    let publisher = keep(publisher.await.expect("declared"));
+    let payload = keep(ZBytes::from(PAYLOAD));
     let put = move || async move { publisher.put(payload.clone()).wait().expect("sent") };
     Load::messages(counters, put).await
 }
@@ -91,7 +92,8 @@ pub(super) async fn in_turn(
         let publisher = sender.declare_publisher(key).congestion_control(CongestionControl::Block);
         publishers.push(publisher.await.expect("declared"));
     }
-    let (next, payload) = (rotation(publishers), keep(ZBytes::from(PAYLOAD)));
+    let next = rotation(publishers);
+    let payload = keep(ZBytes::from(PAYLOAD));
     let put = move || async move { next().put(payload.clone()).wait().expect("sent") };
     Load::copies(counters, shape.subscribers, put).await
 }
@@ -99,7 +101,8 @@ pub(super) async fn in_turn(
 async fn queries(sender: &Session) -> Load {
     // Without consolidation a reply is delivered at once.
     let querier = sender.declare_querier("echo").consolidation(ConsolidationMode::None);
-    let (querier, payload) = (keep(querier.await.expect("declared")), keep(ZBytes::from(PAYLOAD)));
+    let querier = keep(querier.await.expect("declared"));
+    let payload = keep(ZBytes::from(PAYLOAD));
     Load::calls(move || async move {
         let (answer, answered) = oneshot::channel();
         let mut answer = Some(answer);

@@ -110,7 +110,8 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     const LONG: Duration = Duration::from_secs(600);
     // It takes no request until the client has called a process of its node, behind the withdrawals.
     let server = |takes_late: bool, is_awake: Arc<AtomicBool>| {
-        let (was_woken, log) = (Arc::clone(&is_awake), log.clone());
+        let was_woken = Arc::clone(&is_awake);
+        let log = log.clone();
         let server = Scripted::new(move |cx, input| match input {
             None => {
                 cx.send_after(MOMENT, cx.me(), Bytes::new());
@@ -128,7 +129,9 @@ pub(super) fn late_requests([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         });
         server.full_while(move || !is_awake.load(Ordering::SeqCst))
     };
-    let (mut steps, mut processes, mut expected) = (Steps::default(), Vec::new(), Vec::new());
+    let mut steps = Steps::default();
+    let mut processes = Vec::new();
+    let mut expected = Vec::new();
     for (index, node, text) in [(0, a, "near"), (1, b, "far"), (1, b, "erlang")] {
         let ask = move |cx: &mut ActorContext<'_>, payload: &'static str, timeout| {
             cx.call(Server::Process(at(node, text)), payload.into(), timeout)
@@ -178,7 +181,9 @@ pub(super) fn full_mailboxes([_, b, _]: [NodeId; 3], log: &Log) -> Case {
         })
     };
     let reads = Arc::new(AtomicBool::new(false));
-    let (may_read, is_reading, result) = (reads.clone(), reads.clone(), log.clone());
+    let may_read = reads.clone();
+    let is_reading = reads.clone();
+    let result = log.clone();
     let mut next = BTreeMap::new();
     let slow = Scripted::new(move |cx, input| match input {
         Some(Input::Message { from, payload, .. }) => {
@@ -278,7 +283,8 @@ pub(super) fn order([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         cx.send(&at(a, "client"), "last".into());
         cx.end(ExitReason::Normal);
     });
-    let (log, mut next) = (log.clone(), 0);
+    let log = log.clone();
+    let mut next = 0;
     let client = Scripted::new(move |cx, input| match input {
         None => {
             cx.monitor(at(b, "sender"));

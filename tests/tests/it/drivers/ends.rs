@@ -28,8 +28,11 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
     });
     // A connection of `World` takes all messages of one step, so only the near receiver must lose some.
     let slow = |most: usize| {
-        let (log, reads, is_full) = (log.clone(), Arc::clone(&is_known), Arc::clone(&is_known));
-        let (mut count, mut at_down) = (0, None);
+        let log = log.clone();
+        let reads = Arc::clone(&is_known);
+        let is_full = Arc::clone(&is_known);
+        let mut count = 0;
+        let mut at_down = None;
         let slow = Scripted::new(move |cx, input| match input {
             None => {
                 cx.monitor(at(a, "server"));
@@ -53,7 +56,9 @@ pub(super) fn crash([a, b, _]: [NodeId; 3], log: &Log) -> Case {
         });
         slow.full_while(move || !is_full.load(Ordering::SeqCst))
     };
-    let (near, far, tells) = (slow(COUNT - 1), slow(COUNT), Arc::clone(&is_known));
+    let near = slow(COUNT - 1);
+    let far = slow(COUNT);
+    let tells = Arc::clone(&is_known);
     let watcher = Steps::default()
         .then(move |cx, _| cx.monitor(at(a, "server")))
         .then(|_, _| ())
@@ -78,7 +83,8 @@ pub(super) fn oldest_first([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             cx.send(&at(b, text), vec![number; 64 << 10].into());
         }
     });
-    let (log, mut numbers) = (log.clone(), Vec::new());
+    let log = log.clone();
+    let mut numbers = Vec::new();
     let receiver = Scripted::new(move |cx, input| {
         let Some(Input::Message { payload, .. }) = input else {
             NAMES[3..].iter().for_each(|text| cx.register(name(text)));

@@ -53,14 +53,16 @@ impl GenServer for Witness {
 pub(super) fn keyed([a, b, c]: [NodeId; 3], log: &Log) -> Case {
     // `LeaseOptions::new` takes names, and a case knows only identifiers.
     let voters: LeaseOptions = read_whole(&write_whole(&(vec![a], LEASE)).unwrap()).unwrap();
-    let (for_b, for_c) = (voters.clone(), voters.clone());
+    let for_b = voters.clone();
+    let for_c = voters.clone();
     let first_host = Scripted::new(move |cx, input| {
         if input.is_none() {
             start(cx, &for_b, host());
         }
     });
     let later_host = Scripted::on_input(move |cx, _| start(cx, &for_c, host()));
-    let (log, mut first_fence) = (log.clone(), None);
+    let log = log.clone();
+    let mut first_fence = None;
     let mut pending: Option<Pending<Result<(u64, NodeId), KeyedError>>> = None;
     let client = Scripted::new(move |cx, input| {
         match input {

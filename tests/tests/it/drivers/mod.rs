@@ -138,7 +138,8 @@ fn on_endpoints(overlay: Overlay, make: MakeCase) {
     for node in nodes {
         network[node].register_spawnable(name(WAITER), |_| Ok(waiter())).unwrap();
     }
-    let (log, now) = (Log::default(), network.now());
+    let log = Log::default();
+    let now = network.now();
     let case = make(nodes.map(|node| network[node].id()), &log);
     for (node, name, actor) in case.processes {
         network[nodes[node]].spawn(now, actor, named(name)).unwrap();

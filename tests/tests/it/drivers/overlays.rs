@@ -95,7 +95,8 @@ impl Overlay {
             });
         }
         for (node, contact) in self.joins() {
-            let (node, contact) = (&nodes[node], Contact::from(&*nodes[contact].spec()));
+            let node = &nodes[node];
+            let contact = Contact::from(&*nodes[contact].spec());
             match self {
                 // A static peer is connected only once it has listed this node too.
                 Self::Static | Self::Custom => node.join(contact).await?,

@@ -110,7 +110,8 @@ fn the_random_steps_show_every_kind_of_outcome() {
 }
 
 fn rounds([_, b, _]: [NodeId; 3], log: &Log) -> Case {
-    let (shared, count) = (Shared::default(), tier::pick(150, 1_500));
+    let shared = Shared::default();
+    let count = tier::pick(150, 1_500);
     let far = Target::Name(b, name("far"));
     let processes = vec![
         (1, "far", prober(&shared, "far")),
@@ -121,7 +122,9 @@ fn rounds([_, b, _]: [NodeId; 3], log: &Log) -> Case {
 
 /// Calls the subject, then all processes twice, and logs their second answers as one line.
 fn conductor(shared: &Shared, far: Target, count: u64, log: Log) -> Scripted {
-    let (shared, mut calls, mut line) = (Arc::clone(shared), 0, String::new());
+    let shared = Arc::clone(shared);
+    let mut calls = 0;
+    let mut line = String::new();
     Scripted::new(move |cx, input| {
         let mut round = shared.lock().unwrap();
         let all: Vec<Target> =
@@ -173,7 +176,8 @@ fn worker(
     shared: &Shared,
     mut act: impl FnMut(&mut ActorContext<'_>, Option<&Input>) + Send + 'static,
 ) -> Scripted {
-    let (shared, mut notes) = (Arc::clone(shared), Vec::<String>::new());
+    let shared = Arc::clone(shared);
+    let mut notes = Vec::<String>::new();
     Scripted::new(move |cx, input| {
         act(cx, input.as_ref());
         match input {
@@ -209,8 +213,10 @@ fn effect(
     index: usize,
 ) {
     let nobody = ProcessId { serial: Serial(u64::MAX), ..cx.me() };
-    let (other, address) = (dice.pick(&round.processes[2..]), dice.pick(&round.addresses()));
-    let (text, handler) = (format!("step: {index}"), HandlerId::of(&"default".parse().unwrap()));
+    let other = dice.pick(&round.processes[2..]);
+    let address = dice.pick(&round.addresses());
+    let text = format!("step: {index}");
+    let handler = HandlerId::of(&"default".parse().unwrap());
     match dice.below(26) {
         0 | 1 => cx.send(&round.processes[1].into(), Bytes::new()),
         2 | 3 => cx.send(far, Bytes::new()),
@@ -242,7 +248,8 @@ fn effect(
 
 /// Spawns a child that probes, or a linked one that crashes.
 fn spawn(cx: &mut ActorContext<'_>, shared: &Shared, round: &mut Round, dice: &mut Dice) {
-    let (own, index) = (Arc::clone(shared), round.processes.len());
+    let own = Arc::clone(shared);
+    let index = round.processes.len();
     let child = if dice.below(3) == 0 {
         let crashes = Scripted::new(|cx, _| cx.end(ExitReason::from_text("crashed")));
         round.crashing.push(cx.spawn_link(Box::new(crashes)));

@@ -69,7 +69,8 @@ pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
         })
     };
     let questions = [GroupCall::Processes(name("wanted")), GroupCall::Whereis(name("wanted"))];
-    let (log, mut calling) = (log.clone(), None);
+    let log = log.clone();
+    let mut calling = None;
     let client = Scripted::new(move |cx, input| match &input {
         None => {
             start(cx, [Service::Groups]);
@@ -107,7 +108,8 @@ pub(super) fn groups([a, ..]: [NodeId; 3], log: &Log) -> Case {
 /// Once a subscriber has got a publication, it gets the next ones in order, also after silences in which
 /// sessions end.
 pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
-    let (topic, mut number) = (|| TopicName::new("news").unwrap(), 0_u32);
+    let topic = || TopicName::new("news").unwrap();
+    let mut number = 0_u32;
     let publisher = Scripted::new(move |cx, input| match input {
         None => {
             start(cx, [Service::Groups, Service::Topics]);
@@ -120,7 +122,9 @@ pub(super) fn topics([a, b, _]: [NodeId; 3], log: &Log) -> Case {
             TopicServer::on(b).call(cx, &call, None).unwrap();
         }
     });
-    let (log, mut last, mut has_gap) = (log.clone(), None, false);
+    let log = log.clone();
+    let mut last = None;
+    let mut has_gap = false;
     let subscriber = Scripted::new(move |cx, input| match input {
         None => {
             start(cx, [Service::Groups, Service::Topics]);

@@ -71,7 +71,8 @@ async fn stream(a: &Node, b: &Node) -> Outcome {
         Outcome::Ok(writer.finish().await?)
     };
     let read = async {
-        let (mut reader, mut bytes) = (listener.accept().await.ok_or("stopped")?, Vec::new());
+        let mut reader = listener.accept().await.ok_or("stopped")?;
+        let mut bytes = Vec::new();
         reader.read_to_end(&mut bytes).await?;
         assert!(bytes == [[1; 100_000], [2; 100_000]].concat());
         Ok(reader.confirm()?)
@@ -80,7 +81,8 @@ async fn stream(a: &Node, b: &Node) -> Outcome {
 }
 
 async fn presence(a: &Node, b: &Node) -> Outcome {
-    let (here, member) = (a.group("users").await?, b.attach(SpawnOptions::default()).await?);
+    let here = a.group("users").await?;
+    let member = b.attach(SpawnOptions::default()).await?;
     b.group("users").await?.join_with(member.id(), "typing").await?;
     let mut changes = here.changes().await?;
     while here.value::<String>(member.id()).await?.is_none() {
@@ -92,7 +94,8 @@ async fn presence(a: &Node, b: &Node) -> Outcome {
 
 async fn lease(a: &Node, b: &Node) -> Outcome {
     let options = LeaseOptions::new(&[b.name()]).length(DEADLINE / 30);
-    let (here, there) = (a.leases(options.clone()).await?, b.leases(options).await?);
+    let here = a.leases(options.clone()).await?;
+    let there = b.leases(options).await?;
     let holder = a.attach(SpawnOptions::default()).await?;
     let lease = loop {
         match here.hold("writer", holder.id()).await {
@@ -139,11 +142,12 @@ async fn over_tcp() {
 async fn a_node_that_has_moved_is_found_while_its_old_address_stays_silent() -> Outcome {
     let (all, [a, b, _]) = Overlay::Static.nodes(&DriverConfig::default()).await?;
     a.send(b.id(), &(), &SendOptions::default()).await?;
-    let (name, old) = (b.name(), b.spec().addresses()[0].to_string());
+    let name = b.name();
+    let old = b.spec().addresses()[0].to_string();
     b.shutdown().await;
     let _silent = std::net::TcpListener::bind(old)?;
-    let (hub, b) =
-        (&all[0], Node::start(Settings::new(name).config(Overlay::Static.config())).await?);
+    let hub = &all[0];
+    let b = Node::start(Settings::new(name).config(Overlay::Static.config())).await?;
     hub.join(Contact::from(&*b.spec())).await?;
     b.join(Contact::from(&*hub.spec())).await?;
     b.wait_until(DEADLINE, |view| !view.neighbors.is_empty()).await?;

@@ -44,7 +44,8 @@ fn upward_imports(source: &Source, lib: &str) -> Complaints {
     let path = source.path.strip_prefix(DRIVER).unwrap_or_default();
     let Some(own) = floor_of(path) else { return Vec::new() };
     let depth = path.trim_end_matches("/mod.rs").split('/').count();
-    let (code, mut complaints) = (source.code[..source.tests_at].join("\n"), Vec::new());
+    let code = source.code[..source.tests_at].join("\n");
+    let mut complaints = Vec::new();
     for crate_root in ["crate::".to_owned(), "super::".repeat(depth)] {
         for (at, _) in code.match_indices(&crate_root) {
             for name in first_names(&code[at + crate_root.len()..]) {

@@ -55,7 +55,8 @@ fn first_pages_show_few_names() {
     for (path, types_max, modules_max) in PAGES {
         let names = shown(Source::at(path));
         let count = |is: fn(char) -> bool| names.iter().filter(|name| name.starts_with(is)).count();
-        let (types, modules) = (count(char::is_uppercase), count(char::is_lowercase));
+        let types = count(char::is_uppercase);
+        let modules = count(char::is_lowercase);
         assert!(types <= types_max, "{path} shows {types} types: move some to their subject");
         assert!(
             modules <= modules_max,

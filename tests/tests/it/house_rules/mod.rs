@@ -113,7 +113,8 @@ fn function_length(source: &Source) -> Complaints {
         let rest = &source.code[start..];
         let lines = code_lines(&rest[..body_lines(rest)]);
         if lines > LONGEST_FUNCTION {
-            let (path, line) = (&source.path, start + 1);
+            let path = &source.path;
+            let line = start + 1;
             complaints.push(format!("{path}:{line}: a function of {lines} lines; divide it"));
         }
     }
@@ -122,7 +123,8 @@ fn function_length(source: &Source) -> Complaints {
 
 /// The number of lines up to the brace that closes the first open one.
 fn body_lines(code: &[String]) -> usize {
-    let (mut depth, mut parentheses) = (0, 0);
+    let mut depth = 0;
+    let mut parentheses = 0;
     for (number, line) in code.iter().enumerate() {
         for c in line.chars() {
             match c {

@@ -17,7 +17,8 @@ fn random_orders(source: &Source) -> Complaints {
     if !SIMULATED.iter().any(|folder| source.path.starts_with(folder)) {
         return Vec::new();
     }
-    let (code, mut complaints) = (&source.code[..source.tests_at], Vec::new());
+    let code = &source.code[..source.tests_at];
+    let mut complaints = Vec::new();
     for (number, line) in code.iter().enumerate() {
         let mut complain =
             |advice| complaints.push(format!("{}:{}: {advice}", source.path, number + 1));
@@ -50,7 +51,8 @@ fn not_swept(source: &Source, sweep: &Source) -> Complaints {
     if !source.path.starts_with(SIMULATED[0]) || source.path.contains("/erlang/") {
         return Vec::new();
     }
-    let (mut is_of_node, mut complaints) = (false, Vec::new());
+    let mut is_of_node = false;
+    let mut complaints = Vec::new();
     for (number, line) in source.code[..source.tests_at].iter().enumerate() {
         is_of_node = line == "impl Node {" || (is_of_node && line != "}");
         let method = line.strip_prefix("    pub ").and_then(|line| line.split_once("fn "));

@@ -227,7 +227,8 @@ fn eager(cluster: &impl Cluster, nodes: usize, root: usize) -> BTreeSet<(usize, 
 fn is_tree(cluster: &impl Cluster, nodes: usize, root: usize) -> bool {
     let eager = eager(cluster, nodes, root);
     let symmetric = eager.iter().all(|(one, other)| eager.contains(&(*other, *one)));
-    let (mut reached, mut border) = (BTreeSet::from([root]), vec![root]);
+    let mut reached = BTreeSet::from([root]);
+    let mut border = vec![root];
     while let Some(node) = border.pop() {
         let next = eager.iter().filter(|(one, _)| *one == node).map(|(_, other)| *other);
         border.extend(next.filter(|other| reached.insert(*other)));

@@ -57,8 +57,8 @@ fn reply(cluster: &mut impl Cluster, by: &Probe, to: ReplyTo, text: &'static str
 fn call_returns(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     for node in [0, 1] {
-        let (client, server) =
-            (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, node, false));
+        let client = Probe::spawn(cluster, 0, false);
+        let server = Probe::spawn(cluster, node, false);
         let called = ProcessName::new("server").expect("a good name");
         let registered = called.clone();
         server.order(cluster, move |cx| cx.register(registered));
@@ -90,14 +90,16 @@ fn deferred_reply(cluster: &mut impl Cluster) {
 
 fn timeout(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (client, server) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let client = Probe::spawn(cluster, 0, false);
+    let server = Probe::spawn(cluster, 1, false);
     let number = call(cluster, &client, server.id, Some(Duration::from_millis(50)));
     assert_eq!(outcome(cluster, &client, 0), (number, Err(CallError::Timeout)));
 }
 
 fn late_replies_are_dropped(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (client, server) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let client = Probe::spawn(cluster, 0, false);
+    let server = Probe::spawn(cluster, 1, false);
     let number = call(cluster, &client, server.id, Some(Duration::from_secs(2)));
     let late = request(cluster, &server, 1);
     assert_eq!(outcome(cluster, &client, 0), (number, Err(CallError::Timeout)));
@@ -134,8 +136,8 @@ fn the_server_ends_first(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     let reason = ExitReason::other(b"end").expect("short enough");
     for node in [0, 1] {
-        let (client, server) =
-            (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, node, false));
+        let client = Probe::spawn(cluster, 0, false);
+        let server = Probe::spawn(cluster, node, false);
         let number = call(cluster, &client, server.id, None);
         request(cluster, &server, 1);
         server.end(cluster, reason.clone());
@@ -146,7 +148,8 @@ fn the_server_ends_first(cluster: &mut impl Cluster) {
 
 fn nodedown_during_call(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (client, server) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let client = Probe::spawn(cluster, 0, false);
+    let server = Probe::spawn(cluster, 1, false);
     let number = call(cluster, &client, server.id, None);
     request(cluster, &server, 1);
     cluster.crash(1);
@@ -155,7 +158,8 @@ fn nodedown_during_call(cluster: &mut impl Cluster) {
 
 fn an_abandoned_call_has_no_outcome(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (client, server) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let client = Probe::spawn(cluster, 0, false);
+    let server = Probe::spawn(cluster, 1, false);
     let number = call(cluster, &client, server.id, None);
     let request = request(cluster, &server, 1);
     client.order(cluster, move |cx| cx.abandon(number));

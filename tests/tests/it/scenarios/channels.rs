@@ -117,7 +117,8 @@ fn another_configuration_after_a_restart(cluster: &mut impl Cluster) {
         };
         let expected = 1 + lanes("default", 2) + lanes("bulk", 2);
         for other in [0, 2] {
-            let (one, another) = (cluster.id(1), cluster.id(other));
+            let one = cluster.id(1);
+            let another = cluster.id(other);
             let here = cluster.connections(1);
             let there = cluster.connections(other);
             assert_eq!(here.iter().filter(|info| info.peer == another).count(), expected);
@@ -163,7 +164,8 @@ mod isolation_head_of_line {
             let unread = cluster.node(1).register("unread").unwrap();
             let options = SendOptions::default().channel(bulk);
             let options = options.destination("unread").unwrap();
-            let (id, long) = (cluster.id(1), vec![0; 1 << 20].into());
+            let id = cluster.id(1);
+            let long = vec![0; 1 << 20].into();
             let mut sent = 0;
             while cluster.node(0).try_send_bytes(id, &long, &options).is_ok() {
                 cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));

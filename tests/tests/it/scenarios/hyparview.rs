@@ -68,7 +68,8 @@ fn is_overlay(cluster: &impl Cluster, nodes: &[usize], most: usize) -> bool {
     if !views.iter().all(sound) {
         return false;
     }
-    let (mut reached, mut next) = (BTreeSet::from([nodes[0]]), vec![nodes[0]]);
+    let mut reached = BTreeSet::from([nodes[0]]);
+    let mut next = vec![nodes[0]];
     while let Some(node) = next.pop() {
         next.extend(views[&node].iter().filter(|peer| reached.insert(**peer)));
     }
@@ -319,7 +320,8 @@ fn hpv_a_new_overlay_survives_the_death_of_two_fifths(cluster: &mut impl Cluster
     // Kill all neighbors of the nodes with the fewest neighbors.
     let mut by_degree: Vec<_> = all.iter().map(|node| (active(cluster, *node), *node)).collect();
     by_degree.sort_by_key(|(peers, _)| peers.len());
-    let (mut dead, mut bereft) = (BTreeSet::new(), BTreeSet::new());
+    let mut dead = BTreeSet::new();
+    let mut bereft = BTreeSet::new();
     for (peers, node) in by_degree {
         let apart = !dead.contains(&node) && peers.is_disjoint(&bereft);
         if apart && dead.union(&peers).count() <= 20 {
@@ -393,13 +395,16 @@ fn xbot_converges_to_a_cheaper_overlay_whose_cost_never_rises() {
         let degree =
             |cluster: &Simulated| (0..30).map(|node| active(cluster, node).len()).sum::<usize>();
         cluster.wait("full views", |cluster| degree(cluster) >= 116);
-        let (first, mut last, mut links) = (total_cost(&cluster, 30), u64::MAX, 0);
+        let first = total_cost(&cluster, 30);
+        let mut last = u64::MAX;
+        let mut links = 0;
         for _ in 0..tier::pick(4, 10) {
             // If all views are symmetric, no exchange is in progress.
             cluster.wait("an overlay", |cluster| {
                 is_overlay(cluster, &all, 4) && degree(cluster) >= links
             });
-            let (cost, now) = (total_cost(&cluster, 30), degree(&cluster));
+            let cost = total_cost(&cluster, 30);
+            let now = degree(&cluster);
             assert!(now > links || cost <= last, "seed {seed}: {cost} after {last}");
             (last, links) = (cost, now);
             cluster.rest();

@@ -95,7 +95,8 @@ fn join_is_retried_until_the_contact_answers(cluster: &mut impl Cluster) {
     assert!(cluster.wait_for_answer(asked).is_err());
     cluster.restart(0, Restart::default());
     cluster.wait_for_mesh(&[0, 1]);
-    let (joined, id) = (Notification::JoinEnded { result: Ok(cluster.id(0)) }, cluster.id(0));
+    let joined = Notification::JoinEnded { result: Ok(cluster.id(0)) };
+    let id = cluster.id(0);
     assert!(cluster.notifications(1).contains(&joined), "through {id}");
     cluster.exchange(&[0, 1], (ChannelId::DEFAULT, None));
 }

@@ -81,7 +81,8 @@ fn local_matrix(cluster: &mut impl Cluster) {
 fn remote_matrix(cluster: &mut impl Cluster) {
     matrix(cluster, 1);
     // The node of the process dies.
-    let (watcher, watched) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let watcher = Probe::spawn(cluster, 0, false);
+    let watched = Probe::spawn(cluster, 1, false);
     let dead = watched.id;
     let number = monitor(&watcher, cluster, dead);
     cluster.crash(1);
@@ -126,7 +127,8 @@ fn old_incarnation_noproc(cluster: &mut impl Cluster) {
 
 fn owner_dies_first(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (watcher, watched) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let watcher = Probe::spawn(cluster, 0, false);
+    let watched = Probe::spawn(cluster, 1, false);
     monitor(&watcher, cluster, watched.id);
     watched.order(cluster, {
         let watcher = watcher.id;
@@ -234,7 +236,8 @@ fn many_on_one_node(cluster: &mut impl Cluster) {
 /// `processes::process::tests::monitors`.)
 fn down_when_the_connection_fails_and_the_node_lives(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (watcher, watched) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let watcher = Probe::spawn(cluster, 0, false);
+    let watched = Probe::spawn(cluster, 1, false);
     let number = monitor(&watcher, cluster, watched.id);
     let other = cluster.id(1);
     let asked = cluster.ask(0, partisan_proto::Command::Disconnect(other));

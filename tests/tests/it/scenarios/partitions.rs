@@ -145,9 +145,11 @@ fn churn() {
         };
         cluster.form(8, &Config::default());
         for _ in 0..120 {
-            let (node, other) = (next(8) as usize, next(8) as usize);
+            let node = next(8) as usize;
+            let other = next(8) as usize;
             let dead = cluster.world.hosts()[node].node().is_none();
-            let (keep_state, new_address) = (next(2) == 0, next(3) == 0);
+            let keep_state = next(2) == 0;
+            let new_address = next(3) == 0;
             match next(4) {
                 _ if dead => cluster.restart(node, Restart { keep_state, new_address }),
                 0 => cluster.crash(node),

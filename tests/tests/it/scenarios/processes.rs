@@ -45,7 +45,8 @@ fn link(cluster: &mut impl Cluster, a: &Probe, b: &Probe) {
 fn linked_processes_end_together(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     for (node, reason) in [(0, why("end")), (1, why("end"))] {
-        let (a, b) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, node, false));
+        let a = Probe::spawn(cluster, 0, false);
+        let b = Probe::spawn(cluster, node, false);
         let watcher = Probe::spawn(cluster, 0, false);
         watch(cluster, &watcher, &a);
         link(cluster, &a, &b);
@@ -55,7 +56,8 @@ fn linked_processes_end_together(cluster: &mut impl Cluster) {
         assert!(told == reason || told == ExitReason::NoProcess, "{told:?}");
     }
     // A normal end does not end linked processes.
-    let (a, b) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let a = Probe::spawn(cluster, 0, false);
+    let b = Probe::spawn(cluster, 1, false);
     link(cluster, &a, &b);
     cluster.rest();
     b.end(cluster, ExitReason::Normal);
@@ -66,7 +68,8 @@ fn linked_processes_end_together(cluster: &mut impl Cluster) {
 fn a_process_that_traps_exits_gets_a_signal(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
     for node in [0, 1] {
-        let (a, b) = (Probe::spawn(cluster, 0, true), Probe::spawn(cluster, node, false));
+        let a = Probe::spawn(cluster, 0, true);
+        let b = Probe::spawn(cluster, node, false);
         link(cluster, &a, &b);
         cluster.rest();
         b.end(cluster, why("end"));
@@ -80,7 +83,8 @@ fn a_process_that_traps_exits_gets_a_signal(cluster: &mut impl Cluster) {
 
 fn an_unlinked_process_continues(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (a, b) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let a = Probe::spawn(cluster, 0, false);
+    let b = Probe::spawn(cluster, 1, false);
     link(cluster, &a, &b);
     let other = b.id;
     a.order(cluster, move |cx| cx.unlink(other));
@@ -91,7 +95,8 @@ fn an_unlinked_process_continues(cluster: &mut impl Cluster) {
 
 fn the_end_of_a_node_ends_links(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (a, b) = (Probe::spawn(cluster, 0, true), Probe::spawn(cluster, 1, false));
+    let a = Probe::spawn(cluster, 0, true);
+    let b = Probe::spawn(cluster, 1, false);
     link(cluster, &a, &b);
     cluster.rest();
     cluster.crash(1);
@@ -115,7 +120,8 @@ fn a_name_is_reached_from_everywhere(cluster: &mut impl Cluster) {
     named.order(cluster, move |cx| cx.register(store()));
     let target = Target::from((cluster.id(1), store()));
     for node in [0, 1, 2] {
-        let (sender, target) = (Probe::spawn(cluster, node, false), target.clone());
+        let sender = Probe::spawn(cluster, node, false);
+        let target = target.clone();
         sender.order(cluster, move |cx| cx.send(&target, vec![node as u8].into()));
     }
     let mut got = messages(&named, cluster, 3);
@@ -130,7 +136,8 @@ fn address_in_payload_is_routable(cluster: &mut impl Cluster) {
     let probes = [0, 1, 2].map(|node| Probe::spawn(cluster, node, false));
     let text = Reference::Process(probes[0].id).to_string();
     for to in [1, 2] {
-        let (target, payload) = (Target::from(probes[to].id), Bytes::from(text.clone()));
+        let target = Target::from(probes[to].id);
+        let payload = Bytes::from(text.clone());
         probes[to - 1].order(cluster, move |cx| cx.send(&target, payload));
     }
     let read = messages(&probes[2], cluster, 1).remove(0);
@@ -143,8 +150,10 @@ fn address_in_payload_is_routable(cluster: &mut impl Cluster) {
 
 fn timers_fire_once_unless_canceled(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (a, b) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
-    let (me, other) = (a.id, b.id);
+    let a = Probe::spawn(cluster, 0, false);
+    let b = Probe::spawn(cluster, 1, false);
+    let me = a.id;
+    let other = b.id;
     let number = a.order(cluster, move |cx| {
         let soon = Duration::from_millis(20);
         let canceled = cx.send_after(soon, me, Bytes::from_static(b"never"));
@@ -170,29 +179,36 @@ impl Actor for Idle {
 fn spawning_with_a_taken_name_is_reported(cluster: &mut impl Cluster) {
     cluster.form(1, &Config::default());
     // It does not trap exits. A process that was never started must not end it.
-    let (a, b) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 0, false));
+    let a = Probe::spawn(cluster, 0, false);
+    let b = Probe::spawn(cluster, 0, false);
     let name = ProcessName::new("shop").expect("a good name");
-    let (theirs, ours) = (name.clone(), name.clone());
+    let theirs = name.clone();
+    let ours = name.clone();
     b.order(cluster, move |cx| cx.register(theirs));
     cluster.rest();
     let (process, number) = a.order(cluster, move |cx| {
-        let (link, name) = (Some(cx.me().serial), Some(ours));
+        let link = Some(cx.me().serial);
+        let name = Some(ours);
         cx.spawn_monitor_with(Box::new(Idle), SpawnOptions { link, name, ..Default::default() })
     });
     let error = CommandError::NameTaken { name, holder: b.id.serial };
     assert_eq!(a.signal(cluster, 0), Signal::NotSpawned { process, error });
-    let (target, reason) = (process.into(), ExitReason::NoProcess);
+    let target = process.into();
+    let reason = ExitReason::NoProcess;
     assert_eq!(a.signal(cluster, 1), Signal::Down { number, target, reason, tag: 0 });
     a.order(cluster, |_| ());
 }
 
 fn an_alias_works_until_it_is_removed(cluster: &mut impl Cluster) {
     cluster.form(2, &Config::default());
-    let (a, b) = (Probe::spawn(cluster, 0, false), Probe::spawn(cluster, 1, false));
+    let a = Probe::spawn(cluster, 0, false);
+    let b = Probe::spawn(cluster, 1, false);
     let alias = a.order(cluster, |cx| cx.alias());
     cluster.rest();
-    let (to, reached) = (Target::from(alias), Bytes::from_static(b"reached"));
-    let (target, said) = (to.clone(), reached.clone());
+    let to = Target::from(alias);
+    let reached = Bytes::from_static(b"reached");
+    let target = to.clone();
+    let said = reached.clone();
     b.order(cluster, move |cx| cx.send(&target, said));
     let payload = |input: &Input| match input {
         Input::Message { payload, .. } => Some(payload.clone()),
@@ -202,7 +218,8 @@ fn an_alias_works_until_it_is_removed(cluster: &mut impl Cluster) {
     a.order(cluster, move |cx| cx.unalias(alias));
     cluster.rest();
     let late = Bytes::from_static(b"too late");
-    let (target, said) = (to, late.clone());
+    let target = to;
+    let said = late.clone();
     b.order(cluster, move |cx| cx.send(&target, said));
     cluster.rest();
     a.order(cluster, |_| ());

@@ -115,7 +115,8 @@ fn any_mix_of_joins_leaves_and_removals_ends_in_agreement() {
         };
         cluster.start(3, &Config::default());
         for _ in 0..12 {
-            let (node, step) = (next(3) as usize, 1 + next(2) as usize);
+            let node = next(3) as usize;
+            let step = 1 + next(2) as usize;
             let other = (node + step) % 3;
             match next(4) {
                 0 => cluster.ask(node, Command::Leave),

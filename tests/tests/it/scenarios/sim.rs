@@ -72,11 +72,13 @@ fn storm(seed: u64, slow: Option<u64>) -> (Simulated, Vec<Vec<Duration>>) {
     let now = cluster.world.now();
     for from in (0..LISTENERS).filter(|from| *from != SLOW) {
         if let Some(bytes_per_second) = slow {
-            let (to, span) = (SLOW, STORM.2 * STORM.0 as u32 * 3);
+            let to = SLOW;
+            let span = STORM.2 * STORM.0 as u32 * 3;
             cluster.world.plan_fault(now, Fault::Slow { from, to, bytes_per_second, span });
         }
     }
-    let (first, (count, size, pause)) = (now + BEFORE, STORM);
+    let first = now + BEFORE;
+    let (count, size, pause) = STORM;
     cluster.world.run_for(BEFORE);
     for _ in 0..count {
         cluster.world.broadcast(0, vec![7; size]);

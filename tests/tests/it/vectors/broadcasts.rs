@@ -24,7 +24,8 @@ fn id() -> MessageId {
 /// Broadcast messages.
 pub(super) fn messages() -> Vec<Vector> {
     let broadcast = |own, stored, key: &'static [u8], payload: &'static [u8]| {
-        let (key, payload) = (key.into(), payload.into());
+        let key = key.into();
+        let payload = payload.into();
         let message =
             BroadcastMessage { id: id(), hops: 2, own, stored, handler: HANDLER, key, payload };
         Frame::Broadcast(Arc::new(message))

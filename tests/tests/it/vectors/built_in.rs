@@ -18,14 +18,17 @@ fn name(text: &str) -> ProcessName {
 
 /// A node with its own process and two others. The second is linked to the first and monitors it.
 fn node() -> Node {
-    let (config, mut out) = (Arc::new(Config::default()), Outbox::default());
+    let config = Arc::new(Config::default());
+    let mut out = Outbox::default();
     let addresses = vec!["10.0.0.1:9000".parse().unwrap()];
     let spec =
         NodeSpec::new("alice@10.0.0.1".parse().unwrap(), addresses, &config.channels, vec![]);
-    let (spec, incarnation) = (spec.unwrap(), Incarnation(1_700_000_000_000));
+    let spec = spec.unwrap();
+    let incarnation = Incarnation(1_700_000_000_000);
     let options = NodeOptions { spec, incarnation, seed: [0; 32], snapshot: None, manager: None };
     let mut node = Node::start(Instant::ZERO, options, config, &mut out).unwrap();
-    let (link, name) = (Some(Serial(1)), Some(name("server")));
+    let link = Some(Serial(1));
+    let name = Some(name("server"));
     let server = SpawnOptions { link, name, trap_exit: true, monitor: None };
     for (serial, options) in
         [(0, SpawnOptions::default()), (1, SpawnOptions::default()), (300, server)]
@@ -41,7 +44,8 @@ fn node() -> Node {
 
 #[test]
 fn the_built_in_functions_keep_their_arguments_and_answers() {
-    let (node, mut text) = (node(), String::new());
+    let node = node();
+    let mut text = String::new();
     let mut line = |name: &str, bytes: &[u8]| {
         text += &format!("{name} [{}]\n", super::hex(bytes).replace('\n', ""));
     };

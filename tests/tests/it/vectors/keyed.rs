@@ -69,8 +69,9 @@ fn meeting(lines: &mut Lines) -> Solo<KeyRouter> {
             for (name, bytes) in
                 [("its presence", ask(&mut router, probe)), ("it tells its presence", tell)]
             {
-                let (head, version, role) =
-                    (&bytes[..bytes.len() - 6], [0], &bytes[bytes.len() - 1..]);
+                let head = &bytes[..bytes.len() - 6];
+                let version = [0];
+                let role = &bytes[bytes.len() - 1..];
                 lines.add(name, &[head, &version, role].concat());
                 lines.add(&format!("{name} since 0.1.3"), &bytes);
             }
@@ -135,7 +136,9 @@ fn hosting(lines: &mut Lines) {
         Effect::Spawn { actor, .. } => Some(actor),
         _ => None,
     });
-    let (mut numbers, serials, mut effects) = (0, &mut || Serial(3), Vec::new());
+    let mut numbers = 0;
+    let serials = &mut || Serial(3);
+    let mut effects = Vec::new();
     let mut cx =
         ActorContext::new(router.now(), process(1, 2), &mut numbers, serials, &mut effects);
     shard.unwrap().start(&mut cx);
@@ -166,7 +169,8 @@ fn fencing(lines: &mut Lines) {
             lines.add(&format!("  {answer_name}"), &answer.content);
         }
     };
-    let (question, answer) = ((u64::MAX, false), (recall.round, true));
+    let question = (u64::MAX, false);
+    let answer = (recall.round, true);
     let raise = [4, 1, 107, 1, 1, b'w', 2, 100, 1];
     exchange("asked to recall", question, &[4, 0, 2, 100, 1], "it lacks its number too");
     exchange("asked to raise", question, &raise, "it cannot confirm");

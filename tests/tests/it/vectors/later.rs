@@ -19,7 +19,8 @@ impl Custom for Hops {
 }
 
 fn request(timeout: Option<Duration>) -> Frame {
-    let (birth, request) = (Incarnation(3), RequestId { owner: Serial(5), number: 300 });
+    let birth = Incarnation(3);
+    let request = RequestId { owner: Serial(5), number: 300 };
     let header = RequestHeader { birth, request, to: ServerAt::Name("shop".parse().unwrap()) };
     Frame::Request { header: header.with_timeout(timeout).into(), payload: b"ask"[..].into() }
 }
@@ -36,7 +37,8 @@ fn traced_request() -> Frame {
 pub(super) fn vectors() -> Vec<Vector> {
     let flow = |message| control(ControlMessage::Flow(message));
     let receiver = ReceiverId(0x0123_4567_89ab_cdef);
-    let (role, features) = (Role::Acceptor, FEATURE_TLS);
+    let role = Role::Acceptor;
+    let features = FEATURE_TLS;
     let turning = Hello { role, features, expected: None, ..hello() };
     let confirm = Box::new(Confirm { proof: Some([0x5a; 32]), spec: None, known: None });
     let previous = Box::new([0xa5; 32]);

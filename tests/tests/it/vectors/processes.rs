@@ -15,9 +15,11 @@ pub(super) fn process() -> Vec<Vector> {
     let process = |message: ProcessMessage| control(ControlMessage::Process(message.into()));
     let monitor = MonitorId { owner: Serial(5), number: 300 };
     let named = TargetAt::Name(ProcessName::new("größe").unwrap());
-    let (from, to) = (AT, ProcessAt { birth: Incarnation(4), serial: Serial(6) });
+    let from = AT;
+    let to = ProcessAt { birth: Incarnation(4), serial: Serial(6) };
     let reason = || ExitReason::shutdown_with(b"later").unwrap();
-    let (bulk, target) = (ChannelName::new("bulk").ok(), TargetAt::Process(to));
+    let bulk = ChannelName::new("bulk").ok();
+    let target = TargetAt::Process(to);
     let by_name = ProcessMessage::Monitor { monitor, target: named, channel: None, key: None };
     let by_id = ProcessMessage::Monitor { monitor, target, channel: bulk, key: Some(7) };
     let exit = |reason, linked| {
@@ -72,7 +74,8 @@ pub(super) fn process() -> Vec<Vector> {
 }
 
 pub(super) fn call() -> Vec<Vector> {
-    let (birth, request) = (Incarnation(3), RequestId { owner: Serial(5), number: 300 });
+    let birth = Incarnation(3);
+    let request = RequestId { owner: Serial(5), number: 300 };
     let ask = |to| {
         let header = RequestHeader { birth, request, to }.into();
         Frame::Request { header, payload: b"ask"[..].into() }

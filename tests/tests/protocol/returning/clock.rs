@@ -76,7 +76,8 @@ fn a_node_that_no_peer_refuses_is_dialed_at_its_new_address() {
 #[test]
 fn the_operator_removes_the_last_stay_of_a_dead_node() {
     for (seed, nodes) in [(8_000_982, 5), (8_001_664, 3)] {
-        let (load, faults) = (Load::Processes, FaultClass::value_variants().to_vec());
+        let load = Load::Processes;
+        let faults = FaultClass::value_variants().to_vec();
         let run = Scenario { seed, nodes, load, faults, bootstrap: None, ..Scenario::default() };
         assert_eq!(run.run().violations, []);
     }
@@ -104,8 +105,11 @@ fn a_node_that_has_just_left_and_joined_again_can_be_removed_by_any_node() {
 #[ignore = "long tier"]
 fn a_removal_takes_a_greater_incarnation_out_of_the_reserves() {
     let [.., (_, manager), _] = managers();
-    let (load, faults) = (Load::Churn, FaultClass::value_variants().to_vec());
-    let (seed, nodes, bootstrap) = (3_000_183, 10, None);
+    let load = Load::Churn;
+    let faults = FaultClass::value_variants().to_vec();
+    let seed = 3_000_183;
+    let nodes = 10;
+    let bootstrap = None;
     let run = Scenario { seed, nodes, manager, load, faults, bootstrap, ..Scenario::default() };
     assert_eq!(run.run().violations, []);
 }

@@ -60,7 +60,8 @@ fn cluster(
 
 /// The nodes that a node reaches by way of neighbors, itself included.
 fn part(world: &World, first: usize) -> BTreeSet<usize> {
-    let (mut part, mut next) = (BTreeSet::new(), vec![first]);
+    let mut part = BTreeSet::new();
+    let mut next = vec![first];
     while let Some(number) = next.pop() {
         if let Some(node) = world.hosts()[number].node().filter(|_| part.insert(number)) {
             next.extend(node.neighbors().iter().filter_map(|peer| world.number(peer.node)));

@@ -29,8 +29,8 @@ pub(super) fn subscribed(manager: ManagerConfig, nodes: usize) -> (World, Trial)
 
 pub(super) fn subscribed_with(config: Config, nodes: usize) -> (World, Trial) {
     let config = config.into();
-    let (mut world, trial) =
-        (World::new(WorldOptions { config, ..WorldOptions::default() }), Trial::default());
+    let mut world = World::new(WorldOptions { config, ..WorldOptions::default() });
+    let trial = Trial::default();
     start_services(&mut world, BOTH);
     world.add_nodes(nodes);
     for node in 1..nodes {
@@ -182,7 +182,8 @@ fn a_guest_that_an_old_node_lists_among_the_topic_servers_holds_up_no_subscripti
 fn a_process_with_the_name_of_the_topic_server_holds_up_subscriptions_only_at_first() {
     let (mut world, trial) = subscribed(ManagerConfig::default(), 2);
     start_services(&mut world, &[]);
-    let (node, name) = (world.add_node(), Some(topic_server()));
+    let node = world.add_node();
+    let name = Some(topic_server());
     world.spawn_with(
         node,
         Box::new(Guest(false)),

@@ -86,7 +86,9 @@ fn a_round_confirms_a_subscription_on_all_nodes() {
 #[ignore = "long tier"]
 fn a_newcomer_learns_all_subscriptions_by_a_round_and_its_stop_leaves_no_gap() {
     let (mut world, trial) = cluster();
-    let (syncs, node, began) = (relayed_syncs(&mut world), world.add_node(), world.now());
+    let syncs = relayed_syncs(&mut world);
+    let node = world.add_node();
+    let began = world.now();
     world.join(node, 7);
     world.run_for(3 * SECOND);
     publish(&mut world, &trial, node, 2);
@@ -202,7 +204,8 @@ fn a_server_that_stops_before_the_answers_to_its_search_leaves_no_gap() {
     let node = world.add_node();
     world.join(node, 7);
     world.run_for(20 * SECOND);
-    let ((server, options), began) = (Service::Topics.program(), world.now());
+    let (server, options) = Service::Topics.program();
+    let began = world.now();
     world.spawn_with(node, server, options);
     world.run_for(SECOND / 4);
     stop(&mut world, node);

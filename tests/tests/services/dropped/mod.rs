@@ -41,7 +41,8 @@ async fn abandon(future: impl Future, after: Duration) {
 fn a_hold_that_is_dropped_at_any_time_leaves_no_lease() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, leases) = with_leases(&simulation).await?;
-        let (first, second) = (attach(cluster.node(1)).await, attach(cluster.node(1)).await);
+        let first = attach(cluster.node(1)).await;
+        let second = attach(cluster.node(1)).await;
         for after in [0, 1, 3, 1_000].map(Duration::from_millis) {
             abandon(leases.hold("writer", first.id()), after).await;
             abandon(leases.acquire("reader", first.id()), after).await;
@@ -89,7 +90,8 @@ fn a_hold_that_is_dropped_leaves_the_lease_that_another_one_has_got() {
 fn a_registration_that_times_out_while_the_node_learns_the_names_registers_nothing() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 2).await?;
-        let (node, process) = (cluster.node(1), attach(cluster.node(1)).await);
+        let node = cluster.node(1);
+        let process = attach(cluster.node(1)).await;
         // The other node runs no group server, so this one waits for a second.
         timeout(SECOND / 2, node.register_in_cluster("clock", process.id())).await.unwrap_err();
         pass(5 * SECOND).await;
@@ -102,11 +104,15 @@ fn a_registration_that_times_out_while_the_node_learns_the_names_registers_nothi
 fn dropped_followers_and_requests_for_fencing_numbers_leave_no_process() {
     Sweep::new(0..2).once().run(async |simulation: Simulation| -> Outcome {
         let (cluster, leases) = with_leases(&simulation).await?;
-        let (node, holder) = (cluster.node(1), attach(cluster.node(1)).await);
-        let (group, lease) = (node.group("g").await?, leases.hold("writer", holder.id()).await?);
+        let node = cluster.node(1);
+        let holder = attach(cluster.node(1)).await;
+        let group = node.group("g").await?;
+        let lease = leases.hold("writer", holder.id()).await?;
         let before = node.processes();
         for polls in 1..8 {
-            let (follow, changes, fence) = (group.follow(), group.changes(), lease.fence());
+            let follow = group.follow();
+            let changes = group.changes();
+            let fence = lease.fence();
             let mut all = pin!(async { tokio::join!(follow, changes, fence) });
             for _ in 0..polls {
                 assert!(poll!(&mut all).is_pending());
@@ -124,7 +130,8 @@ fn pick_returns_no_process_whose_down_the_caller_has_seen() {
     Sweep::new(0..3).once().run(async |simulation: Simulation| -> Outcome {
         let cluster = cluster(&simulation, 3).await?;
         let groups = join_all(cluster.nodes().iter().map(|node| node.group("workers"))).await;
-        let (groups, mut members) = (groups.into_iter().collect::<Result<Vec<_>, _>>()?, vec![]);
+        let groups = groups.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut members = vec![];
         for index in [1, 2, 1, 1, 0, 0] {
             let member = attach(cluster.node(index)).await;
             groups[index].join(member.id()).await?;
@@ -132,7 +139,8 @@ fn pick_returns_no_process_whose_down_the_caller_has_seen() {
         }
         pass(5 * SECOND).await;
         while let Some(member) = members.pop() {
-            let (id, mut monitor) = (member.id(), cluster.node(0).monitor(member.id()).await?);
+            let id = member.id();
+            let mut monitor = cluster.node(0).monitor(member.id()).await?;
             pass(SECOND).await;
             match id.node == cluster.node(2).id() {
                 true => cluster.kill(2).await,

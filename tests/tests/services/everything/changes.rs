@@ -60,7 +60,8 @@ impl<'a> Operator<'a> {
             Vec::from_iter((0..count).map(|_| left.remove(random.below(left.len()))))
         };
         let count = run.plan.names.len().min(CANDIDATES);
-        let (machines, mut voters) = (shuffled(count), shuffled(count));
+        let machines = shuffled(count);
+        let mut voters = shuffled(count);
         voters.truncate(3 + random.below(count - 2));
         let voters: Vec<_> = voters.iter().map(|it| run.plan.names[*it].clone()).collect();
         let new = LeaseOptions::new(&voters).length(SECOND * (2 + 2 * random.below(2) as u32));
@@ -110,7 +111,8 @@ impl<'a> Operator<'a> {
             Way::FirstUnderFaults => self.roll(&self.both()).await,
             Way::SecondUnderFaults => self.roll(&self.new).await,
             Way::Stray => {
-                let (number, right) = (self.machines[0], self.run.plan.lease_options());
+                let number = self.machines[0];
+                let right = self.run.plan.lease_options();
                 self.begin_restart(number, &self.new).await;
                 pass(20 * SECOND).await;
                 self.begin_restart(number, &right).await;
@@ -170,7 +172,8 @@ impl<'a> Operator<'a> {
 
     /// Drains a host for a while, or lets it leave and join again, or does nothing.
     async fn move_work(&mut self) {
-        let (run, number) = (self.run, self.machines[self.random.below(self.machines.len())]);
+        let run = self.run;
+        let number = self.machines[self.random.below(self.machines.len())];
         let Some(node) = run.simulation.network().node(self.id(number)) else { return };
         let began = Instant::now();
         let outcome = match self.random.below(3) {

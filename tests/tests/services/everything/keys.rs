@@ -89,8 +89,8 @@ impl Witness {
 
     fn execute(&self, request: u64) {
         let record = &mut self.run.records().keys;
-        let (is_first, is_refused) =
-            (record.executed.insert(request), record.refused.contains(&request));
+        let is_first = record.executed.insert(request);
+        let is_refused = record.refused.contains(&request);
         self.run.check("keys: a request runs at most once", is_first, || request.to_string());
         self.run.check("keys: `may_have_run` is right", !is_refused, || request.to_string());
     }
@@ -172,16 +172,19 @@ impl GenServer for Ticket {
 
 pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
     let options = |kind| KeyedOptions::new(kind).map(|options| options.idle(3 * SECOND));
-    let (first, second) = (member.clone(), member.clone());
+    let first = member.clone();
+    let second = member.clone();
     let account =
         move |it| AsyncServerProcess::of_async(Account(Witness::new(&first, KINDS[0], it)));
     let ticket = move |it| ServerProcess::new(Ticket(Witness::new(&second, KINDS[1], it), vec![]));
     let accounts = Keyed::<Account>::start(leases, options(KINDS[0])?, account).await?;
     let tickets = Keyed::<Ticket>::start(leases, options(KINDS[1])?, ticket).await?;
-    let (run, hot) = (member.run.clone(), accounts.clone());
+    let run = member.run.clone();
+    let hot = accounts.clone();
     let rush =
         Rush::new(&format!("the hot key from {}", member.node.name()), HOT_CAPACITY, move || {
-            let (run, hot) = (run.clone(), hot.clone());
+            let run = run.clone();
+            let hot = hot.clone();
             async move { request(&run, &hot, HOT_KEY).await }
         });
     member.run.simulation.add_rush(rush.clone());
@@ -192,10 +195,12 @@ pub(super) async fn begin(member: &Member, leases: &Leases) -> Outcome {
 }
 
 async fn call<P: Protocol<Call = u64, Reply = u64>>(member: Member, keyed: Keyed<P>, kind: &str) {
-    let (run, mut random) = (&member.run, member.random(kind));
+    let run = &member.run;
+    let mut random = member.random(kind);
     while member.rest(&mut random, 700).await {
         // A load balancer would send a request to no other node.
-        let (began, was_served) = (Instant::now(), member.is_serving().await);
+        let began = Instant::now();
+        let was_served = member.is_serving().await;
         let key = format!("key {}", random.below(KEYS));
         let outcome = request(run, &keyed, &key).await;
         if was_served && member.is_serving().await && run.has_lasted(&CALM, began) {

@@ -62,7 +62,8 @@ async fn nominate(member: Member, leases: Leases, name: &'static str) {
 }
 
 async fn compete(member: Member, mut process: Process, leases: Leases, name: &'static str) {
-    let (run, me) = (&member.run, process.id());
+    let run = &member.run;
+    let me = process.id();
     let mut random = member.random(&format!("{name} {}", me.serial.0));
     let mut lease = loop {
         if !member.rest(&mut random, 1000).await {
@@ -88,7 +89,8 @@ async fn compete(member: Member, mut process: Process, leases: Leases, name: &'s
             let _ = leases.acquire(name, me).await;
         }
     };
-    let (span, grace) = (random.span(SECOND, 40 * SECOND), random.span(STEP, 4 * SECOND));
+    let span = random.span(SECOND, 40 * SECOND);
+    let grace = random.span(STEP, 4 * SECOND);
     tenure.is_done = tokio::select! {
         biased;
         is_done = work(&member, &mut process, (name, &mut lease), (span, grace)) => is_done,
@@ -113,7 +115,8 @@ async fn work(
     (name, lease): (&'static str, &mut Lease),
     (span, grace): (Duration, Duration),
 ) -> bool {
-    let (run, mut until) = (&member.run, Instant::now() + span);
+    let run = &member.run;
+    let mut until = Instant::now() + span;
     while Instant::now() < until {
         match timeout(STEP, process.receive()).await {
             Ok(None) => return false,

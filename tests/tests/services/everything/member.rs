@@ -33,7 +33,8 @@ impl Drop for Audit {
 
 /// Checks that a node has accused none of its peers, which are all honest.
 pub(super) fn audit(run: &Run, node: &Node) {
-    let (counters, name) = (node.counters().protocol, node.name());
+    let counters = node.counters().protocol;
+    let name = node.name();
     run.check("cluster: nobody misbehaves", counters.misbehaved == 0, || {
         format!("{name} counts one")
     });

@@ -75,7 +75,8 @@ impl Record {
 }
 
 pub(super) async fn begin(member: &Member) -> Outcome {
-    let (node, broadcasts) = (&member.node, member.node.broadcasts("default", Overflow::Wait)?);
+    let node = &member.node;
+    let broadcasts = member.node.broadcasts("default", Overflow::Wait)?;
     member.run.records().messages.subscribers.insert(node.id(), (member.start, Instant::now()));
     member.spawn(|member| hear(member, broadcasts)).await?;
     member.spawn(announce).await?;
@@ -111,17 +112,22 @@ async fn send_orders(member: Member) {
 }
 
 async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId) {
-    let (node, run, from, sent) =
-        (&member.node, &member.run, member.node.instance(), Instant::now());
+    let node = &member.node;
+    let run = &member.run;
+    let from = member.node.instance();
+    let sent = Instant::now();
     let number = {
         let record = &mut run.records().messages;
-        let (number, mut past) = (record.orders.len(), Clock::new());
+        let number = record.orders.len();
+        let mut past = Clock::new();
         if kind == Kind::Causal {
             let clock = record.clocks.entry(from).or_default();
             clock.insert(from, number);
             past.clone_from(clock);
         }
-        let (read_by, receivers, is_overtaken) = (None, Vec::new(), false);
+        let read_by = None;
+        let receivers = Vec::new();
+        let is_overtaken = false;
         record.orders.push(Order { kind, from, to, sent, past, read_by, receivers, is_overtaken });
         number
     };
@@ -134,7 +140,8 @@ async fn send_order(member: &Member, kind: Kind, to: NodeId, channel: ChannelId)
         ..SendReliable::new(to, postcard::to_allocvec(&number).unwrap())
     };
     let must_arrive = run.phase() == Phase::Healed && (run.plan.reaches_all() || order.relay);
-    let (delivery, run) = (node.begin_reliable(order).await, run.clone());
+    let delivery = node.begin_reliable(order).await;
+    let run = run.clone();
     tokio::spawn(async move {
         let outcome = async { delivery?.await }.await;
         // Only while nothing fails does a receiver read at once.
@@ -175,7 +182,8 @@ fn take_orders(member: Member, mut process: Process) -> impl Future<Output = ()>
 }
 
 fn on_order(member: &Member, number: usize) {
-    let (run, record) = (&member.run, &mut member.run.records().messages);
+    let run = &member.run;
+    let record = &mut member.run.records().messages;
     let order = &mut record.orders[number];
     let is_first = !order.receivers.contains(&member.start);
     run.check("acknowledged: once for each start", is_first, || describe(run, order));
@@ -199,19 +207,22 @@ fn on_order(member: &Member, number: usize) {
 }
 
 fn describe(run: &Run, order: &Order) -> String {
-    let (from, to) = (run.name(order.from.node), run.name(order.to));
+    let from = run.name(order.from.node);
+    let to = run.name(order.to);
     let at = run.simulation.elapsed() - order.sent.elapsed();
     let outcome = if order.read_by.is_some() { "acknowledged" } else { "not acknowledged" };
     format!("{:?} from {from} to {to}, sent at {at:?}, {outcome}", order.kind)
 }
 
 async fn send_levels(member: Member, channel: ChannelId) {
-    let (mut random, mut level) = (member.random("levels"), 0_u32);
+    let mut random = member.random("levels");
+    let mut level = 0_u32;
     while member.rest(&mut random, 1000).await {
         level += 1;
         let deadline = if random.one_in(4) { Duration::ZERO } else { SECOND };
         let options = SendOptions::default().channel(channel).deadline(deadline);
-        let (to, options) = (member.peer(&mut random), options.destination("level").unwrap());
+        let to = member.peer(&mut random);
+        let options = options.destination("level").unwrap();
         let sent = member.node.send(to, &(member.start, level), &options).await;
         let is_refused = matches!(sent, Err(SendError::Command(CommandError::NotSupported(_))));
         member.run.check("monotonic: `send` is supported", !is_refused, || format!("{sent:?}"));
@@ -275,7 +286,8 @@ pub(super) async fn crowd(run: &Run, node: &Node) {
 
 /// Checks what has arrived, after all messages had the time.
 pub(super) fn check_arrivals(run: &Run) {
-    let (nodes, record) = (run.nodes(), &run.records().messages);
+    let nodes = run.nodes();
+    let record = &run.records().messages;
     for order in &record.orders {
         if order.kind != Kind::Acknowledged && !order.receivers.is_empty() {
             let promise = match order.kind {

@@ -61,7 +61,8 @@ async fn play(simulation: Simulation, plan: Plan, ledger: Ledger) {
 }
 
 async fn story(run: &Run) -> Outcome {
-    let (simulation, plan) = (&run.simulation, &run.plan);
+    let simulation = &run.simulation;
+    let plan = &run.plan;
     let mut random = Stream::new(simulation.seed(), Label::Story, 0);
     let mut operator = Operator::draw(run, Stream::new(simulation.seed(), Label::Story, 1));
     settle(run, plan.lease_length + 3 * SECOND).await?;
@@ -117,7 +118,8 @@ async fn story(run: &Run) -> Outcome {
 async fn settle(run: &Run, span: Duration) -> Outcome {
     run.enter(Phase::Unsettled);
     pass(SECOND).await;
-    let (plan, nodes) = (&run.plan, run.nodes());
+    let plan = &run.plan;
+    let nodes = run.nodes();
     if nodes.len() < plan.names.len() {
         return Err("a node has stopped".into());
     }
@@ -135,7 +137,8 @@ async fn settle(run: &Run, span: Duration) -> Outcome {
 
 /// Restarts the voters in turn, and the node of a holder only when it has outlived them.
 async fn upgrade_holder_last(run: &Run) {
-    let (simulation, plan) = (&run.simulation, &run.plan);
+    let simulation = &run.simulation;
+    let plan = &run.plan;
     let holder = run.records().leases.holding_node();
     for voter in plan.ids().take(plan.voters).filter(|voter| Some(*voter) != holder) {
         simulation.restart_in_order(voter).await;
@@ -152,7 +155,8 @@ async fn isolate_holder(run: &Run, random: &mut Stream) {
     pass(random.span(Duration::ZERO, 10 * SECOND)).await;
     let holder = run.records().leases.holding_node();
     let Some(holder) = holder.filter(|_| random.one_in(2)) else { return };
-    let (simulation, span) = (&run.simulation, run.plan.lease_length + 5 * SECOND);
+    let simulation = &run.simulation;
+    let span = run.plan.lease_length + 5 * SECOND;
     let others: Vec<_> = run.plan.ids().filter(|id| *id != holder).collect();
     let mut links: Vec<_> = others.iter().map(|other| (*other, holder)).collect();
     let sends_bulk = random.one_in(2);
@@ -199,7 +203,8 @@ fn neighborhood(run: &Run, random: &mut Stream) -> Outcome<(Node, Vec<Node>)> {
 
 /// Runs all seeds, and prints how each promise fared.
 fn sweep(overlay: Overlay, seeds: Range<u64>, sizes: Range<u64>) {
-    let (seeds, sizes) = (range("PARTISAN_SIM_SEEDS", seeds), range("PARTISAN_SIM_NODES", sizes));
+    let seeds = range("PARTISAN_SIM_SEEDS", seeds);
+    let sizes = range("PARTISAN_SIM_NODES", sizes);
     assert!(sizes.start >= 3, "PARTISAN_SIM_NODES: the workload needs three nodes");
     println!("seeds {seeds:?}, nodes {sizes:?}");
     ledger::sweep(Sweep::new(seeds).deadline(60 * MINUTE), async |simulation, ledger| {

@@ -52,7 +52,8 @@ async fn replace_workers(member: &Member, group: &Group) -> Outcome {
 }
 
 async fn watch_workers(member: Member, group: Group) {
-    let (run, mut random) = (&member.run, member.random("monitors"));
+    let run = &member.run;
+    let mut random = member.random("monitors");
     while member.rest(&mut random, 2000).await {
         let Ok(workers) = group.processes().await else { continue };
         let is_sorted = workers.is_sorted_by_key(|worker| worker.node != member.node.id());
@@ -71,7 +72,9 @@ async fn watch_workers(member: Member, group: Group) {
 
 /// Starts the singleton whenever the node is ready and knows of none.
 async fn keep_singleton(member: &Member) -> Outcome {
-    let (node, run, mut random) = (&member.node, &member.run, member.random("singleton"));
+    let node = &member.node;
+    let run = &member.run;
+    let mut random = member.random("singleton");
     while node.ready().await.is_err() {
         pass(SECOND / 10).await;
     }
@@ -100,7 +103,8 @@ async fn keep_singleton(member: &Member) -> Outcome {
 
 /// A node got the name. Checks that no other had it for seconds, in a cluster that is not divided.
 async fn check_unrivaled(member: &Member, asked: Instant) {
-    let (run, simulation) = (&member.run, &member.run.simulation);
+    let run = &member.run;
+    let simulation = &member.run.simulation;
     let mut older = run.records().names.singletons.clone();
     older.retain(|(process, since)| {
         *since + 3 * SECOND < asked && simulation.is_running(process.node)
@@ -123,8 +127,10 @@ async fn check_unrivaled(member: &Member, asked: Instant) {
 
 /// Checks that all nodes soon know the same processes, and the right ones.
 pub(super) async fn check_agreement(run: &Run) -> Outcome {
-    let (nodes, deadline) = (run.nodes(), Instant::now() + 30 * SECOND);
-    let (mut groups, mut names) = (wrong_group(run, &nodes).await?, known_names(&nodes).await?);
+    let nodes = run.nodes();
+    let deadline = Instant::now() + 30 * SECOND;
+    let mut groups = wrong_group(run, &nodes).await?;
+    let mut names = known_names(&nodes).await?;
     while (groups.is_some() || names.len() > 1) && Instant::now() < deadline {
         pass(SECOND).await;
         (groups, names) = (wrong_group(run, &nodes).await?, known_names(&nodes).await?);

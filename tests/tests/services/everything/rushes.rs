@@ -100,7 +100,8 @@ impl Scene {
 
 pub(super) async fn play(run: &Run, random: &mut Stream) -> Outcome {
     let (node, peers) = neighborhood(run, random)?;
-    let (peer, is_large) = (&peers[0], random.one_in(2));
+    let peer = &peers[0];
+    let is_large = random.one_in(2);
     if run.plan.scene.is_rush_of_calls() {
         let before = run.simulation.frames();
         pass(CALM).await;
@@ -145,7 +146,8 @@ async fn measure(
     (PROBE.reset)();
     let before = (PROBE.in_use)();
     let report = run.simulation.rush(rush, times, span).await;
-    let (grown, text) = ((PROBE.peak)() - before, || format!("{rush:?} x {times}: {report}"));
+    let grown = (PROBE.peak)() - before;
+    let text = || format!("{rush:?} x {times}: {report}");
     run.check("rush: memory is bounded", grown <= MEMORY, || format!("{grown} B; {}", text()));
     let has_recovered = report.recovery.is_some_and(|recovery| recovery <= timeout);
     run.check("rush: all calls work one timeout after it", has_recovered, text);
@@ -168,14 +170,16 @@ pub(super) enum Load {
 
 /// The link from one node to another is too slow for one kind of traffic. All other kinds use it too.
 async fn slow_link(run: &Run, (from, to): (&Node, &Node), load: Load, times: u32) -> Outcome {
-    let (network, span) = (run.simulation.network(), 3 * TIMEOUT);
+    let network = run.simulation.network();
+    let span = 3 * TIMEOUT;
     let (caller, server, request) = match load {
         Load::Answers => (to.clone(), from.id(), (String::new(), LONG)),
         _ => (from.clone(), to.id(), ("x".repeat(LONG), 0)),
     };
     let request = Arc::new(request);
     let rush = Rush::new(&format!("{load:?}"), (SPEED / LONG) as u32, move || {
-        let (caller, request) = (caller.clone(), request.clone());
+        let caller = caller.clone();
+        let request = request.clone();
         async move { caller.rpc::<_, String>(server, "text", &*request, TIMEOUT).await }
     });
     let fill = async {
@@ -201,7 +205,8 @@ async fn slow_link(run: &Run, (from, to): (&Node, &Node), load: Load, times: u32
 
 async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome {
     let mut viewer = to.topic::<String>("video").await?.subscribe().await?;
-    let (topic, text) = (from.topic::<String>("video").await?, "x".repeat(LONG));
+    let topic = from.topic::<String>("video").await?;
+    let text = "x".repeat(LONG);
     let view = async { while viewer.recv().await.is_some() {} };
     let publish = async {
         // Without a bound, a publisher that does not wait would keep the virtual time from passing.
@@ -218,11 +223,14 @@ async fn publish_all_the_time(from: &Node, to: &Node, span: Duration) -> Outcome
 
 /// Sends one small thing of each kind over a full link.
 async fn take_turns(run: &Run, from: &Node, to: &Node, load: Load) -> Outcome {
-    let (mut plain, mut inbox) = (to.register("turn")?, to.inbox()?);
+    let mut plain = to.register("turn")?;
+    let mut inbox = to.inbox()?;
     let mut heard = to.broadcasts("turn", Overflow::DropOldest)?;
     let mut readers = to.topic::<u8>("turn").await?.subscribe().await?;
-    let (topic, member) = (from.topic::<u8>("turn").await?, from.spawn(idle).await?);
-    let (here, there) = (from.group("turn").await?, to.group("turn").await?);
+    let topic = from.topic::<u8>("turn").await?;
+    let member = from.spawn(idle).await?;
+    let here = from.group("turn").await?;
+    let there = to.group("turn").await?;
     pass(PREPARATION + 3 * SECOND).await;
     let message = async {
         from.send(to.id(), &(), &SendOptions::default().destination("turn")?).await?;
@@ -274,7 +282,8 @@ async fn take_turns(run: &Run, from: &Node, to: &Node, load: Load) -> Outcome {
     let time = async |(promise, work)| {
         let began = Instant::now();
         let outcome = timeout(6 * TIMEOUT, work).await;
-        let (is_done, took) = (matches!(outcome, Ok(Ok(()))), began.elapsed());
+        let is_done = matches!(outcome, Ok(Ok(())));
+        let took = began.elapsed();
         run.check(promise, is_done && took <= patience, || {
             format!("beside {load:?}: {outcome:?} after {took:?} of {patience:?}")
         });
@@ -295,16 +304,19 @@ fn longest_wait(run: &Run, load: Load) -> Duration {
 async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool) -> Outcome {
     const PUBLICATIONS: u32 = 600;
     let [healthy, lost, ..] = peers else { return Ok(()) };
-    let (simulation, text) = (&run.simulation, "x".repeat(5_000));
+    let simulation = &run.simulation;
+    let text = "x".repeat(5_000);
     let mut reader = healthy.topic::<String>("prices").await?.subscribe().await?;
     let _unread = lost.topic::<String>("prices").await?.subscribe().await?;
-    let (topic, bytes) = (node.topic::<String>("prices").await?, count_bytes(simulation.network()));
+    let topic = node.topic::<String>("prices").await?;
+    let bytes = count_bytes(simulation.network());
     run.enter(Phase::Unsettled);
     match is_killed {
         true => simulation.kill(lost.id()),
         false => simulation.network().pause(lost.id()),
     }
-    let (began, longest) = (Instant::now(), Cell::new(Duration::ZERO));
+    let began = Instant::now();
+    let longest = Cell::new(Duration::ZERO);
     let publish = async {
         for _ in 0..PUBLICATIONS {
             topic.publish(&text).await?;
@@ -313,7 +325,8 @@ async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool
         Outcome::Ok(())
     };
     let read = async {
-        let (mut last, mut count) = (began, 0);
+        let mut last = began;
+        let mut count = 0;
         while count < PUBLICATIONS {
             let event = timeout(12 * TIMEOUT, reader.recv()).await?.ok_or("the topic has ended")?;
             count += u32::from(matches!(event, TopicEvent::Message(_)));
@@ -326,7 +339,8 @@ async fn lost_subscriber(run: &Run, node: &Node, peers: &[Node], is_killed: bool
         Ok(began.elapsed())
     };
     let ((), (), subscribed) = tokio::try_join!(biased; publish, read, subscribe)?;
-    let (longest, copies) = (longest.get(), bytes.load(Relaxed) / text.len());
+    let longest = longest.get();
+    let copies = bytes.load(Relaxed) / text.len();
     run.check("topics: a lost node holds up no other", longest < SECOND, || format!("{longest:?}"));
     run.check("topics: a lost node holds up no subscription", subscribed < SECOND, || {
         format!("{subscribed:?}")

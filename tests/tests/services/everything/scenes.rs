@@ -125,10 +125,11 @@ pub(super) async fn greedy_peer(run: &Run, server: &Node, greedy: &Node, modest:
 
 /// A node sets a monitor, sends messages behind it, confirms a stream, and stops at once.
 pub(super) async fn farewell(run: &Run, leaver: &Node, peer: &Node) -> Outcome {
-    let (name, mut mailbox) = (ProcessName::new("last-file")?, peer.register("farewell")?);
+    let name = ProcessName::new("last-file")?;
+    let mut mailbox = peer.register("farewell")?;
     let mut listener = leaver.listen_for_streams(name.clone()).await?;
-    let (process, watched) =
-        (leaver.attach(SpawnOptions::default()).await?, peer.spawn(idle).await?);
+    let process = leaver.attach(SpawnOptions::default()).await?;
+    let watched = peer.spawn(idle).await?;
     let channel = leaver.channel("second").ok_or("no channel")?;
     let options = SendOptions::default().channel(channel).key(1).destination("farewell")?;
     let leave = async {

@@ -48,7 +48,8 @@ pub(super) async fn begin(member: &Member) -> Outcome {
     member.spawn_with(SpawnOptions::default().name(name("sink")).mailbox(2, 1 << 20), sink).await?;
     node.start_server(Pump { member: member.clone(), count: 0, last: Instant::now() }).await?;
 
-    let (owner, is_saved) = (member.clone(), Arc::new(AtomicBool::new(false)));
+    let owner = member.clone();
+    let is_saved = Arc::new(AtomicBool::new(false));
     let flag = is_saved.clone();
     let database =
         move || ServerProcess::new(Database { member: owner.clone(), is_saved: flag.clone() });
@@ -65,10 +66,11 @@ pub(super) async fn begin(member: &Member) -> Outcome {
 }
 
 async fn call(member: Member) {
-    let (run, mut random) = (&member.run, member.random("calls"));
+    let run = &member.run;
+    let mut random = member.random("calls");
     while member.rest(&mut random, 1000).await {
-        let (to, request) =
-            (member.peer(&mut random), (random.next_u64(), random.below(300) as u64));
+        let to = member.peer(&mut random);
+        let request = (random.next_u64(), random.below(300) as u64);
         let began = Instant::now();
         let answer: Result<u64, RequestError> =
             member.node.rpc(to, "echo", &request, TIMEOUT).await;
@@ -123,7 +125,8 @@ impl AsyncServer for Store {
 }
 
 async fn cast(member: Member) {
-    let (run, mut random) = (&member.run, member.random("casts"));
+    let run = &member.run;
+    let mut random = member.random("casts");
     while member.rest(&mut random, 3000).await {
         let to = if random.one_in(4) { member.node.id() } else { member.peer(&mut random) };
         let must_arrive =
@@ -177,7 +180,8 @@ impl GenServer for Pump {
     }
 
     fn handle_timeout(&mut self, cx: &mut ActorContext<'_>) -> Next<Self> {
-        let (Member { run, number, start, node }, gap) = (&self.member, self.last.elapsed());
+        let Member { run, number, start, node } = &self.member;
+        let gap = self.last.elapsed();
         if run.has_lasted(&AWAKE, self.last) {
             run.check("actors: get their timers", gap < 2 * TICK, || {
                 format!("none for {gap:?} on {}", node.name())
@@ -194,7 +198,8 @@ impl GenServer for Pump {
 }
 
 async fn sink(member: Member, mut process: Process) {
-    let (run, mut counts) = (&member.run, BTreeMap::new());
+    let run = &member.run;
+    let mut counts = BTreeMap::new();
     while let Some(Input::Message(message)) = process.receive().await {
         let (pump, count, must_follow) = message.decode::<(u32, u32, bool)>().unwrap();
         let last = counts.insert(pump, count);
@@ -278,10 +283,12 @@ impl GenServer for Writer {
 }
 
 async fn crash_writer(member: Member) {
-    let (run, mut random) = (&member.run, member.random("crashes"));
+    let run = &member.run;
+    let mut random = member.random("crashes");
     let writer = member.node.server::<Writer>((member.node.id(), name("writer")));
     while member.rest(&mut random, 10_000).await {
-        let (began, before) = (Instant::now(), member.node.whereis("writer"));
+        let began = Instant::now();
+        let before = member.node.whereis("writer");
         writer.cast(&()).await;
         pass(TICK).await;
         let is_new = writer.call(&()).await.is_ok() && member.node.whereis("writer") != before;

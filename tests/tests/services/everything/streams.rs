@@ -52,7 +52,8 @@ async fn accept(member: Member, mut listener: StreamListener) {
 
 /// Reads a stream to its end. The caller confirms it.
 pub(super) async fn read(run: &Run, mut stream: StreamReader) -> Outcome<StreamReader> {
-    let ((number, length), mut read) = (stream.header::<(usize, usize)>()?, Vec::new());
+    let (number, length) = stream.header::<(usize, usize)>()?;
+    let mut read = Vec::new();
     while let Some(piece) = stream.next().await? {
         read.extend_from_slice(&piece);
     }
@@ -65,10 +66,12 @@ pub(super) async fn read(run: &Run, mut stream: StreamReader) -> Outcome<StreamR
 }
 
 async fn send_some(member: Member) {
-    let (run, mut random) = (&member.run, member.random("streams"));
+    let run = &member.run;
+    let mut random = member.random("streams");
     while member.rest(&mut random, 6000).await {
         let channel = member.node.channel(["default", "second"][random.below(2)]).unwrap();
-        let (to, began) = ((member.peer(&mut random), listener_name()), Instant::now());
+        let to = (member.peer(&mut random), listener_name());
+        let began = Instant::now();
         let options = CallOptions::default().channel(channel);
         let sent = send(run, &member.node, to, random.below(100_000), options).await;
         if run.plan.reaches_all() && run.has_lasted(&[Phase::Healed], began) {

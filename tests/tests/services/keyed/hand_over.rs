@@ -112,7 +112,8 @@ fn the_grace_ends_the_last_write_of_a_server_that_ends_by_itself() {
 #[test]
 fn a_server_is_idle_only_when_its_requests_are_answered_or_given_up() {
     with_lab(1, Plan { options: |it| it.idle(ms(50)), ..Plan::USUAL }, async |lab| {
-        let (clerks, host) = (lab.on(0).clerks, lab.on(1).clerks);
+        let clerks = lab.on(0).clerks;
+        let host = lab.on(1).clerks;
         for by_helper in [false, true] {
             assert!(clerks.call_with("a", &(6 * SECOND, by_helper), MINUTE).await.is_ok());
             pass(ms(1_200)).await;

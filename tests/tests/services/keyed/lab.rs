@@ -142,8 +142,8 @@ impl Lab {
         let (workers, clerks) = if number == 0 {
             (Keyed::client(&node, workers?).await?, Keyed::client(&node, clerks?).await?)
         } else {
-            let (lab, helper) =
-                (self.clone(), node.start_server(Clerk(None)).await?.reference().clone());
+            let lab = self.clone();
+            let helper = node.start_server(Clerk(None)).await?.reference().clone();
             let worker = move |activation| {
                 AsyncServerProcess::of_async(Worker { activation, count: 0, lab: lab.clone() })
             };

@@ -118,7 +118,8 @@ fn keys_are_back_within_a_lease_and_a_second_after_a_kill() {
         pass(2 * SECOND + SECOND / 10 * (simulation.seed() % 8) as u32).await;
         let (_, victim, _) = service.lock().newest[SINGLETON];
         let survivor = (0..MACHINES).find(|number| name(*number).id() != victim).unwrap();
-        let (rooms, killed) = (service.lock().handles[&survivor].clone(), Instant::now());
+        let rooms = service.lock().handles[&survivor].clone();
+        let killed = Instant::now();
         simulation.kill(victim);
         // Until the node sees that the connection has broken, a request may be lost in it.
         pass(SECOND / 10).await;

@@ -63,7 +63,8 @@ impl Protocol for Room {
 
 impl AsyncServer for Room {
     async fn started(&mut self, cx: &AsyncContext) {
-        let (Activation { key, fence, .. }, mut record) = (&self.activation, self.service.lock());
+        let Activation { key, fence, .. } = &self.activation;
+        let mut record = self.service.lock();
         let before = record.newest.insert(key.clone(), (*fence, cx.me().node, Instant::now()));
         if before.is_some_and(|(before, ..)| before >= *fence) {
             record.broken.push(format!("`{key}` starts with {fence} after {before:?}"));
@@ -85,7 +86,8 @@ impl AsyncServer for Room {
 
 impl Room {
     fn step(&self) {
-        let (Activation { key, fence, .. }, mut record) = (&self.activation, self.service.lock());
+        let Activation { key, fence, .. } = &self.activation;
+        let mut record = self.service.lock();
         if record.newest[key].0 != *fence {
             record.broken.push(format!("`{key}` works with {fence} after its successor began"));
         }
@@ -101,7 +103,8 @@ impl Service {
     pub(super) async fn start(simulation: &Simulation, plan: Plan) -> Self {
         let service = Self::default();
         for number in 0..MACHINES {
-            let (service, world) = (service.clone(), simulation.clone());
+            let service = service.clone();
+            let world = simulation.clone();
             let run =
                 move |settings| program(service.clone(), world.clone(), plan, number, settings);
             simulation.start(name(number).as_str(), run);
@@ -168,7 +171,8 @@ async fn program(
     service.lock().handles.insert(number, rooms.clone());
     for turn in (simulation.seed()..).take_while(|_| simulation.is_running(node.id())) {
         pass(plan.pause).await;
-        let (key, began) = (format!("room {}", turn % plan.keys), Instant::now());
+        let key = format!("room {}", turn % plan.keys);
+        let began = Instant::now();
         let outcome = service.call(&rooms, &key, plan.timeout).await;
         let mut record = service.lock();
         match outcome {

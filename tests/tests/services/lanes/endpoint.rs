@@ -59,13 +59,15 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let (mut net, options) = (Network::default(), SpawnOptions::default);
+        let mut net = Network::default();
+        let options = SpawnOptions::default;
         for _ in 0..2 {
             net.start(|options| options.limits.queue.payload_bytes = QUEUE).unwrap();
         }
         net[1].join(Instant::ZERO, Contact::at(Network::address(0))).unwrap();
         net.run_for(Duration::from_secs(1));
-        let (now, handler) = (net.now(), HandlerId::of(&HandlerName::new("default").unwrap()));
+        let now = net.now();
+        let handler = HandlerId::of(&HandlerName::new("default").unwrap());
         net[1].subscribe(handler, Subscription::lossy(LIMIT)).unwrap();
         let receivers = [(); 4].map(|()| net[1].attach(now, options()).unwrap());
         let caller = net[0].attach(now, options()).unwrap();
@@ -76,15 +78,19 @@ impl Pair {
 
     /// Returns whether the endpoint took the payload.
     fn send(&mut self, kind: Kind, payload: Bytes) -> bool {
-        let (now, sender) = (self.net.now(), &mut self.net[0]);
+        let now = self.net.now();
+        let sender = &mut self.net[0];
         let to = match kind {
             Kind::Output | Kind::Broadcast => self.actor,
             kind => self.receivers[kind as usize],
         };
-        let (channel, destination) = (ChannelId::DEFAULT, Destination::of(&to.into()));
+        let channel = ChannelId::DEFAULT;
+        let destination = Destination::of(&to.into());
         match kind {
             Kind::Message | Kind::Output => {
-                let (to, key, relay) = (to.node, None, false);
+                let to = to.node;
+                let key = None;
+                let relay = false;
                 sender.send(now, Send { to, channel, key, destination, relay, payload }).is_ok()
             }
             Kind::Call => {
@@ -96,7 +102,8 @@ impl Pair {
                 sender.send_reliable(now, message).is_ok()
             }
             Kind::Broadcast => {
-                let (handler, key) = (self.handler, Bytes::new());
+                let handler = self.handler;
+                let key = Bytes::new();
                 sender.broadcast(now, Broadcast { handler, key, payload }).is_ok()
             }
         }
@@ -116,7 +123,9 @@ impl Pair {
 #[ignore = "long tier"]
 fn each_busy_kind_gets_a_part_of_the_lane_beside_each_other() {
     for (busy, other) in KINDS.into_iter().flat_map(|busy| KINDS.map(|other| (busy, other))) {
-        let (mut pair, mut sent, mut arrived) = (Pair::new(), [0; 2], [0; 2]);
+        let mut pair = Pair::new();
+        let mut sent = [0; 2];
+        let mut arrived = [0; 2];
         for _ in (0..200).filter(|_| busy != other) {
             for (place, kind) in [busy, other].into_iter().enumerate() {
                 while sent[place] < arrived[place] + 30 && pair.send(kind, LONG.clone()) {
@@ -138,7 +147,8 @@ fn publications_that_follow_each_other_share_a_frame() {
     let Pair { mut net, receivers: [subscriber, ..], caller, .. } = Pair::new();
     let topic = TopicName::new("news").unwrap();
     let ask = |net: &mut Network, index: usize, me: ProcessId, call: &TopicCall| {
-        let (now, server) = (net.now(), TopicServer::on(me.node));
+        let now = net.now();
+        let server = TopicServer::on(me.node);
         net[index].act(now, me, |cx| _ = server.call(cx, call, None).unwrap()).unwrap();
     };
     for (index, service) in

@@ -67,10 +67,13 @@ async fn sink(node: &Node) -> Outcome<ProcessId> {
 
 /// Fills the link from `a` to `b` for ever, with this many senders.
 async fn fill(load: Load, senders: usize, a: &Node, b: &Node) -> Outcome {
-    let (here, there, options) = (sink(a).await?, sink(b).await?, SendOptions::default());
+    let here = sink(a).await?;
+    let there = sink(b).await?;
+    let options = SendOptions::default();
     let mut viewer = b.topic::<String>("video").await?.subscribe().await?;
     tokio::spawn(async move { while viewer.recv().await.is_some() {} });
-    let (video, text) = (a.topic::<String>("video").await?, "x".repeat(LONG.len()));
+    let video = a.topic::<String>("video").await?;
+    let text = "x".repeat(LONG.len());
     let name = ProcessName::new("streams")?;
     let mut listener = b.listen_for_streams(name.clone()).await?;
     tokio::spawn(async move {
@@ -147,7 +150,8 @@ fn of_library<'a>(a: &'a Node, b: &'a Node) -> Vec<Probe<'a>> {
     };
     let join = async {
         let member = a.attach(SpawnOptions::default()).await?;
-        let (here, there) = (a.group("late").await?, b.group("late").await?);
+        let here = a.group("late").await?;
+        let there = b.group("late").await?;
         here.join(member.id()).await?;
         while there.count().await? == 0 {
             pass(Duration::from_millis(50)).await;
@@ -238,10 +242,8 @@ fn a_key_finds_its_owner_beside_any_number_of_waiting_calls() {
             let (a, b) = pair(&simulation).await?;
             // The answers of the load go from `a` to `b`, so `a` is then the host.
             let (client, owner) = if matches!(load, Load::Answers) { (&b, &a) } else { (&a, &b) };
-            let (voters, options) = (
-                LeaseOptions::new(&[owner.name()]).length(2 * PATIENCE),
-                KeyedOptions::new("echo")?,
-            );
+            let voters = LeaseOptions::new(&[owner.name()]).length(2 * PATIENCE);
+            let options = KeyedOptions::new("echo")?;
             let host = owner.leases(voters).await?;
             let _host = Keyed::start(&host, options.clone(), |_| Constant(())).await?;
             let keys = Keyed::<Constant<()>>::client(client, options).await?;
@@ -270,7 +272,9 @@ fn a_shutdown_sends_the_messages_that_follow_calls() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;
         simulation.network().slow(a.id(), b.id(), Some(SPEED));
-        let (server, mut named, mut handles) = (sink(&b).await?, b.register("named")?, Vec::new());
+        let server = sink(&b).await?;
+        let mut named = b.register("named")?;
+        let mut handles = Vec::new();
         for _ in 0..200 {
             handles.push(a.send_request_bytes(server, LONG.clone(), MINUTE).await?);
         }
@@ -287,7 +291,8 @@ fn a_message_stays_between_the_requests_that_wait_for_the_lane() {
         let (a, b) = pair(&simulation).await?;
         simulation.network().slow(a.id(), b.id(), Some(SPEED));
         let mut receiver = b.attach(SpawnOptions::default()).await?;
-        let (to, mut handles) = (receiver.id(), Vec::new());
+        let to = receiver.id();
+        let mut handles = Vec::new();
         for number in 0..100_u8 {
             let payload = Bytes::from(vec![number; LONG.len()]);
             match number % 3 {

@@ -16,12 +16,16 @@ const MEMORY_MAX: usize = 3 << 20;
 fn short_messages_of_each_kind_keep_no_read_buffers() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;
-        let (idle, mut inbox) = (b.attach(SpawnOptions::default()).await?, b.inbox()?);
+        let idle = b.attach(SpawnOptions::default()).await?;
+        let mut inbox = b.inbox()?;
         let _broadcasts = b.broadcasts("default", Overflow::Wait)?;
         let _subscriber = b.topic::<u8>("quiet").await?.subscribe().await?;
-        let (topic, options) = (a.topic::<u8>("quiet").await?, SendOptions::default());
-        let (short, long) = (Bytes::from_static(b"short"), Bytes::from(vec![0; 50_000]));
-        let (before, mut requests) = ((PROBE.in_use)(), Vec::new());
+        let topic = a.topic::<u8>("quiet").await?;
+        let options = SendOptions::default();
+        let short = Bytes::from_static(b"short");
+        let long = Bytes::from(vec![0; 50_000]);
+        let before = (PROBE.in_use)();
+        let mut requests = Vec::new();
         for round in 0..1000 {
             match round % 5 {
                 0 => a.send_bytes_to(idle.id(), short.clone(), &options).await?,
@@ -52,8 +56,11 @@ fn a_stream_within_one_node_keeps_nothing_that_it_has_carried() {
         let mut listener = node.listen_for_streams(name.clone()).await?;
         let opening = node.open_stream((node.id(), name), &(), MINUTE);
         let (writer, reader) = tokio::join!(biased; opening, listener.accept());
-        let (mut writer, mut reader) = (writer?, reader.ok_or("stopped")?);
-        let (piece, before, mut first) = (vec![0; 64 << 10], (PROBE.in_use)(), None);
+        let mut writer = writer?;
+        let mut reader = reader.ok_or("stopped")?;
+        let piece = vec![0; 64 << 10];
+        let before = (PROBE.in_use)();
+        let mut first = None;
         for _ in 0..300 {
             writer.write_all(&piece).await?;
             writer.flush().await?;

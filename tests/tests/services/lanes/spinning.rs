@@ -37,21 +37,28 @@ macro_rules! spinning {
 
 /// Tries operations that have nothing to wait for, before and after the node has stopped.
 async fn try_all(node: &Node) -> Outcome<Vec<&'static str>> {
-    let (options, nobody) = (SendOptions::default(), NodeId::from_u64(7));
+    let options = SendOptions::default();
+    let nobody = NodeId::from_u64(7);
     let ended = node.attach(SpawnOptions::default()).await?.id();
     let mut process = node.attach(SpawnOptions::default()).await?;
     let _asked = node.send_request_bytes(process.id(), Bytes::new(), MINUTE).await?;
     let Some(Input::Request(request)) = process.receive().await else { panic!("no request") };
-    let (topic, group) = (node.topic::<u8>("topic").await?, node.group("group").await?);
+    let topic = node.topic::<u8>("topic").await?;
+    let group = node.group("group").await?;
     let mut subscriber = node.topic::<u8>("other").await?.subscribe().await?;
-    let (mut inbox, mut heard) = (node.inbox()?, node.broadcasts("default", Overflow::DropOldest)?);
-    let (mut events, mut nodes) = (node.events(), node.monitor_nodes(Default::default()).await?);
-    let (name, mut monitor) = (ProcessName::new("streams")?, node.monitor(ended).await?);
+    let mut inbox = node.inbox()?;
+    let mut heard = node.broadcasts("default", Overflow::DropOldest)?;
+    let mut events = node.events();
+    let mut nodes = node.monitor_nodes(Default::default()).await?;
+    let name = ProcessName::new("streams")?;
+    let mut monitor = node.monitor(ended).await?;
     let mut listener = node.listen_for_streams(name.clone()).await?;
     let opening = node.open_stream((node.id(), name), &(), MINUTE);
     let (writer, reader) = tokio::join!(biased; opening, listener.accept());
-    let (mut writer, mut reader) = (writer?, reader.ok_or("stopped")?);
-    let (mut found, long) = (Vec::new(), "x".repeat(300));
+    let mut writer = writer?;
+    let mut reader = reader.ok_or("stopped")?;
+    let mut found = Vec::new();
+    let long = "x".repeat(300);
     for _ in 0..2 {
         found.extend(spinning![
             node.send_to(ended, &(), &options),

@@ -20,7 +20,8 @@ const SENDERS: usize = 100;
 fn counted_send(node: &Node, to: ProcessId, number: usize) -> JoinHandle<usize> {
     let node = node.clone();
     tokio::spawn(async move {
-        let (options, mut polls) = (SendOptions::default(), 0);
+        let options = SendOptions::default();
+        let mut polls = 0;
         let mut sending = pin!(node.send_to(to, &number, &options));
         let counting = poll_fn(|cx| {
             polls += 1;
@@ -42,7 +43,8 @@ async fn assert_few_polls(senders: Vec<JoinHandle<usize>>) -> Outcome {
 #[test]
 fn a_resume_wakes_only_the_senders_of_its_receiver() {
     run(async |simulation| {
-        let ((a, b), mut receivers) = (pair(&simulation).await?, Vec::new());
+        let (a, b) = pair(&simulation).await?;
+        let mut receivers = Vec::new();
         for _ in 0..SENDERS {
             let receiver = b.attach(SpawnOptions::default().mailbox(1, 1 << 20)).await?;
             for _ in 0..2 {
@@ -85,7 +87,8 @@ fn the_senders_of_a_full_local_mailbox_wake_one_by_one_and_in_order() {
 fn canceled_senders_keep_no_place_and_no_room_and_send_nothing() {
     run(async |simulation| {
         let (a, b) = pair(&simulation).await?;
-        let (mut inbox, options) = (b.inbox()?, SendOptions::default());
+        let mut inbox = b.inbox()?;
+        let options = SendOptions::default();
         simulation.network().slow(a.id(), b.id(), Some(1_000_000));
         let [filling, canceled] = [1, 2].map(|byte| Bytes::from(vec![byte; QUEUE]));
         for round in 0..20 {

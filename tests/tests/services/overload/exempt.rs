@@ -71,7 +71,8 @@ impl GenStatem for Confirming {
 #[test]
 fn a_postponed_call_that_was_answered_comes_again() {
     sweep().run(async |simulation: Simulation| {
-        let (cluster, count) = (cluster(&simulation, 1).await?, Arc::<AtomicU32>::default());
+        let cluster = cluster(&simulation, 1).await?;
+        let count = Arc::<AtomicU32>::default();
         let machine = cluster.node(0).start_statem(Confirming(count.clone())).await?;
         machine.call_with(&(), TIMEOUT).await?;
         machine.call_with(&(), TIMEOUT).await?;

@@ -102,8 +102,9 @@ fn check_rush<A: Actor + 'static>(kind: ServerKind, server: impl Fn() -> A) {
         let server =
             ServerRef::new(network[0].spawn(now, server(), SpawnOptions::default()).unwrap());
         let mut offer = |calls, seconds: u32| {
-            let (server, tally, now) =
-                (server.clone(), Arc::<Mutex<Tally>>::default(), network.now());
+            let server = server.clone();
+            let tally = Arc::<Mutex<Tally>>::default();
+            let now = network.now();
             let crowd = Crowd { server, calls, rounds: 100 * seconds, tally: Arc::clone(&tally) };
             network[caller].spawn(now, crowd, SpawnOptions::default()).unwrap();
             network.run_for((seconds + 1) * TIMEOUT);

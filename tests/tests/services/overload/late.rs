@@ -68,7 +68,8 @@ fn a_request_that_a_selective_receive_has_passed_expires_too() {
 fn a_function_knows_its_time_and_a_late_answer_is_not_sent() {
     sweep().run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await.unwrap();
-        let (caller, node) = (cluster.node(0), cluster.node(1).clone());
+        let caller = cluster.node(0);
+        let node = cluster.node(1).clone();
         let to = node.id();
         let wait = move |span: Duration| {
             let node = node.clone();

@@ -23,7 +23,8 @@ async fn slow_link(simulation: &Simulation, config: Config) -> LocalCluster {
     let answer =
         async |asked: Bytes| Ok(Bytes::from_static(if asked.is_empty() { &LONG } else { b"" }));
     cluster.node(1).register_function_bytes("f", answer).unwrap();
-    let (a, b) = (cluster.node(0).id(), cluster.node(1).id());
+    let a = cluster.node(0).id();
+    let b = cluster.node(1).id();
     for (from, to) in [(a, b), (b, a)] {
         simulation.network().slow(from, to, Some(u64::from(CAPACITY) * LONG.len() as u64));
     }
@@ -35,9 +36,11 @@ async fn slow_link(simulation: &Simulation, config: Config) -> LocalCluster {
 fn check_rush(request: &'static [u8], times: u32, declared: Duration) {
     sweep().run(move |simulation: Simulation| async move {
         let cluster = slow_link(&simulation, Config::default()).await;
-        let (caller, to) = (cluster.node(0).clone(), cluster.node(1).id());
+        let caller = cluster.node(0).clone();
+        let to = cluster.node(1).id();
         let call = move || {
-            let (caller, request) = (caller.clone(), Bytes::from_static(request));
+            let caller = caller.clone();
+            let request = Bytes::from_static(request);
             let call = async move { caller.rpc_bytes(to, "f", request, declared).await.into() };
             async move {
                 if declared > TIMEOUT { dropped_after(TIMEOUT, call).await } else { call.await }
@@ -139,7 +142,8 @@ fn the_requests_and_the_answers_that_wait_for_a_lane_are_bounded_in_bytes() {
         let mut config = Config::default();
         config.calls.max_waiting_bytes = 20 * LONG.len();
         let cluster = slow_link(&simulation, config).await;
-        let (caller, to) = (cluster.node(0), cluster.node(1).id());
+        let caller = cluster.node(0);
+        let to = cluster.node(1).id();
         let options = CallOptions::default().no_timeout();
         let calls = |request| {
             join_all(
@@ -167,8 +171,11 @@ fn a_cast_beyond_the_bound_of_its_lane_fails_and_every_other_is_carried_out() {
         let mut config = Config::default();
         config.calls.max_waiting_bytes = 20 * LONG.len();
         let cluster = slow_link(&simulation, config).await;
-        let (caller, server, text) = (cluster.node(0), cluster.node(1), "x".repeat(LONG.len()));
-        let (served, options) = (server.counters(), CallOptions::default().no_timeout());
+        let caller = cluster.node(0);
+        let server = cluster.node(1);
+        let text = "x".repeat(LONG.len());
+        let served = server.counters();
+        let options = CallOptions::default().no_timeout();
         let casts = (0..300).map(|_| caller.rpc_cast(server.id(), "f", &text, options));
         let outcomes: Vec<_> = join_all(casts).await.into_iter().map(Outcome::from).collect();
         let sent = outcomes.iter().filter(|outcome| **outcome == Outcome::Answered).count();

@@ -48,15 +48,17 @@ impl Load {
     where
         F: Future<Output = Outcome> + Send,
     {
-        let (began, tally, mut tasks) =
-            (Instant::now(), Arc::<Mutex<Tally>>::default(), JoinSet::new());
+        let began = Instant::now();
+        let tally = Arc::<Mutex<Tally>>::default();
+        let mut tasks = JoinSet::new();
         let end = began + self.lasts;
         let times = (0..).map(|number| began + Duration::from_secs(number) / self.per_second);
         for time in times.take_while(|time| *time < end) {
             if time > Instant::now() {
                 sleep_until(time).await;
             }
-            let (call, tally) = (call.clone(), Arc::clone(&tally));
+            let call = call.clone();
+            let tally = Arc::clone(&tally);
             tasks.spawn(async move {
                 for _ in 0..self.tries {
                     let outcome = call().await;

@@ -61,12 +61,14 @@ impl Slow {
             self.0.store(0, Relaxed);
             let rush =
                 Load { per_second: times * CAPACITY, lasts, tries }.offer(call.clone()).await;
-            let (during, possible) = (rush.so_far(), CAPACITY * lasts.as_secs() as u32);
+            let during = rush.so_far();
+            let possible = CAPACITY * lasts.as_secs() as u32;
             assert!(during.answered >= possible * 9 / 10, "{times} times: {during:?}");
             pass(TIMEOUT).await;
             let begun = self.0.load(Relaxed);
             let calm = Load { per_second: CAPACITY * 9 / 10, lasts: TIMEOUT, tries: 1 };
-            let (after, all) = (calm.offer(call.clone()).await.ended().await, rush.ended().await);
+            let after = calm.offer(call.clone()).await.ended().await;
+            let all = rush.ended().await;
             assert_eq!(after.failed(), 0, "after {times} times: {after:?}");
             assert!(all.refused > 0 && begun <= all.answered + 10, "{begun} begun for {all:?}");
         }
@@ -77,8 +79,10 @@ impl Slow {
 #[ignore = "long tier"]
 fn a_process_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
     sweep().run(async |simulation: Simulation| {
-        let (cluster, slow) = (cluster(&simulation, 2).await.unwrap(), Slow::default());
-        let (caller, server) = (cluster.node(0).clone(), slow.spawn_process(cluster.node(1)).await);
+        let cluster = cluster(&simulation, 2).await.unwrap();
+        let slow = Slow::default();
+        let caller = cluster.node(0).clone();
+        let server = slow.spawn_process(cluster.node(1)).await;
         let call = move || {
             let caller = caller.clone();
             async move { caller.call::<_, ()>(server, &(), TIMEOUT).await.into() }
@@ -96,7 +100,8 @@ fn a_process_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
 #[ignore = "long tier"]
 fn a_server_does_useful_work_in_a_rush_of_its_own_node() {
     sweep().run(async |simulation: Simulation| {
-        let (cluster, slow) = (cluster(&simulation, 1).await.unwrap(), Slow::default());
+        let cluster = cluster(&simulation, 1).await.unwrap();
+        let slow = Slow::default();
         let node = cluster.node(0);
         let server = node.spawn_actor(AsyncServerProcess::of_async(slow.clone())).await.unwrap();
         let server = node.server::<Slow>(server);
@@ -113,8 +118,10 @@ fn a_server_does_useful_work_in_a_rush_of_its_own_node() {
 #[test]
 fn callers_that_repeat_without_a_pause_leave_the_server_its_time() {
     sweep().run(async |simulation: Simulation| {
-        let (cluster, slow) = (cluster(&simulation, 1).await.unwrap(), Slow::default());
-        let (node, end) = (cluster.node(0), Instant::now() + 4 * TIMEOUT);
+        let cluster = cluster(&simulation, 1).await.unwrap();
+        let slow = Slow::default();
+        let node = cluster.node(0);
+        let end = Instant::now() + 4 * TIMEOUT;
         let server = slow.spawn_process(node).await;
         let caller = async |_| {
             let mut answered = 0;
@@ -131,7 +138,8 @@ fn callers_that_repeat_without_a_pause_leave_the_server_its_time() {
 
 async fn keyed(host: &Node, front: &Node, slow: &Slow) -> Keyed<Slow> {
     let leases = host.leases(LeaseOptions::new(&[host.name()]).length(TIMEOUT)).await.unwrap();
-    let (options, slow) = (KeyedOptions::new("slow").unwrap(), slow.clone());
+    let options = KeyedOptions::new("slow").unwrap();
+    let slow = slow.clone();
     let create = move |_| AsyncServerProcess::of_async(slow.clone());
     Keyed::start(&leases, options.clone(), create).await.unwrap();
     Keyed::client(front, options).await.unwrap()
@@ -141,7 +149,8 @@ async fn keyed(host: &Node, front: &Node, slow: &Slow) -> Keyed<Slow> {
 #[ignore = "long tier"]
 fn a_key_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
     sweep().run(async |simulation: Simulation| {
-        let (cluster, slow) = (cluster(&simulation, 2).await.unwrap(), Slow::default());
+        let cluster = cluster(&simulation, 2).await.unwrap();
+        let slow = Slow::default();
         let front = keyed(cluster.node(1), cluster.node(0), &slow).await;
         front.call("hot", &()).await.unwrap();
         let call = move || {
@@ -158,7 +167,8 @@ fn a_key_does_useful_work_in_a_rush_and_recovers_within_a_timeout() {
 #[test]
 fn a_keyed_call_that_is_dropped_leaves_its_router_and_never_runs() {
     sweep().run(async |simulation: Simulation| {
-        let (cluster, slow) = (cluster(&simulation, 2).await.unwrap(), Slow::default());
+        let cluster = cluster(&simulation, 2).await.unwrap();
+        let slow = Slow::default();
         let front = keyed(cluster.node(1), cluster.node(0), &slow).await;
         tokio::select! {
             outcome = front.call_with("key", &(), 60 * TIMEOUT) => panic!("{outcome:?}"),
@@ -176,8 +186,10 @@ fn a_keyed_call_that_is_dropped_leaves_its_router_and_never_runs() {
 #[test]
 fn a_burst_that_fits_its_timeout_is_not_refused_even_beside_canceled_calls_or_after_a_rush() {
     sweep().run(async |simulation: Simulation| {
-        let (cluster, slow) = (cluster(&simulation, 2).await.unwrap(), Slow::default());
-        let (caller, server) = (cluster.node(0).clone(), slow.spawn_process(cluster.node(1)).await);
+        let cluster = cluster(&simulation, 2).await.unwrap();
+        let slow = Slow::default();
+        let caller = cluster.node(0).clone();
+        let server = slow.spawn_process(cluster.node(1)).await;
         let call = move || {
             let caller = caller.clone();
             async move { caller.call::<_, ()>(server, &(), TIMEOUT).await.into() }

@@ -48,13 +48,15 @@ fn a_host_that_leaves_fails_no_call_and_hosts_again_when_it_has_joined() {
 fn a_node_that_leaves_ends_its_holders_and_their_leases_are_free_at_once() {
     sweep().run(async |simulation: Simulation| -> Outcome {
         let service = Service::start(&simulation, 3).await;
-        let (node, other) = (service.cluster.node(2), service.cluster.node(1));
+        let node = service.cluster.node(2);
+        let other = service.cluster.node(1);
         let plain = node.spawn(idle).await?;
         // This one ignores the request to end.
         let stubborn = node.spawn_with(SpawnOptions::default().trap_exit(), idle).await?;
         service.leases[2].hold("plain", plain).await?;
         service.leases[2].hold("stubborn", stubborn).await?;
-        let (began, heir) = (Instant::now(), other.spawn(idle).await?);
+        let began = Instant::now();
+        let heir = other.spawn(idle).await?;
         let early = async {
             pass(SECOND / 10).await;
             service.leases[1].hold("plain", heir).await?;
@@ -128,7 +130,8 @@ fn a_leave_and_a_retirement_hold_at_450_ms_of_delay() {
 #[test]
 fn a_drained_host_has_no_server_and_goes_on_calling_until_the_drain_is_undone() {
     sweep().run(async |simulation: Simulation| -> Outcome {
-        let (service, kind) = (Service::start(&simulation, 3).await, kind());
+        let service = Service::start(&simulation, 3).await;
+        let kind = kind();
         let [operator, other, host] = service.cluster.nodes() else { unreachable!() };
         let before = service.spread(0, KEYS).await?;
         assert!(service.under_load(SECOND / 2, operator.drain(host.id(), &kind, MINUTE)).await?);
@@ -169,8 +172,8 @@ fn nodes_that_see_different_hosts_serve_all_keys_and_move_no_shard_back_and_fort
             simulation.network().cut(id(one), id(other));
         }
         pass(15 * SECOND).await;
-        let (first, starts) =
-            (service.spread(0, 300).await?, service.starts.load(Ordering::Relaxed));
+        let first = service.spread(0, 300).await?;
+        let starts = service.starts.load(Ordering::Relaxed);
         for from in [6, 0, 6] {
             pass(2 * SECOND).await;
             assert_eq!(service.spread(from, 300).await?, first);

@@ -25,7 +25,8 @@ impl Place {
 
     /// The lease server and the router of a node. Node 0 votes, and runs no servers.
     fn services(&self, node: usize, voter: NodeName) -> (Service, KeyRouter) {
-        let (place, kind) = (self.clone(), kind().keep("janitor").unwrap());
+        let place = self.clone();
+        let kind = kind().keep("janitor").unwrap();
         let create = move |_| {
             *place.0.lock().unwrap() = Some(node);
             AsyncServerProcess::of_async(Room)
@@ -41,7 +42,8 @@ fn as_router() -> SpawnOptions {
 
 #[test]
 fn a_node_of_the_protocol_simulator_hands_over_when_it_leaves_and_when_it_retires() {
-    let (mut world, place) = (World::new(WorldOptions::default()), Place::default());
+    let mut world = World::new(WorldOptions::default());
+    let place = Place::default();
     world.add_nodes(3);
     for node in 0..3 {
         let (leases, router) = place.services(node, node_name(0));
@@ -51,7 +53,8 @@ fn a_node_of_the_protocol_simulator_hands_over_when_it_leaves_and_when_it_retire
     }
     _ = [1, 2].map(|node| world.join(node, 0));
     world.run_for(LEASE + 2 * SECOND);
-    let (first, second) = (place.get(), 3 - place.get());
+    let first = place.get();
+    let second = 3 - place.get();
 
     let ticket = world.leave(first);
     world.run_for(SECOND);
@@ -67,8 +70,10 @@ fn a_node_of_the_protocol_simulator_hands_over_when_it_leaves_and_when_it_retire
 
 #[test]
 fn an_endpoint_hands_over_when_it_leaves_and_when_it_retires() {
-    let (mut net, place) = (Network::default(), Place::default());
-    let (now, contact) = (net.now(), Contact::at(Network::address(0)));
+    let mut net = Network::default();
+    let place = Place::default();
+    let now = net.now();
+    let contact = Contact::at(Network::address(0));
     for node in 0..3 {
         net.start(|_| {}).unwrap();
         let voter = net[0].node().spec().name().clone();
@@ -78,10 +83,12 @@ fn an_endpoint_hands_over_when_it_leaves_and_when_it_retires() {
     }
     [1, 2].into_iter().for_each(|node| net[node].join(now, contact.clone()).unwrap());
     net.run_for(LEASE + 2 * SECOND);
-    let (first, second) = (place.get(), 3 - place.get());
+    let first = place.get();
+    let second = 3 - place.get();
 
     // The join does not wait for the answer, and still follows the leave.
-    let (now, before) = (net.now(), net[first].node().instance());
+    let now = net.now();
+    let before = net[first].node().instance();
     let leave = net[first].command(now, Command::Leave);
     net[first].join(now, contact).unwrap();
     net.run_for(SECOND / 10);

@@ -46,9 +46,12 @@ impl Service {
     pub(super) async fn start(simulation: &Simulation, nodes: usize) -> Self {
         let cluster = cluster(simulation, nodes).await.unwrap();
         let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(LEASE);
-        let (mut leases, mut rooms, starts) = (vec![], vec![], Arc::<AtomicUsize>::default());
+        let mut leases = vec![];
+        let mut rooms = vec![];
+        let starts = Arc::<AtomicUsize>::default();
         for node in cluster.nodes() {
-            let (own, starts) = (node.leases(voters.clone()).await.unwrap(), Arc::clone(&starts));
+            let own = node.leases(voters.clone()).await.unwrap();
+            let starts = Arc::clone(&starts);
             let create = move |_| {
                 starts.fetch_add(1, Ordering::Relaxed);
                 AsyncServerProcess::of_async(Room)
@@ -84,7 +87,8 @@ impl Service {
         change: impl Future<Output = T>,
     ) -> T {
         self.spread(0, KEYS).await.unwrap();
-        let (is_over, longest) = (&AtomicBool::new(false), &Mutex::new(Duration::ZERO));
+        let is_over = &AtomicBool::new(false);
+        let longest = &Mutex::new(Duration::ZERO);
         let call = async |key| {
             while !is_over.load(Ordering::Relaxed) {
                 let began = Instant::now();

@@ -42,14 +42,16 @@ pub(super) struct Auction {
 
 impl Auction {
     pub(super) fn new(activation: Activation, database: &Database, wallets: &Wallets) -> Self {
-        let (database, wallets) = (Arc::clone(database), wallets.clone());
+        let database = Arc::clone(database);
+        let wallets = wallets.clone();
         Self { activation, database, wallets, lot: Lot::default() }
     }
 
     async fn save(&mut self) {
         self.lot.fence = self.activation.fence;
-        let (database, key, lot) =
-            (Arc::clone(&self.database), self.activation.key.clone(), self.lot.clone());
+        let database = Arc::clone(&self.database);
+        let key = self.activation.key.clone();
+        let lot = self.lot.clone();
         spawn_blocking(move || database.blocking_lock().insert(key, lot)).await.unwrap();
     }
 }
@@ -63,7 +65,8 @@ impl Protocol for Auction {
 
 impl AsyncServer for Auction {
     async fn before_start(&mut self, cx: &AsyncContext) -> Outcome {
-        let (database, key) = (Arc::clone(&self.database), self.activation.key.clone());
+        let database = Arc::clone(&self.database);
+        let key = self.activation.key.clone();
         let load = move || match key.as_str() {
             "broken" => Err("the disk is full"),
             key => Ok(database.blocking_lock().get(key).cloned()),

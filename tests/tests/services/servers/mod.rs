@@ -32,8 +32,10 @@ impl House {
     async fn start(simulation: &Simulation) -> Outcome<Self> {
         let cluster = cluster(simulation, 2).await?;
         let voters = LeaseOptions::new(&[cluster.node(0).name()]).length(3 * SECOND);
-        let (leases, database) = (cluster.node(0).leases(voters).await?, Database::default());
-        let (options, shared) = (KeyedOptions::new("auctions")?.idle(IDLE), database.clone());
+        let leases = cluster.node(0).leases(voters).await?;
+        let database = Database::default();
+        let options = KeyedOptions::new("auctions")?.idle(IDLE);
+        let shared = database.clone();
         let wallets = Wallets::fake(|_, _| Ok(true));
         let create = move |activation| Auction::new(activation, &shared, &wallets);
         let host = Keyed::start(&leases, options.clone(), create).await?.by_messages();
@@ -55,7 +57,8 @@ fn time_of_day(simulation: &Simulation, node: &Node) -> Duration {
 fn a_timer_keeps_its_server_and_is_not_early_by_the_clock_of_its_machine() {
     Sweep::new(0..2).run(async |simulation: Simulation| -> Outcome {
         let house = House::start(&simulation).await?;
-        let (node, network) = (house.cluster.node(0), simulation.network());
+        let node = house.cluster.node(0);
+        let network = simulation.network();
         network.set_wall_clock(node.id(), network.wall_clock(node.id()) + 600 * MINUTE);
         let closes_at = time_of_day(&simulation, node) + 20 * SECOND;
         house.client.call("vase", &Ask::Open { closes_at }).await??;
@@ -128,15 +131,16 @@ fn a_background_timer_lets_its_server_end() {
 #[test]
 fn the_error_of_a_start_reaches_the_callers_and_the_starter() {
     Sweep::new(0..2).run(async |simulation: Simulation| -> Outcome {
-        let (house, reason) =
-            (House::start(&simulation).await?, ExitReason::from_text("the disk is full"));
+        let house = House::start(&simulation).await?;
+        let reason = ExitReason::from_text("the disk is full");
         for auctions in [&house.client, &house.host] {
             assert_eq!(
                 auctions.call("broken", &bid("ada", 1)).await,
                 Err(KeyedError::Start(reason.clone()))
             );
         }
-        let (node, wallets) = (house.cluster.node(1), Wallets::fake(|_, _| Ok(true)));
+        let node = house.cluster.node(1);
+        let wallets = Wallets::fake(|_, _| Ok(true));
         let auction = |key| Auction::new(Activation::new(key, 1), &house.database, &wallets);
         let failed = node.start_async_server(auction("broken")).await;
         assert_eq!(failed.unwrap_err(), ServerStartError::Init(reason));

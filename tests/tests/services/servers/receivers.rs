@@ -23,10 +23,12 @@ fn each_receiver_is_a_stream_that_ends_with_its_node() {
     Sweep::new(0..2).run(async |simulation: Simulation| {
         let cluster = cluster(&simulation, 2).await?;
         let (a, b) = (cluster.node(0), cluster.node(1));
-        let (name, process) =
-            (ProcessName::new("files")?, a.attach(SpawnOptions::default()).await?);
+        let name = ProcessName::new("files")?;
+        let process = a.attach(SpawnOptions::default()).await?;
         let id = process.id();
-        let (inbox, inputs, events) = (collect(a.inbox()?), collect(process), collect(a.events()));
+        let inbox = collect(a.inbox()?);
+        let inputs = collect(process);
+        let events = collect(a.events());
         let broadcasts = collect(a.broadcasts("default", Overflow::Wait)?);
         let nodes = collect(a.monitor_nodes(NodeFilter::default()).await?);
         let streams = collect(a.listen_for_streams(name.clone()).await?);

@@ -35,10 +35,13 @@ struct Pair {
 
 impl Pair {
     fn new(mailbox: Load) -> Self {
-        let (mut network, mut users, mut servers) = (Network::default(), Vec::new(), Vec::new());
+        let mut network = Network::default();
+        let mut users = Vec::new();
+        let mut servers = Vec::new();
         for _ in 0..2 {
             let node = network.start(|options| options.host.mailbox = mailbox).unwrap();
-            let (now, endpoint) = (network.now(), &mut network[node]);
+            let now = network.now();
+            let endpoint = &mut network[node];
             let start = |service| endpoint.start_service(now, service).unwrap();
             servers.push([Service::Groups, Service::Topics].map(start));
             users.push(endpoint.attach(now, SpawnOptions::default()).unwrap());
@@ -50,7 +53,8 @@ impl Pair {
     }
 
     fn ask<P: Protocol>(&mut self, node: usize, to: &ServerRef<P>, call: &P::Call) -> P::Reply {
-        let (now, user) = (self.network.now(), self.users[node]);
+        let now = self.network.now();
+        let user = self.users[node];
         let call =
             self.network[node].act(now, user, |cx| to.call(cx, call, None)).unwrap().unwrap();
         self.network.run_for(SECOND);
@@ -59,7 +63,8 @@ impl Pair {
     }
 
     fn send(&mut self, node: usize, to: impl Into<Target>, payload: Bytes) {
-        let (now, user) = (self.network.now(), self.users[node]);
+        let now = self.network.now();
+        let user = self.users[node];
         self.network[node].act(now, user, |cx| cx.send(&to.into(), payload)).unwrap();
         assert!((0..100).any(|_| !self.network.step()), "the work does not end");
     }
@@ -143,7 +148,8 @@ fn a_forwarder_that_joins_its_own_group_passes_each_message_on_once() {
 #[test]
 fn invented_topic_servers_are_bounded_and_given_up() {
     let mut pair = Pair::new(Load::MAILBOX);
-    let (to, real) = (pair.servers[0][1], pair.servers[1][1]);
+    let to = pair.servers[0][1];
+    let real = pair.servers[1][1];
     let nodes = |pair: &Pair| {
         pair.network[0].host().overview(pair.network.now()).topics.unwrap().counts.nodes
     };
@@ -161,7 +167,8 @@ fn topics_work_again_in_the_session_after_a_damaged_message() {
     for case in ["link", "confirmation", "batch", "goodbye", "stamp"] {
         let mut pair = Pair::new(Load::MAILBOX);
         pair.check_topic("t", case);
-        let (to, from) = (pair.servers[0][1], pair.servers[1][1]);
+        let to = pair.servers[0][1];
+        let from = pair.servers[1][1];
         let link = (from, LINK, LINK, Some(1_u64), true);
         let news = |news: Result<Bytes, _>| (to, news.unwrap());
         let (to, payload) = match case {

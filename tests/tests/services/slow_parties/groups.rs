@@ -50,8 +50,10 @@ fn a_member_that_has_left_blocks_its_group_no_longer() {
 #[test]
 fn a_forwarder_goes_on_as_soon_as_a_member_has_room() {
     run(1, async |_, cluster| {
-        let (node, count) = (cluster.node(0), 200);
-        let (mut slow, _fast) = (member(node, 1).await, member(node, count).await);
+        let node = cluster.node(0);
+        let count = 200;
+        let mut slow = member(node, 1).await;
+        let _fast = member(node, count).await;
         let group = node.group("g").await?;
         pass(SECOND).await;
         for number in 0..count {
@@ -73,7 +75,8 @@ fn a_dead_member_causes_no_flood_of_relays_and_the_sender_is_told() {
     run(7, async |network, cluster| {
         let _members =
             (member(cluster.node(1), 1 << 10).await, member(cluster.node(2), 1 << 10).await);
-        let (group, dead) = (cluster.node(0).group("g").await?, cluster.node(1).id());
+        let group = cluster.node(0).group("g").await?;
+        let dead = cluster.node(1).id();
         pass(2 * SECOND).await;
         let sender = tokio::spawn(async move {
             let mut is_told = false;
@@ -94,7 +97,8 @@ fn a_dead_member_causes_no_flood_of_relays_and_the_sender_is_told() {
 fn messages_go_on_by_relay_when_only_the_direct_way_is_lost() {
     run(3, async |network, cluster| {
         let (from, to) = (cluster.node(0), cluster.node(1));
-        let (group, mut member) = (from.group("g").await?, member(to, 1).await);
+        let group = from.group("g").await?;
+        let mut member = member(to, 1).await;
         pass(2 * SECOND).await;
         network.cut(from.id(), to.id());
         network.reset(from.id(), to.id());

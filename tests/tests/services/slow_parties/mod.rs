@@ -24,7 +24,8 @@ fn run_with(
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let network = SimulatedNetwork::new(1);
-        let (lane_queue_bytes, mailbox_messages) = (64 << 10, 256);
+        let lane_queue_bytes = 64 << 10;
+        let mailbox_messages = 256;
         let driver = DriverConfig {
             network: Some(network.clone()),
             lane_queue_bytes,
@@ -47,7 +48,8 @@ fn run_with(
 async fn growth_of_traffic(network: &SimulatedNetwork, fault: impl FnOnce()) -> usize {
     let bytes = count_bytes(network);
     pass(SECOND).await;
-    let (before, mut worst) = (bytes.swap(0, Ordering::Relaxed), 0);
+    let before = bytes.swap(0, Ordering::Relaxed);
+    let mut worst = 0;
     fault();
     for _ in 0..5 {
         pass(SECOND).await;

@@ -41,8 +41,8 @@ async fn subscribe(node: &Node, name: &str, when_full: WhenFull) -> Subscriber<P
 
 /// Reads the topic "t", and checks that the publications come in order and at most once.
 async fn read(node: &Node, when_full: WhenFull) -> impl Fn() -> Seen + use<> {
-    let (mut subscriber, seen) =
-        (subscribe(node, "t", when_full).await, Arc::<Mutex<Seen>>::default());
+    let mut subscriber = subscribe(node, "t", when_full).await;
+    let seen = Arc::<Mutex<Seen>>::default();
     let noted = Arc::clone(&seen);
     tokio::spawn(async move {
         let mut last = None::<(u64, Instant)>;
@@ -68,7 +68,8 @@ async fn read(node: &Node, when_full: WhenFull) -> impl Fn() -> Seen + use<> {
 fn publish(node: &Node, sender: Sender, count: u64, bytes: usize) -> JoinHandle<()> {
     let node = node.clone();
     tokio::spawn(async move {
-        let (topic, name) = (node.topic("t").await.unwrap(), TopicName::new("t").unwrap());
+        let topic = node.topic("t").await.unwrap();
+        let name = TopicName::new("t").unwrap();
         let server = node.server(TopicServer::on(node.id()));
         for number in 0..count {
             let publication = (number, "x".repeat(bytes));
@@ -101,7 +102,8 @@ fn frozen_nodes_are_passed_over_and_their_subscribers_are_told_how_many_they_mis
             [2, 3].into_iter().for_each(|node| network.resume(cluster.node(node).id()));
             publisher.await?;
             pass(5 * SECOND).await;
-            let (healthy, frozen) = (healthy(), frozen());
+            let healthy = healthy();
+            let frozen = frozen();
             assert!(healthy.messages == 400 && healthy.longest_pause < SECOND, "{healthy:?}");
             assert!(frozen.missed > 0 && frozen.gaps == 0, "{sender:?}: {frozen:?}");
             assert_eq!(frozen.messages + frozen.missed, 400);

@@ -46,13 +46,15 @@ fn a_crash_is_known_after_its_grace_and_an_orderly_end_after_the_output() {
         let node = cluster.node(0);
         for (reason, received) in [(ExitReason::Normal, 3), (ExitReason::from_text("a bug"), 1)] {
             let mut client = node.attach(SpawnOptions::default().mailbox(1, 1 << 20)).await?;
-            let (to, is_orderly) = (client.id().into(), reason.is_orderly());
+            let to = client.id().into();
+            let is_orderly = reason.is_orderly();
             let server = node.spawn_actor(on_input(move |cx| {
                 (0..3).for_each(|_| cx.send(&to, Bytes::new()));
                 cx.end(reason.clone());
             }));
             let server = server.await?;
-            let (mut monitor, began) = (node.monitor(server).await?, Instant::now());
+            let mut monitor = node.monitor(server).await?;
+            let began = Instant::now();
             node.cast(server, &()).await;
             assert_eq!(timeout(MINUTE, monitor.down()).await.is_err(), is_orderly);
             assert!(is_orderly || began.elapsed().abs_diff(CRASH_GRACE) < CRASH_GRACE / 10);
@@ -73,12 +75,14 @@ fn short_messages_that_wait_keep_no_long_buffers() {
         let cluster = cluster(&simulation, 1).await?;
         let node = cluster.node(0);
         let client = node.attach(SpawnOptions::default().mailbox(1, 1 << 20)).await?;
-        let (to, mut number) = (client.id().into(), 0);
+        let to = client.id().into();
+        let mut number = 0;
         let server = node.spawn_actor(on_input(move |cx| {
             number += 1;
             cx.send(&to, Bytes::from(vec![number; 256 << 10]).slice(..10));
         }));
-        let (server, before) = (server.await?, (PROBE.in_use)());
+        let server = server.await?;
+        let before = (PROBE.in_use)();
         for _ in 0..100 {
             node.cast(server, &()).await;
         }

@@ -39,7 +39,8 @@ async fn change(service: &Service, machines: &[usize], from: &LeaseOptions, to: 
 fn no_call_fails(machines: usize, from: &LeaseOptions, to: &LeaseOptions) {
     sweep(2).run(async |simulation: Simulation| {
         // The numbers of the first voters are far above the clocks of all others.
-        let (network, first) = (simulation.network(), name(0).id());
+        let network = simulation.network();
+        let first = name(0).id();
         network.set_wall_clock(first, network.wall_clock(first) + HOUR);
         let service = Service::start(simulation, machines, from).await;
         change(&service, &in_turn(&service, machines), from, to).await;
@@ -68,7 +69,8 @@ fn all_voters_are_replaced_and_no_call_fails() {
 #[test]
 #[ignore = "long tier"]
 fn the_length_changes_and_no_call_fails() {
-    let (short, long) = (voters(&[0, 1, 2]).length(SECOND), voters(&[0, 1, 2]));
+    let short = voters(&[0, 1, 2]).length(SECOND);
+    let long = voters(&[0, 1, 2]);
     no_call_fails(3, &short, &long);
     no_call_fails(3, &long, &short);
 }
@@ -77,7 +79,8 @@ fn the_length_changes_and_no_call_fails() {
 #[ignore = "long tier"]
 fn a_voter_that_is_gone_for_good_is_replaced() {
     sweep(2).run(async |simulation: Simulation| {
-        let (from, to) = (voters(&[0, 1, 3]), voters(&[0, 1, 2]));
+        let from = voters(&[0, 1, 3]);
+        let to = voters(&[0, 1, 2]);
         let service = Service::start(simulation, 4, &from).await;
         service.simulation.kill(name(3).id());
         change(&service, &in_turn(&service, 3), &from, &to).await;
@@ -117,7 +120,8 @@ fn a_voter_that_was_away_frees_a_vote_that_was_given_back() {
 #[ignore = "long tier"]
 fn a_change_is_rolled_back_from_its_second_rollout() {
     sweep(2).run(async |simulation: Simulation| {
-        let (from, to) = (voters(&[0, 1, 2]), voters(&[2, 3, 4]));
+        let from = voters(&[0, 1, 2]);
+        let to = voters(&[2, 3, 4]);
         let both = to.clone().previous(from.clone());
         let service = Service::start(simulation, 5, &from).await;
         let machines = in_turn(&service, 5);
@@ -133,7 +137,8 @@ fn a_change_is_rolled_back_from_its_second_rollout() {
 #[ignore = "long tier"]
 fn a_node_that_has_missed_the_first_rollout_is_no_second_holder() {
     sweep(4).run(async |simulation: Simulation| {
-        let (from, to) = (voters(&[0, 1]), voters(&[2, 3]));
+        let from = voters(&[0, 1]);
+        let to = voters(&[2, 3]);
         let service = Service::start(simulation, 6, &from).await;
         service.roll(&[0, 1, 2, 3, 4], &to.clone().previous(from.clone())).await;
         service.roll(&[4], &to).await;
@@ -226,7 +231,8 @@ fn a_single_node_answers_within_a_second_and_grows_into_a_cluster() {
             pass(SECOND).await;
             assert!(service.record().answers > answers && service.record().fence > fence);
         }
-        let (from, to) = (voters(&[0]), voters(&[0, 1, 2]));
+        let from = voters(&[0]);
+        let to = voters(&[0, 1, 2]);
         service.roll(&[0], &from).await;
         [1, 2]
             .into_iter()
@@ -256,7 +262,8 @@ fn health_tells_why_no_keyed_server_can_start() {
         pass(SECOND).await;
         assert_eq!(status(0).await, LeaseStatus::NoMajority);
 
-        let (disk, node) = (service.simulation.network().disk(name(1).id()), name(1).id());
+        let disk = service.simulation.network().disk(name(1).id());
+        let node = name(1).id();
         disk.remove(format!("state/fence-{node}")).await.unwrap();
         service.add(1, &options);
         pass(3 * LENGTH).await;

@@ -40,7 +40,8 @@ fn failure(actions: &[Action]) -> AuthenticationError {
 impl Bob {
     fn dialing(authentication: Option<Authentication>) -> Self {
         let mut bob = Self::with(Config { authentication, ..Config::default() });
-        let (address, deadline) = ("127.0.0.1:7101".parse().unwrap(), Duration::from_secs(60));
+        let address = "127.0.0.1:7101".parse().unwrap();
+        let deadline = Duration::from_secs(60);
         bob.command(Command::SyncJoin { address, deadline });
         bob.handle(Event::Opened { connection: TO_ALICE });
         bob

@@ -9,7 +9,9 @@ fn cast(parts: &[Term]) -> Term {
 }
 
 fn push(id: i64) -> Term {
-    let (kind, payload, handler) = (Term::atom("broadcast"), Term::atom("hello"), Term::atom("h"));
+    let kind = Term::atom("broadcast");
+    let payload = Term::atom("hello");
+    let handler = Term::atom("h");
     let alice = Term::atom("alice@127.0.0.1");
     cast(&[kind, id.into(), payload, handler, Term::Integer(0), alice.clone(), alice])
 }
@@ -32,7 +34,8 @@ fn a_broadcast_is_delivered_once() {
     bob.command(Command::Register(BROADCAST_NAME.into()));
     let delivery = delivered(&bob.hear_term(FROM_ALICE, &push(1)));
     assert_eq!(delivery.to, BROADCAST_NAME);
-    let (id, payload) = (Term::Integer(1), Term::atom("hello"));
+    let id = Term::Integer(1);
+    let payload = Term::atom("hello");
     assert_eq!(delivery.message, Message::Broadcast { handler: "h".into(), id, payload });
     assert_eq!(sent(&bob.hear_term(FROM_ALICE, &push(1))), [frame("pt_prune").text]);
     assert_eq!(bob.node.counters().duplicates, 1);
@@ -63,7 +66,8 @@ fn every_announcement_is_answered() {
 fn a_broadcast_goes_to_all_members_or_fails() {
     let mut bob = Bob::connected();
     bob.command(Command::Register(BROADCAST_NAME.into()));
-    let (id, payload) = (Term::Integer(1), Term::atom("hello"));
+    let id = Term::Integer(1);
+    let payload = Term::atom("hello");
     let command = Command::Broadcast { handler: "h".into(), id, payload };
     bob.handle(Event::Congested { connection: TO_ALICE });
     let busy = CommandError::Busy(alice("").node);

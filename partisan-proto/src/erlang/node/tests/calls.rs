@@ -35,7 +35,8 @@ impl Calling {
 
     fn ends(&mut self, reason: &'static str) -> Vec<Action> {
         let target = alice("calc").to_term();
-        let (kind, process) = (Term::atom("DOWN"), Term::atom("process"));
+        let kind = Term::atom("DOWN");
+        let process = Term::atom("process");
         let down = Term::tuple([kind, monitor(), process, target, Term::atom(reason)]);
         let to = message::name(message::MONITOR);
         self.bob.hear_term(FROM_ALICE, &message::forward(&to, gen_cast(down)).unwrap())

@@ -81,7 +81,8 @@ impl World {
             told: Vec::new(),
         };
         for number in 0..rust + erlang {
-            let (name, port) = (format!("n{number}@127.0.0.1"), 7000 + number as u16);
+            let name = format!("n{number}@127.0.0.1");
+            let port = 7000 + number as u16;
             let machine = match manager {
                 _ if number < rust => {
                     Machine::Rust(rust_node(world.now, &name, port, manager).into())

@@ -37,7 +37,8 @@ impl Bob {
 
 #[test]
 fn an_unreadable_message_is_told_and_acknowledged_to_erlang_nodes_only() {
-    let (sender, sink) = (alice("").node, message::name("sink"));
+    let sender = alice("").node;
+    let sink = message::name("sink");
     let acknowledged =
         |last| message::forward_acknowledged(&sender, Term::Integer(7), &sink, last).unwrap();
     for body in unreadable(acknowledged) {
@@ -55,7 +56,8 @@ fn an_unreadable_message_is_told_and_acknowledged_to_erlang_nodes_only() {
 fn an_unreadable_answer_ends_its_call() {
     for kind in 0..5 {
         let mut bob = Bob::small();
-        let (request, timeout) = (Term::atom("get"), Duration::from_secs(5));
+        let request = Term::atom("get");
+        let timeout = Duration::from_secs(5);
         let (pid, tag) = call(&mut bob, Command::Call { to: alice("calc"), request, timeout });
         let answer = |last| message::forward(&pid, Term::tuple([tag.clone(), last])).unwrap();
         let actions = bob.read(FROM_ALICE, &unreadable(answer)[kind]);

@@ -39,7 +39,8 @@ impl Run {
             let mut world = World::with(Manager::Pluggable, 1, ERLANG.len());
             world.delays = Some(Random::fork(&[seed; 32], "delays"));
             let channels = Vec::from_iter((seed % 2 == 1).then(|| Channel::new(OTHER)));
-            let (config, names) = (config.clone(), names.to_vec());
+            let config = config.clone();
+            let names = names.to_vec();
             let random = Random::fork(&[seed; 32], "faults");
             let mut run = Self { world, random, seed, config, channels, names };
             (0..=ERLANG.len()).for_each(|node| run.restart(node));
@@ -50,7 +51,8 @@ impl Run {
     }
 
     fn restart(&mut self, node: usize) {
-        let (name, port) = (format!("n{node}@127.0.0.1"), 7000 + node as u16);
+        let name = format!("n{node}@127.0.0.1");
+        let port = 7000 + node as u16;
         if node > 0 {
             let mut erlang = ErlangNode::start(self.world.now, &name, port);
             erlang.processes.is_six = [false, true, node != 2][usize::from(self.seed % 3)];
@@ -58,7 +60,8 @@ impl Run {
         }
         let spec = NodeSpec::new(&name, vec![address(port)]).unwrap();
         let spec = spec.with_channels(&self.channels).unwrap();
-        let (mut seed, config) = ([0; 32], self.config.clone());
+        let mut seed = [0; 32];
+        let config = self.config.clone();
         self.random.fill_bytes(&mut seed);
         let machine = Node::start(self.world.now, spec, &seed, config, &mut Outbox::default());
         self.world.restart(0, Machine::Rust(machine.into()), port);
@@ -73,7 +76,8 @@ impl Run {
         for step in 0..60 {
             work(self.erlang(ERLANG[step % ERLANG.len()]), step as i64);
             self.world.run(self.random.up_to(SECOND / 2));
-            let (one, other) = (self.random.below(4), self.random.below(4));
+            let one = self.random.below(4);
+            let other = self.random.below(4);
             match self.random.below(20) {
                 0..6 => self.world.break_link(&mut self.random),
                 6..8 => self.world.cut(one, other),
@@ -124,7 +128,8 @@ impl Run {
 
 #[test]
 fn no_exchange_of_plum_db_finds_its_server_missing() {
-    let (lock, server) = (Task::Call(Term::atom("lock")), "plum_db_partition_7_hashtree");
+    let lock = Task::Call(Term::atom("lock"));
+    let server = "plum_db_partition_7_hashtree";
     for mut run in Run::all(&Config::default(), &[]) {
         run.under_faults(|erlang, _| {
             assert!(!erlang.results.values().any(|result| result.contains("noproc")));
@@ -261,7 +266,8 @@ fn every_monitor_on_a_process_that_ends_is_told_once() {
             run.erlang(node).end(&pid, String::new());
         }
         run.world.run(SECOND * 10);
-        let (mut open, mut ended) = (BTreeSet::new(), 0);
+        let mut open = BTreeSet::new();
+        let mut ended = 0;
         for action in &run.world.told {
             match action {
                 Action::Reply { result: Ok(Answer::Monitoring(id)), .. } => drop(open.insert(*id)),

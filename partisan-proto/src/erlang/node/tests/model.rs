@@ -160,7 +160,8 @@ impl ErlangNode {
         if !self.discovers {
             return;
         }
-        let (before, own) = (Vec::from_iter(self.members().cloned()), self.spec.channels());
+        let before = Vec::from_iter(self.members().cloned());
+        let own = self.spec.channels();
         if self.members.remove(|member| member.channels() != own) {
             self.gossip_to(&before, outbox);
         }

@@ -184,7 +184,8 @@ impl NeighborNode {
             self.add(peer, outbox);
             self.greet(peer, outbox);
             for other in self.active.clone().iter().filter(|other| *other != peer) {
-                let (spec, me) = (peer.term().clone(), self.me.term().clone());
+                let spec = peer.term().clone();
+                let me = self.me.term().clone();
                 let walk = [spec, Term::atom("undefined"), epoch.clone(), Term::Integer(6), me];
                 self.send(other, "forward_join", walk, outbox);
             }
@@ -205,7 +206,8 @@ impl NeighborNode {
             if ttl == 6 {
                 self.reserve(peer);
             }
-            let (spec, me) = (peer.term().clone(), self.me.term().clone());
+            let spec = peer.term().clone();
+            let me = self.me.term().clone();
             let walk = [spec, Term::atom("undefined"), epoch.clone(), (ttl - 1).into(), me];
             self.send(&next, "forward_join", walk, outbox);
         } else if self.is_addable(peer, epoch) && !self.active.contains(peer) {
@@ -237,7 +239,8 @@ impl NeighborNode {
 
     fn on_request(&mut self, peer: &Spec, is_urgent: bool, last: &Term, outbox: &mut Outbox) {
         self.connect(peer, outbox);
-        let (me, exchange) = (self.me.term().clone(), self.exchange());
+        let me = self.me.term().clone();
+        let exchange = self.exchange();
         if !is_urgent && self.active.len() >= MAX_ACTIVE {
             self.send(peer, "neighbor_rejected", [me], outbox);
         } else if self.is_addable(peer, last) {
@@ -275,8 +278,10 @@ impl NeighborNode {
 
     fn promote(&mut self, but: Option<&Spec>, outbox: &mut Outbox) {
         if let Some(peer) = self.pick(&self.passive.clone(), &Vec::from_iter(but)) {
-            let (high, undefined) = (Term::atom("high"), Term::atom("undefined"));
-            let (me, last) = (self.me.term().clone(), self.last_disconnect(&peer));
+            let high = Term::atom("high");
+            let undefined = Term::atom("undefined");
+            let me = self.me.term().clone();
+            let last = self.last_disconnect(&peer);
             let request = [me, high, undefined, last, self.exchange()];
             self.send(&peer, "neighbor_request", request, outbox);
         }

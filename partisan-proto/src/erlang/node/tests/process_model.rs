@@ -211,7 +211,8 @@ impl Processes {
         let monitor = RemoteRef::from_term(&value.as_tuple().unwrap()[1]).unwrap();
         self.asking.remove(&pid);
         self.watching.insert(monitor.clone(), (pid.clone(), channel));
-        let (caller, name) = (self.own(pid.clone()), Term::atom("f"));
+        let caller = self.own(pid.clone());
+        let name = Term::atom("f");
         let request = match task {
             Task::End => return self.end(&pid, String::new()),
             Task::Watch => return,
@@ -220,7 +221,8 @@ impl Processes {
             }
             Task::Rpc(argument) if self.is_six => {
                 let alias = self.own(RefKind::Reference(text.clone())).to_term();
-                let (tag, arguments) = (Term::atom("$partisan_erpc_req"), Term::list([argument]));
+                let tag = Term::atom("$partisan_erpc_req");
+                let arguments = Term::list([argument]);
                 Term::tuple([tag, alias.clone(), alias, name.clone(), name, arguments])
             }
             Task::Rpc(argument) => {
@@ -295,8 +297,10 @@ impl Processes {
         let [kind, content @ .., root, from] = cast else {
             panic!("{cast:?}");
         };
-        let (from, id) = (node_name(from).unwrap(), content.first().unwrap_or(root));
-        let (link, is_known) = ((root.clone(), from.clone()), self.broadcasts.contains(id));
+        let from = node_name(from).unwrap();
+        let id = content.first().unwrap_or(root);
+        let link = (root.clone(), from.clone());
+        let is_known = self.broadcasts.contains(id);
         let same = &cast[1..cast.len() - 1];
         match kind.as_atom().unwrap() {
             "broadcast" if is_known => {

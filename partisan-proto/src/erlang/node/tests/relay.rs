@@ -28,7 +28,8 @@ impl Bob {
         let me = name_term(&NodeName::new(name).unwrap());
         self.hear_term(from, &Term::tuple([hello.clone(), me.clone(), undefined.clone()]));
         let last = Term::tuple([Term::Integer(1), Term::Integer(0)]);
-        let (tag, own) = (Term::atom("neighbor"), self.node.spec().term().clone());
+        let tag = Term::atom("neighbor");
+        let own = self.node.spec().term().clone();
         let greeting = [tag, spec.term().clone(), undefined.clone(), last, own];
         let dialed = self.hear_term(from, &Term::tuple(greeting));
         let to = dialed.iter().find_map(|action| match action {
@@ -45,7 +46,8 @@ impl Bob {
     }
 
     fn hear_relayed(&mut self, from: Neighbor, to: &str, frame: Term, hops: i64) -> Vec<Action> {
-        let (tag, to) = (Term::atom("relay_message"), name_term(&NodeName::new(to).unwrap()));
+        let tag = Term::atom("relay_message");
+        let to = name_term(&NodeName::new(to).unwrap());
         self.hear_term(from.0, &Term::tuple([tag, to, frame, hops.into()]))
     }
 }
@@ -94,7 +96,8 @@ fn a_message_to_another_node_goes_to_all_neighbors() {
 #[test]
 fn erlang_neighbors_are_called_without_monitors() {
     let (mut bob, _, carol) = Bob::in_hyparview();
-    let (request, timeout) = (Term::atom("get"), Duration::from_secs(5));
+    let request = Term::atom("get");
+    let timeout = Duration::from_secs(5);
     let called = bob.command(Command::Call { to: alice("calc"), request, timeout });
     assert_eq!(carried(&called).len(), 1, "{called:?}");
     let monitored = bob.command(Command::Monitor { target: alice("calc"), timeout });

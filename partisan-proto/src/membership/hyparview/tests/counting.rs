@@ -18,7 +18,10 @@ fn every_event_of_the_views_is_counted_once() {
     connect(&mut machine, 7);
     receive(&mut machine, 7, request(Priority::Join, 0));
     assert!(is_neighbor(&machine, 7) && !is_neighbor(&machine, 6));
-    let (gained, parted, joins, declined) = (6, 1, 1, 1);
+    let gained = 6;
+    let parted = 1;
+    let joins = 1;
+    let declined = 1;
     let full = ViewCounters { gained, parted, joins, declined, ..formed };
     assert_eq!(counters(&machine), full);
 
@@ -39,7 +42,8 @@ fn every_event_of_the_views_is_counted_once() {
     machine.pass(Duration::from_secs(2));
     befriend(&mut machine, 8);
     let now = counters(&machine);
-    let (shuffles, declined_by_peer) = (now.shuffles, now.declined_by_peer);
+    let shuffles = now.shuffles;
+    let declined_by_peer = now.declined_by_peer;
     let refill_time = Duration::from_secs(2);
     let refilled = ViewCounters { gained: 7, refills: 1, refill_time, ..lost };
     assert_eq!(now, ViewCounters { shuffles, declined_by_peer, ..refilled });

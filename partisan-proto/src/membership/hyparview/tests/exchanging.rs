@@ -286,7 +286,8 @@ fn proposal(round: u32) -> HyParViewMessage {
 fn a_node_in_an_exchange_refuses_others_at_once() {
     let mut machine = with_neighbors(exchanging(2, xbot()), 2);
     for (number, millis) in [(1, 100), (2, 40)] {
-        let (node, span) = (id(number), Duration::from_millis(millis));
+        let node = id(number);
+        let span = Duration::from_millis(millis);
         machine.change(Change::RoundTrip { node, span });
     }
     connect(&mut machine, 9);
@@ -398,7 +399,9 @@ fn exchanges_never_raise_the_cost_or_lose_a_neighbor() {
 fn noise_in_round_trips_causes_hardly_any_exchange() {
     let mut mesh = line(XBotConfig::default(), about_apart);
     mesh.pass(Duration::from_secs(1_200));
-    let (minutes, mut exchanged, mut last) = (10, 0, links(&mesh));
+    let minutes = 10;
+    let mut exchanged = 0;
+    let mut last = links(&mesh);
     for _ in 0..minutes * 60 {
         mesh.pass(Duration::from_secs(1));
         let now = links(&mesh);

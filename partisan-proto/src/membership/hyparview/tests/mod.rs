@@ -176,7 +176,8 @@ fn neighbors_of(mesh: &Mesh<HyParView>, node: usize) -> Vec<usize> {
 /// Checks what must hold for each node at each moment.
 fn assert_sound(mesh: &Mesh<HyParView>) {
     for machine in &mesh.machines {
-        let (views, manager) = (machine.manager.views(), &machine.manager);
+        let views = machine.manager.views();
+        let manager = &machine.manager;
         assert!(!views.active.contains(&manager.me) && !views.passive.contains(&manager.me));
         assert!(views.active.iter().all(|node| !views.passive.contains(node)));
         assert!(views.active.len() + manager.places_for_candidate() <= manager.config.active_size);
@@ -185,7 +186,8 @@ fn assert_sound(mesh: &Mesh<HyParView>) {
         let followed: Vec<NodeId> = machine.neighbors.iter().map(|other| other.node).collect();
         assert_eq!(followed, views.active, "the overlay's neighbors are the active view");
         for peer in manager.peers.iter() {
-            let (node, state) = (peer.node, peer.state);
+            let node = peer.node;
+            let state = peer.state;
             let ends = [Timer::Peer(node), Timer::EndRound];
             let ends = ends.iter().any(|timer| machine.timers.due(*timer).is_some());
             assert!(state == State::Active || ends, "{state:?} has no deadline");
@@ -199,7 +201,8 @@ fn assert_sound(mesh: &Mesh<HyParView>) {
 fn assert_at_rest(mesh: &Mesh<HyParView>) {
     let live = |node: &usize| !mesh.cut.contains(node);
     for node in (0..mesh.machines.len()).filter(live) {
-        let (machine, neighbors) = (&mesh.machines[node], neighbors_of(mesh, node));
+        let machine = &mesh.machines[node];
+        let neighbors = neighbors_of(mesh, node);
         assert_eq!(neighbors.len(), machine.manager.views().active.len());
         for neighbor in &neighbors {
             assert!(live(neighbor), "{node} has {neighbor}, which is lost");

@@ -107,7 +107,8 @@ fn both_sides_agree_after_any_crossing_messages() {
                 mesh.settle();
             }
             for place in 0..4 {
-                let (node, other) = (place as usize % 2, 1 - place as usize % 2);
+                let node = place as usize % 2;
+                let other = 1 - place as usize % 2;
                 mesh.run(node, |manager, cx| match step(place) {
                     Step::Ask => manager.seek(cx, intro(other, INCARNATION).into(), Purpose::Fill),
                     Step::Drop if manager.peers.is_active(id(other)) => {

@@ -123,8 +123,8 @@ fn stale_news_does_not_bring_back_a_removed_node_but_a_later_incarnation_may_joi
     let mut machine = with_neighbors(config(), 2);
     receive(&mut machine, 1, removal(7, INCARNATION));
     let tell = |machine: &mut Machine<HyParView>, incarnation| {
-        let (path, nodes) =
-            (Bounded::from_first([id(1)]), Bounded::from_first([intro(7, incarnation)]));
+        let path = Bounded::from_first([id(1)]);
+        let nodes = Bounded::from_first([intro(7, incarnation)]);
         let shuffle = Shuffle { number: 1, hops: 1, path, nodes };
         receive(machine, 1, HyParViewMessage::Shuffle(Box::new(shuffle)));
     };

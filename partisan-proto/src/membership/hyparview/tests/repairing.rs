@@ -137,7 +137,8 @@ fn a_failed_search_is_repeated_less_and_less_often() {
             receive(&mut machine, number, decline(Declined::Full));
         }
     }
-    let (early, late) = (Instant::from_secs(30), Instant::from_secs(200));
+    let early = Instant::from_secs(30);
+    let late = Instant::from_secs(200);
     let before = asked.iter().filter(|at| **at < early).count();
     let after = asked.iter().filter(|at| **at >= late).count();
     assert!(before >= 4 && after >= 2, "{before} and {after}: the search goes on");
@@ -173,7 +174,8 @@ fn a_node_that_lacks_two_neighbors_escalates_its_requests() {
         let mut machine = with_neighbors(config(), neighbors);
         [10, 11, 12, 13].map(|known| look(&mut machine, known))
     };
-    let (low, high) = (vec![Priority::Low], vec![Priority::High]);
+    let low = vec![Priority::Low];
+    let high = vec![Priority::High];
     assert_eq!(looks(5), [(); 4].map(|()| (vec![], None)), "no neighbor is missing");
     assert_eq!(looks(4), [(); 4].map(|()| (low.clone(), Some(false))));
     let placed = Some(true);

@@ -42,8 +42,8 @@ fn a_shuffle_names_its_origin_three_neighbors_and_four_of_the_passive_view() {
     let output = machine.fire(Timer::Shuffle);
     let [(to, shuffle)] = &shuffles(&output)[..] else { panic!() };
     let named = ids(&shuffle.nodes);
-    let (manager, among) =
-        (&machine.manager, |node: &&NodeId| machine.manager.peers.is_active(**node));
+    let manager = &machine.manager;
+    let among = |node: &&NodeId| machine.manager.peers.is_active(**node);
     assert_eq!((named.len(), named[0]), (8, manager.me));
     assert_eq!(named.iter().filter(among).count(), 3);
     assert!(!named.contains(&id(*to)), "the receiver is not named");

@@ -233,7 +233,8 @@ impl HyParView {
         old: NodeId,
         (costs, told): (Costs, u32),
     ) -> bool {
-        let (own, new) = (self.cost(cx, candidate), self.cost(cx, old));
+        let own = self.cost(cx, candidate);
+        let new = self.cost(cx, old);
         let Some(new) = new else {
             return false;
         };
@@ -254,7 +255,9 @@ impl HyParView {
         else {
             return;
         };
-        let (candidate, old, costs) = (*candidate, old.clone(), *costs);
+        let candidate = *candidate;
+        let old = old.clone();
+        let costs = *costs;
         if old.node == node {
             match self.agrees(cx, candidate, node, costs) {
                 true => self.seek(cx, old, Purpose::Exchange),
@@ -295,7 +298,8 @@ impl HyParView {
     fn on_switch(&mut self, cx: &mut Context<'_>, fourth: NodeId, switch: Switch) {
         let Switch { round, seen, .. } = switch;
         let initiator = round.initiator.node;
-        let (own, asker) = (self.peers.get(initiator), self.peers.get(fourth));
+        let own = self.peers.get(initiator);
+        let asker = self.peers.get(fourth);
         let accepted = self.is_open(cx)
             && self.is_idle(fourth)
             && asker.is_some_and(|peer| peer.sent == seen)

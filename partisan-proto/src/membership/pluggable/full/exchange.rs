@@ -117,7 +117,8 @@ impl Full {
         from: NodeId,
         theirs: &Summary,
     ) {
-        let (first, last) = (theirs.first, theirs.last);
+        let first = theirs.first;
+        let last = theirs.last;
         let ascending = theirs.entries.windows(2).all(|two| two[0].node < two[1].node);
         let within = |entry: &SummaryEntry| (first..=last).contains(&entry.node);
         if first > last || !ascending || !theirs.entries.iter().all(within) {

@@ -160,7 +160,8 @@ impl Full {
     /// If a member is unconfirmed and a peer knows an earlier incarnation of it, the peer is right:
     /// the later incarnation is over, and the clock of the member has gone back since.
     pub(super) fn drop_outdated(&mut self, cx: &Context<'_>, out: &mut Outcomes, told: &Entry) {
-        let (node, removed) = (told.node, self.set.removed(told.node));
+        let node = told.node;
+        let removed = self.set.removed(told.node);
         let Some(presence) = told.presence.as_ref().filter(|told| told.joined > removed) else {
             return;
         };

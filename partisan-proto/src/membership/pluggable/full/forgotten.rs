@@ -142,7 +142,8 @@ impl Lost {
         let told = self.told.as_ref().filter(|_| self.tried_known);
         self.tried_known = told.is_none();
         let presence = told.or(self.entry.presence.as_ref())?;
-        let (node, incarnation) = (self.entry.node, presence.incarnation);
+        let node = self.entry.node;
+        let incarnation = presence.incarnation;
         Some((Instance { node, incarnation }, presence.spec.clone()))
     }
 }

@@ -196,7 +196,8 @@ impl Full {
         let merged = match self.merge(cx, out, entry) {
             Ok(merged) => merged,
             Err(Rejected::Full) if from == entry.node => {
-                let (node, reason) = (entry.node, CloseReason::NotWanted);
+                let node = entry.node;
+                let reason = CloseReason::NotWanted;
                 out.push(Outcome::Release { node, reason });
                 return false;
             }

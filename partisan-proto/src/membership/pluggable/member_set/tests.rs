@@ -103,7 +103,8 @@ fn update_on_one_side() {
 
 #[test]
 fn concurrent_updates_keep_one_entry_a_name() {
-    let (one, other) = (of(&[present("a", 2, 1, 2)]), of(&[present("a", 3, 1, 3)]));
+    let one = of(&[present("a", 2, 1, 2)]);
+    let other = of(&[present("a", 3, 1, 3)]);
     let all = merged(&one, &other);
     assert_eq!(ports(&all), [3]);
     assert_eq!(all, merged(&other, &one));
@@ -318,19 +319,23 @@ fn entries() -> impl Strategy<Value = Vec<Entry>> {
 proptest! {
     #[test]
     fn merging_is_commutative(a in entries(), b in entries()) {
-        let (a, b) = (of(&a), of(&b));
+        let a = of(&a);
+let b = of(&b);
         prop_assert_eq!(merged(&a, &b), merged(&b, &a));
     }
 
     #[test]
     fn merging_is_associative(a in entries(), b in entries(), c in entries()) {
-        let (a, b, c) = (of(&a), of(&b), of(&c));
+        let a = of(&a);
+let b = of(&b);
+let c = of(&c);
         prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
     }
 
     #[test]
     fn merging_is_idempotent(a in entries(), b in entries()) {
-        let (a, b) = (of(&a), of(&b));
+        let a = of(&a);
+let b = of(&b);
         let once = merged(&a, &b);
         prop_assert_eq!(&merged(&once, &b), &once);
         prop_assert_eq!(&merged(&a, &a), &a);
@@ -379,7 +384,8 @@ proptest! {
 
     #[test]
     fn equal_digests_mean_equal_sets(a in entries(), b in entries()) {
-        let (a, b) = (of(&a), of(&b));
+        let a = of(&a);
+let b = of(&b);
         prop_assert_eq!(a.digest() == b.digest(), a == b);
     }
 

@@ -174,7 +174,8 @@ impl Scamp {
                 replacements.by_ref().take(2).filter(|(replacement, _)| **replacement != peer);
             match next.next().filter(|_| place < others) {
                 Some((_, replacement)) => {
-                    let (incarnation, spec) = (replacement.incarnation, replacement.spec.clone());
+                    let incarnation = replacement.incarnation;
+                    let spec = replacement.spec.clone();
                     let by = Introduction { incarnation, spec };
                     Self::send(cx, peer, ScampMessage::Replace { by });
                 }

@@ -145,7 +145,8 @@ impl Scamp {
                 && incarnation > removed
                 && scamp.view.len() < config.max_view
             {
-                let (since, seen) = (Instant::ZERO, Instant::ZERO);
+                let since = Instant::ZERO;
+                let seen = Instant::ZERO;
                 scamp.view.insert(other, ViewEntry { incarnation, spec, since, seen });
             }
         }
@@ -179,7 +180,8 @@ impl Scamp {
     fn hold(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: &Introduction) -> bool {
         let instance = node.instance();
         let id = instance.node;
-        let (incarnation, spec) = (node.incarnation, node.spec.clone());
+        let incarnation = node.incarnation;
+        let spec = node.spec.clone();
         if id == self.node() || incarnation <= self.removals.upto(id) {
             return false;
         }
@@ -203,7 +205,9 @@ impl Scamp {
                 return false;
             }
             None => {
-                let (since, seen, spec) = (cx.now, cx.now, spec.clone());
+                let since = cx.now;
+                let seen = cx.now;
+                let spec = spec.clone();
                 self.view.insert(id, ViewEntry { incarnation, spec, since, seen });
                 true
             }
@@ -323,7 +327,8 @@ impl Strategy for Scamp {
             return Self::send(cx, node, ScampMessage::Remove { node, upto });
         }
         let peer = Introduction { incarnation, spec: spec.clone() };
-        let (holds, synced) = (false, false);
+        let holds = false;
+        let synced = false;
         self.sessions.insert(node, Session { instance, spec: spec.clone(), holds, synced });
         // This node has reached a lost node again. The lost node may be in another part of the
         // cluster by now, so this node joins through it.
@@ -368,7 +373,8 @@ impl Strategy for Scamp {
     /// So the stranger counts as a lost node, through which this node subscribes. It is dialed as
     /// the first possible incarnation, so that a node that has left a cluster refuses.
     fn stranger(&mut self, spec: Arc<NodeSpec>) -> Option<Member> {
-        let (node, first) = (spec.id(), Incarnation::NONE.next());
+        let node = spec.id();
+        let first = Incarnation::NONE.next();
         let incarnation = self.past.incarnation(node).unwrap_or(first);
         let member = Member { incarnation, spec };
         let is_removed = self.removals.upto(node) >= incarnation;

@@ -121,14 +121,16 @@ impl Scamp {
             return;
         }
         let count = self.past.0.len();
-        let (place, late) = (self.random.below(count), self.random.chance(LATE));
+        let place = self.random.below(count);
+        let late = self.random.chance(LATE);
         let Some((node, lost)) = self.past.0.iter_mut().nth(place) else {
             return;
         };
         if lost.tries >= MAX_TRIES && !late {
             return;
         }
-        let (node, spec) = (*node, lost.spec.clone());
+        let node = *node;
+        let spec = lost.spec.clone();
         let instance = Instance { node, incarnation: lost.incarnation };
         lost.tries = lost.tries.saturating_add(1);
         if lost.tries >= MAX_TRIES && count > MIN_PAST {

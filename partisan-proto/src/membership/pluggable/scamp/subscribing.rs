@@ -15,7 +15,8 @@ impl Scamp {
     /// Asks a connected peer to distribute this node's subscription.
     pub(super) fn subscribe(&mut self, cx: &mut Context<'_>, contact: NodeId, renewed: bool) {
         self.subscribed = cx.now;
-        let (node, hops) = (self.own(), self.config.indirection);
+        let node = self.own();
+        let hops = self.config.indirection;
         Self::send(cx, contact, ScampMessage::Subscribe { node, hops, renewed });
     }
 

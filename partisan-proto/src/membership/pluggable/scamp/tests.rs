@@ -192,7 +192,8 @@ fn the_replacement_of_a_leaving_node_enters_the_view() {
 #[test]
 fn a_removal_is_passed_on_once_and_the_removed_stay_does_not_return() {
     let mut machine = v1();
-    let (a, b) = (viewed(&mut machine, "a", 2), viewed(&mut machine, "b", 3));
+    let a = viewed(&mut machine, "a", 2);
+    let b = viewed(&mut machine, "b", 3);
     let gone = spec_at("g", 9);
     let remove = ScampMessage::Remove { node: gone.id(), upto: Incarnation(5) };
     let first = machine.receive(instance(&a, 1), scamp(remove.clone()));
@@ -334,7 +335,8 @@ fn only_a_node_without_stored_state_outlasts_the_removal_of_a_later_incarnation(
         assert!(machine.me.instance.incarnation > Incarnation(upto));
         names(&machine).len() > 1
     };
-    let (name, incarnation) = (spec_at("m", 1).name().clone(), Incarnation(9));
+    let name = spec_at("m", 1).name().clone();
+    let incarnation = Incarnation(9);
     let old_copy = Snapshot { name, incarnation, joined: incarnation, entries: Vec::new() };
     assert!(stays(None, 30));
     assert!(!stays(None, 10), "this incarnation was removed");

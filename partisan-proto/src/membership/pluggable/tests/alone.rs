@@ -190,7 +190,8 @@ fn a_full_node_refuses_unknown_nodes_and_admits_members() {
     // A node that was admitted earlier is released when it introduces itself.
     machine.up(&b, 1, ConnectionId::accepted(3), None);
     let output = machine.receive(instance(&b, 1), delta(&[entry_of(&b, 1, 1)]));
-    let (node, reason) = (b.id(), CloseReason::NotWanted);
+    let node = b.id();
+    let reason = CloseReason::NotWanted;
     assert_eq!(output.changes, [Change::Release { node, reason }]);
     assert_eq!(machine.names(), ["a", "m"]);
 }
@@ -288,7 +289,8 @@ fn a_message_of_another_manager_is_returned() {
 
 #[test]
 fn equal_states_have_equal_fingerprints_and_different_states_do_not() {
-    let (mut one, mut other) = (started(), started());
+    let mut one = started();
+    let mut other = started();
     assert_eq!(one.manager.fingerprint(), other.manager.fingerprint());
     member(&mut one, "a", 2);
     assert_ne!(one.manager.fingerprint(), other.manager.fingerprint());
@@ -317,7 +319,8 @@ fn a_node_that_reports_its_own_leave_is_removed() {
     let mut machine = machine("m", 1, 10, config(), None);
     machine.start();
     let other = member(&mut machine, "other", 2);
-    let (node, upto) = (other.id(), Incarnation(1));
+    let node = other.id();
+    let upto = Incarnation(1);
     let output = machine.change(Change::NotMember { node, upto });
     assert_eq!(machine.names(), ["m"]);
     let left = Notification::MemberLeft { node };

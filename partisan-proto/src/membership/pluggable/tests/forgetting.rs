@@ -77,8 +77,11 @@ fn a_forgotten_member_is_dialed_in_turn_where_it_was_and_where_a_peer_says() {
 fn a_peer_of_the_first_release_gets_no_answer_about_forgotten_members() {
     let (mut machine, a, x) = with_forgotten();
     let channels = vec![vec![Some(A)], vec![None]].into();
-    let (instance, epoch) = (instance(&a, 1), Epoch(1));
-    let (max_frame, reads_lz4, anchor) = (1 << 20, true, A);
+    let instance = instance(&a, 1);
+    let epoch = Epoch(1);
+    let max_frame = 1 << 20;
+    let reads_lz4 = true;
+    let anchor = A;
     let routes = PeerRoutes { instance, epoch, max_frame, reads_lz4, anchor, channels };
     machine.routes.up(routes, 0);
     let output = machine.receive(instance, delta(&[x]));
@@ -137,7 +140,8 @@ fn stored_forgotten_members_are_read_as_members_by_the_first_release() {
 fn a_member_that_a_peer_does_not_know_is_forgotten_if_it_has_been_down_for_a_while() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
-    let (b, x) = (member(&mut machine, "b", 4), entry_of(&spec_at("x", 3), 5, 4));
+    let b = member(&mut machine, "b", 4);
+    let x = entry_of(&spec_at("x", 3), 5, 4);
     machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
     let unknown = delta(&[nothing(x.node), nothing(b.id())]);
     machine.receive(instance(&a, 1), unknown.clone());
@@ -151,7 +155,8 @@ fn a_member_that_a_peer_does_not_know_is_forgotten_if_it_has_been_down_for_a_whi
 /// A machine that is connected to `a` and knows `x` from stored state.
 fn returned(x: &Entry) -> (Machine<Pluggable>, Arc<NodeSpec>) {
     let entries = vec![x.clone(), entry_of(&spec_at("a", 2), 1, 1)];
-    let (name, incarnation) = (spec_at("m", 1).name().clone(), Incarnation(10));
+    let name = spec_at("m", 1).name().clone();
+    let incarnation = Incarnation(10);
     let stored = Snapshot { name, incarnation, joined: incarnation, entries };
     let mut machine = machine("m", 1, 11, config(), Some(stored));
     machine.start();
@@ -161,7 +166,8 @@ fn returned(x: &Entry) -> (Machine<Pluggable>, Arc<NodeSpec>) {
 
 /// The summary of a peer that knows only these nodes.
 fn summary(entries: &[SummaryEntry]) -> ControlMessage {
-    let (first, last) = (NodeId::from_u64(0), NodeId::from_u64(u64::MAX));
+    let first = NodeId::from_u64(0);
+    let last = NodeId::from_u64(u64::MAX);
     let entries = Bounded::from_first(entries.iter().copied());
     ControlMessage::Gossip(Gossip::Summary(Summary { first, last, entries }))
 }
@@ -204,7 +210,9 @@ fn an_earlier_incarnation_told_by_a_peer_replaces_a_stored_one() {
     let (mut machine, a) = returned(&entry_of(&spec_at("x", 3), 5, 4));
     // The node left, its clock went back, and it joined again.
     let x = entry_of(&spec_at("x", 3), 3, 3);
-    let (node, removed, present) = (x.node, Incarnation::NONE, Incarnation(3));
+    let node = x.node;
+    let removed = Incarnation::NONE;
+    let present = Incarnation(3);
     let known = SummaryEntry { node, hash: 7, removed, present };
     let output = machine.receive(instance(&a, 1), summary(&[known]));
     assert!(asks_for(&output, x.node));

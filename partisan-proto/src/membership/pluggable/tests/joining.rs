@@ -49,7 +49,8 @@ fn exchange(machine: &mut Machine<Pluggable>, spec: &Arc<NodeSpec>) -> Output {
 
 #[test]
 fn a_join_is_answered_at_once_and_ends_when_the_state_is_merged() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let output = machine.command(1, Join(contact(&a)));
     assert_eq!(output.replies(), [done(1)]);
     let id = dialled(&output)[0];
@@ -66,7 +67,8 @@ fn a_join_is_answered_at_once_and_ends_when_the_state_is_merged() {
 /// allows.
 #[test]
 fn a_contact_that_is_lost_repeatedly_is_dialed_with_backoff() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let mut output = machine.command(1, Join(contact(&a)));
     for lost in 0..5 {
         let dial = output.changes.iter().find_map(|change| match change {
@@ -82,7 +84,8 @@ fn a_contact_that_is_lost_repeatedly_is_dialed_with_backoff() {
 
 #[test]
 fn a_contact_with_another_manager_is_dialed_again() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let contact = dialled(&machine.command(1, sync(&a)))[0];
     machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let end = machine.down_for(instance(&a, 1), CloseReason::OTHER_MANAGER);
@@ -94,7 +97,8 @@ fn a_contact_with_another_manager_is_dialed_again() {
 
 #[test]
 fn a_join_is_stored_before_it_is_notified() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     // State was stored a moment ago, so other changes wait.
     member(&mut machine, "b", 3);
     machine.receive(instance(&spec_at("b", 3), 1), delta(&[entry_of(&spec_at("c", 4), 1, 1)]));
@@ -116,7 +120,8 @@ fn a_join_is_stored_before_it_is_notified() {
 
 #[test]
 fn the_side_that_dialed_sends_itself_and_its_digest() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let output = machine.up(&a, 1, MEMBERSHIP, None);
     assert_eq!(told(&output, MEMBERSHIP), [entry_of(&machine.me.spec, 10, 10)]);
     assert_eq!(digests(&output), 1);
@@ -202,7 +207,8 @@ fn failures_leave_a_join_under_way() {
 
 #[test]
 fn a_sync_join_is_answered_when_merged_and_fully_connected() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
     assert!(output.replies().is_empty());
     let contact = Some(dialled(&output)[0]);
@@ -221,7 +227,8 @@ fn a_sync_join_is_answered_when_merged_and_fully_connected() {
 
 #[test]
 fn a_sync_join_fully_connected_before_it_is_merged_waits_for_the_merge() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
     machine.up(&a, 1, MEMBERSHIP, Some(dialled(&output)[0]));
     let output = machine.change(Change::FullyConnected { node: a.id() });
@@ -240,7 +247,8 @@ fn a_sync_join_to_a_fully_connected_member_is_answered_at_once() {
 
 #[test]
 fn all_sync_joins_of_one_contact_are_answered() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
     for ticket in [2, 3] {
         let output = machine.command(ticket, sync(&a));
@@ -253,7 +261,8 @@ fn all_sync_joins_of_one_contact_are_answered() {
 
 #[test]
 fn a_sync_join_times_out_with_the_last_failure_and_the_join_goes_on() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
     let contact = dialled(&output)[0];
     let error = DialError::Open(OpenError::Refused);
@@ -272,7 +281,8 @@ fn a_sync_join_times_out_with_the_last_failure_and_the_join_goes_on() {
 
 #[test]
 fn a_contact_lost_before_the_merge_is_dialed_again() {
-    let (mut machine, a) = (started(), spec_at("a", 2));
+    let mut machine = started();
+    let a = spec_at("a", 2);
     let output = machine.command(1, Join(contact(&a)));
     let first = dialled(&output)[0];
     machine.up(&a, 1, MEMBERSHIP, Some(first));
@@ -288,7 +298,8 @@ fn a_contact_lost_before_the_merge_is_dialed_again() {
 #[test]
 fn a_join_ends_when_the_contact_is_a_connected_member() {
     let mut machine = started();
-    let (mut other, a) = (Contact::at("127.0.0.1:9".parse().unwrap()), spec_at("a", 2));
+    let mut other = Contact::at("127.0.0.1:9".parse().unwrap());
+    let a = spec_at("a", 2);
     other.name = None;
     machine.up(&a, 1, MEMBERSHIP, None);
     exchange(&mut machine, &a);
@@ -302,7 +313,9 @@ fn a_join_ends_when_the_contact_is_a_connected_member() {
 
 #[test]
 fn removing_a_node_that_is_no_member_cancels_the_joins_to_it() {
-    let (mut machine, a, b) = (started(), spec_at("a", 2), spec_at("b", 3));
+    let mut machine = started();
+    let a = spec_at("a", 2);
+    let b = spec_at("b", 3);
     let to_a = dialled(&machine.command(1, sync(&a)))[0];
     machine.command(2, sync(&b));
     let output = machine.command(3, Remove(a.id()));

@@ -112,7 +112,9 @@ fn false_removals_reach_every_member_but_the_node_itself() {
 #[test]
 fn a_spec_is_accepted_only_for_its_own_name() {
     let (mut machine, liar) = with_liar();
-    let (own, x, y) = (machine.me.spec.clone(), spec_at("x", 3), spec_at("y", 4));
+    let own = machine.me.spec.clone();
+    let x = spec_at("x", 3);
+    let y = spec_at("y", 4);
     let foreign =
         |node, spec: &Arc<NodeSpec>| Entry { node, ..entry_of(spec, LAST_INCARNATION, 1) };
     let lies = [foreign(x.id(), &y), foreign(own.id(), &y), foreign(y.id(), &own)];
@@ -136,7 +138,8 @@ fn an_endless_summary_does_not_raise_the_number_of_awaited_entries_without_limit
     };
     let piece = |first: u64, last: u64, count: u64| {
         let entries = Bounded::from_first((first..first + count).map(entry));
-        let (first, last) = (NodeId::from_u64(first), NodeId::from_u64(last));
+        let first = NodeId::from_u64(first);
+        let last = NodeId::from_u64(last);
         ControlMessage::Gossip(Gossip::Summary(Summary { first, last, entries }))
     };
     for round in 1..50 {

@@ -127,7 +127,8 @@ fn a_summary_out_of_order_or_range_is_ignored() {
     let output = machine.receive(instance(&a, 1), digest(Digest::default()));
     let good = summaries(&output)[0].clone();
     let reversed = good.entries.iter().rev().copied();
-    let (first, last) = (good.first, good.last);
+    let first = good.first;
+    let last = good.last;
     let bad = [
         Summary { entries: Bounded::from_first(reversed), ..good.clone() },
         Summary { last: first, ..good.clone() },
@@ -212,7 +213,8 @@ fn a_member_that_restarts_replaces_its_spec() {
     let patient = machine.me.instance.node > moved.id();
     let keep = Change::Keep { instance: instance(&moved, 2), spec: moved.clone(), patient };
     assert_eq!(output.changes, [keep, Change::MembersChanged]);
-    let (spec, incarnation) = (moved, Incarnation(2));
+    let spec = moved;
+    let incarnation = Incarnation(2);
     assert_eq!(output.notifications(), [&Notification::MemberJoined { spec, incarnation }]);
     assert_eq!(machine.names(), ["a", "m"]);
 }
@@ -391,6 +393,7 @@ fn the_cost_of_a_round_does_not_grow_with_the_cluster() {
         std::println!("{count:>5} nodes: {:>3} B per node and round; {whole:>9} B", bytes / count);
         per_node.push(bytes / count);
     }
-    let (least, most) = (per_node.iter().min().unwrap(), per_node.iter().max().unwrap());
+    let least = per_node.iter().min().unwrap();
+    let most = per_node.iter().max().unwrap();
     assert!(most - least <= 12, "{per_node:?}");
 }

@@ -254,7 +254,8 @@ impl Net {
         handler: HandlerId,
         payload: &[u8],
     ) -> Result<MessageId, CommandError> {
-        let (key, payload) = (bytes::Bytes::from_static(b"key"), payload.to_vec().into());
+        let key = bytes::Bytes::from_static(b"key");
+        let payload = payload.to_vec().into();
         self.run(node, |part, cx| part.send(cx, Broadcast { handler, key, payload }))
     }
 
@@ -386,7 +387,8 @@ impl Net {
             "the ends disagree: {eager:?}"
         );
         assert_eq!(eager.len(), 2 * (self.peers.len() - 1), "not a tree: {eager:?}");
-        let (mut reached, mut front) = (BTreeSet::from([root]), alloc::vec![root]);
+        let mut reached = BTreeSet::from([root]);
+        let mut front = alloc::vec![root];
         while let Some(next) = front.pop() {
             let beyond = eager.iter().filter(|(from, _)| *from == next).map(|(_, to)| *to);
             front.extend(beyond.filter(|to| reached.insert(*to)));

@@ -60,7 +60,8 @@ fn the_parent_stays_if_another_path_is_only_a_little_faster() {
 }
 
 fn next_heartbeat(net: &mut Net, from: usize, hops: u8) {
-    let (root, number) = (net.instance(0), 2);
+    let root = net.instance(0);
+    let number = 2;
     let heartbeat = Heartbeat { root, own: false, number, hops, parent: false };
     net.forge(from, 3, PlumtreeMessage::Heartbeats(Bounded::from_first([heartbeat])));
 }

@@ -16,7 +16,8 @@ use crate::wire::{Frame, PlumtreeMessage};
 fn equal_payloads_are_different_messages() {
     let mut net = Net::new(2);
     net.connect(0, 1);
-    let (first, second) = (net.broadcast(0), net.broadcast(0));
+    let first = net.broadcast(0);
+    let second = net.broadcast(0);
     net.pass(ms(500));
     assert_ne!(first, second);
     assert_eq!(net.peers[1].delivered.len(), 2);
@@ -440,7 +441,8 @@ fn counters_count_messages_sent_and_received() {
     net.connect(0, 1);
     net.broadcast(0);
     net.pass(ms(500));
-    let (one, other) = (net.peers[0].part.counters(), net.peers[1].part.counters());
+    let one = net.peers[0].part.counters();
+    let other = net.peers[1].part.counters();
     assert_eq!((one.sent, one.delivered, one.payloads, one.received), (1, 1, 1, 0));
     assert_eq!((other.sent, other.delivered, other.payloads, other.received), (0, 1, 0, 1));
 }

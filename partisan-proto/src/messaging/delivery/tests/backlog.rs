@@ -53,15 +53,20 @@ impl Transport for FullLanes {
 /// A sender with [`MESSAGES`] waiting acknowledged messages, and as many monotonic ones. Each has
 /// its own key and its own time. The attempts so far are counted.
 fn backlog() -> (Environment, Deliveries, FullLanes) {
-    let (config, mut lanes) = (Config::default(), FullLanes::default());
-    let (mut node, mut deliveries) = (Environment::numbered(0, &config), Deliveries::new(&config));
+    let config = Config::default();
+    let mut lanes = FullLanes::default();
+    let mut node = Environment::numbered(0, &config);
+    let mut deliveries = Deliveries::new(&config);
     node.connect(1);
     for number in 0..MESSAGES {
         node.now += Duration::from_millis(1);
-        let (to, channel, key) = (id(1), ChannelId::DEFAULT, Some(number));
+        let to = id(1);
+        let channel = ChannelId::DEFAULT;
+        let key = Some(number);
         let message = SendReliable { key, relay: true, ..SendReliable::new(to, "waits") };
         deliveries.send(&mut node.context(), &mut lanes, Ticket(number), message);
-        let (destination, payload) = (Destination::Inbox, Bytes::new());
+        let destination = Destination::Inbox;
+        let payload = Bytes::new();
         let newest = Send { to, channel, key, destination, relay: false, payload };
         deliveries.send_newest(&mut node.context(), &mut lanes, newest).unwrap();
     }
@@ -78,7 +83,8 @@ fn a_message_is_tried_when_it_is_sent_and_when_a_lane_has_room() {
 
 #[test]
 fn an_acknowledgement_tries_no_other_message() {
-    let ((mut node, mut deliveries, _), mut lanes) = (backlog(), FullLanes::default());
+    let (mut node, mut deliveries, _) = backlog();
+    let mut lanes = FullLanes::default();
     let nothing = Acknowledgement { upto: 0, also: Default::default(), newest: Default::default() };
     deliveries.acknowledged(&mut node.context(), &mut lanes, instance(1), &nothing);
     assert_eq!(lanes.attempts, 0);
@@ -86,7 +92,8 @@ fn an_acknowledgement_tries_no_other_message() {
 
 #[test]
 fn an_expired_message_tries_no_other_message() {
-    let ((mut node, mut deliveries, _), mut lanes) = (backlog(), FullLanes::default());
+    let (mut node, mut deliveries, _) = backlog();
+    let mut lanes = FullLanes::default();
     while let Some((at, timer)) = node.context().timers.next() {
         node.now = at;
         deliveries.fire(&mut node.context(), &mut lanes, timer);
@@ -96,10 +103,11 @@ fn an_expired_message_tries_no_other_message() {
 
 #[test]
 fn waiting_causal_messages_name_each_other_by_the_incarnation_that_transmits_them() {
-    let (mut node, mut deliveries) =
-        (Environment::numbered(0, &config()), Deliveries::new(&config()));
+    let mut node = Environment::numbered(0, &config());
+    let mut deliveries = Deliveries::new(&config());
     node.connect(1);
-    let (cx, label) = (&mut node.context(), Some(LabelId::of(&label())));
+    let cx = &mut node.context();
+    let label = Some(LabelId::of(&label()));
     let mut lanes = FullLanes::default();
     for number in 0..3 {
         if number == 2 {

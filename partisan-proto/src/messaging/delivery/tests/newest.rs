@@ -16,7 +16,9 @@ fn cluster(count: usize) -> Net {
 }
 
 fn tell(net: &mut Net, from: usize, to: usize, key: Option<u64>, number: u8) {
-    let (to, channel, destination) = (net.id(to), ChannelId(2), Destination::Inbox);
+    let to = net.id(to);
+    let channel = ChannelId(2);
+    let destination = Destination::Inbox;
     let payload = Bytes::copy_from_slice(&[number]);
     let send = Send { to, channel, key, destination, relay: false, payload };
     net.command(from, Command::Send(send));
@@ -180,7 +182,9 @@ fn unsupported_combinations_are_refused() {
     let mut net = cluster(2);
     send(&mut net, 0, message(1, 1));
     assert!(matches!(answers(&mut net)[..], [Err(CommandError::NotSupported(_))]));
-    let (to, channel, destination) = (net.id(1), ChannelId(2), Destination::Inbox);
+    let to = net.id(1);
+    let channel = ChannelId(2);
+    let destination = Destination::Inbox;
     let payload = Bytes::new();
     let relayed = Send { to, channel, key: None, destination, relay: true, payload };
     net.command(0, Command::Send(relayed));

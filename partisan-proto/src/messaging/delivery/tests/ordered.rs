@@ -152,10 +152,12 @@ fn the_bytes_of_held_messages_are_limited_too() {
     let mut net = Net::mesh(2, &config);
     let arrive = |net: &mut Net, sequence: u64| {
         let order = Some(InOrder { order: 1, after: Some(sequence - 1) });
-        let (terms, destination) = (Terms { order, ..Terms::default() }, Default::default());
+        let terms = Terms { order, ..Terms::default() };
+        let destination = Default::default();
         let header = ReliableHeader { sequence, floor: 1, causal: None, terms, destination };
         let frame = Frame::Reliable { header: header.into(), payload: vec![0; 600].into() };
-        let (from, channel) = (net.node(0).instance().node, ChannelId::DEFAULT);
+        let from = net.node(0).instance().node;
+        let channel = ChannelId::DEFAULT;
         let connection = net.node(1).routes().lane(from, channel, None, 0, |_| 0).unwrap();
         net.handle(1, Event::Received { connection, frame });
     };

@@ -112,7 +112,9 @@ proptest! {
     fn every_message_arrives_once_and_in_its_order(steps in prop::collection::vec(step(), 0..150)) {
         let mut net = cluster(NODES);
         answers(&mut net);
-        let (mut truth, mut number, mut wanted) = (Truth::default(), 0, 0);
+        let mut truth = Truth::default();
+let mut number = 0;
+let mut wanted = 0;
         for step in steps {
             match step {
                 Step::Send { from, to, order } => {

@@ -144,7 +144,9 @@ fn the_newest_value_waits_for_a_name_for_a_limited_time() {
     for registers in [true, false] {
         let mut net = Net::mesh(2, &Config { channels: channels.clone(), ..config() });
         let open = Open::at(&mut net, 1);
-        let (to, channel, payload) = (net.id(1), ChannelId(2), vec![1].into());
+        let to = net.id(1);
+        let channel = ChannelId(2);
+        let payload = vec![1].into();
         let value = Send { to, channel, key: None, destination: name(), relay: false, payload };
         net.command(0, Command::Send(value));
         net.run_for(2 * SECOND);

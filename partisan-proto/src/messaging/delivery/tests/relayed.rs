@@ -131,7 +131,8 @@ fn messages_go_directly_once_their_target_is_connected() {
     net.mute = vec![1];
     send_all(&mut net, 3);
     net.run_for(SECOND / 10);
-    let (instance, spec) = (net.node(2).instance(), spec(2, &config()).into());
+    let instance = net.node(2).instance();
+    let spec = spec(2, &config()).into();
     wishes.lock().unwrap().push(Change::Keep { instance, spec, patient: false });
     net.handle(0, Event::Command { ticket: Ticket(99), command: Command::UpdateMembers(vec![]) });
     net.settle();

@@ -18,7 +18,8 @@ fn past(config: &Config) -> Net {
 fn send_numbered(net: &mut Net, number: u32) {
     let payload = Bytes::copy_from_slice(&number.to_be_bytes());
     let send = SendReliable { payload, ..message(1, 0) };
-    let (ticket, command) = (Ticket(number.into()), Command::SendReliable(Box::new(send)));
+    let ticket = Ticket(number.into());
+    let command = Command::SendReliable(Box::new(send));
     net.handle(0, Event::Command { ticket, command });
 }
 
@@ -83,7 +84,8 @@ fn the_newest_value_arrives_after_its_sender_was_restored() {
     let config = Config { channels: channels.unwrap(), ..config() };
     let tell = |net: &mut Net, number: u32| {
         let payload = Bytes::copy_from_slice(&number.to_be_bytes());
-        let (to, destination) = (net.id(1), Destination::Inbox);
+        let to = net.id(1);
+        let destination = Destination::Inbox;
         let send =
             Send { to, channel: ChannelId(2), key: None, destination, relay: false, payload };
         net.command(0, Command::Send(send));

@@ -18,8 +18,10 @@ impl World {
     }
 
     fn end_session(&mut self, from: usize, to: usize) {
-        let (instance, spec) = (instance(to), spec(to));
-        let (epoch, reason) = (Epoch(1), CloseReason::Broken);
+        let instance = instance(to);
+        let spec = spec(to);
+        let epoch = Epoch(1);
+        let reason = CloseReason::Broken;
         self.net.forget(from, to);
         self.change(from, &Change::PeerDown { instance, spec, epoch, reason });
     }

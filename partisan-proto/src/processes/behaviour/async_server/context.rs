@@ -328,7 +328,8 @@ impl AsyncContext {
     ) -> Result<P::Reply, AnswerError> {
         let not_understood = CallError::Failed(Failure::NotUnderstood);
         let payload = ServerRef::<P>::write_call(call).map_err(|_| not_understood.clone())?;
-        let (target, lane) = (server.target().clone(), server.lane());
+        let target = server.target().clone();
+        let lane = server.lane();
         let signal = self.signal(
             move |cx| cx.call_on(target.into(), payload, timeout, lane),
             |cx, number| cx.abandon(number),
@@ -348,7 +349,8 @@ impl AsyncContext {
         cast: &P::Cast,
     ) -> Result<(), postcard::Error> {
         let payload = ServerRef::<P>::write_cast(cast)?;
-        let (target, lane) = (server.target().clone(), server.lane());
+        let target = server.target().clone();
+        let lane = server.lane();
         self.act(move |cx| cx.send_on(&target, lane, payload));
         Ok(())
     }

@@ -171,7 +171,8 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let (call, from) = (envelope::read(call)?, Caller::new(reply_to));
+        let call = envelope::read(call)?;
+        let from = Caller::new(reply_to);
         cx.call_class = Some(CallClass::of::<S::Call>(&call));
         if let Some(method) = S::__method(&call) {
             cx.set_method(method);

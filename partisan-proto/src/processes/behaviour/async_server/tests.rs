@@ -67,8 +67,10 @@ impl AsyncServer for Asker {
                 format!("{:?} after {}", cx.now().since(begin), self.done)
             }
             Task::Hurry(number) => {
-                let (call, late) = (cx.call(&self.doubler, &number, None), cx.sleep(SECOND));
-                let (mut call, mut late) = (pin!(call), pin!(late));
+                let call = cx.call(&self.doubler, &number, None);
+                let late = cx.sleep(SECOND);
+                let mut call = pin!(call);
+                let mut late = pin!(late);
                 let first = core::future::poll_fn(|task| match call.as_mut().poll(task) {
                     Poll::Ready(answer) => Poll::Ready(format!("{answer:?}")),
                     Poll::Pending => late.as_mut().poll(task).map(|()| "too late".to_string()),
@@ -97,7 +99,8 @@ fn start() -> Server {
 }
 
 fn process() -> ProcessId {
-    let (node, birth) = (crate::types::NodeId::from_u64(1), crate::types::Incarnation(1));
+    let node = crate::types::NodeId::from_u64(1);
+    let birth = crate::types::Incarnation(1);
     ProcessId { node, birth, serial: crate::types::Serial(1) }
 }
 
@@ -114,7 +117,8 @@ fn reply(server: &mut Server, request: ReplyTo) -> Option<String> {
 
 /// The numbers of the calls that the server began, and of those that it gave up.
 fn calls(server: &mut Server) -> (Vec<u64>, Vec<u64>) {
-    let (mut begun, mut abandoned) = (Vec::new(), Vec::new());
+    let mut begun = Vec::new();
+    let mut abandoned = Vec::new();
     for effect in server.take_effects() {
         match effect {
             Effect::Act(ProcessAct::Call { number, .. }) => begun.push(number),
@@ -134,7 +138,8 @@ fn answer(server: &mut Server, number: u64, value: u32) {
 #[test]
 fn a_handler_waits_for_an_answer_and_later_calls_wait_for_the_handler() {
     let mut server = start();
-    let (first, second) = (ask(&mut server, Task::Double(21)), ask(&mut server, Task::Sleep));
+    let first = ask(&mut server, Task::Double(21));
+    let second = ask(&mut server, Task::Sleep);
     assert_eq!((reply(&mut server, first), reply(&mut server, second)), (None, None));
     let (begun, _) = calls(&mut server);
     assert_eq!(begun.len(), 1);

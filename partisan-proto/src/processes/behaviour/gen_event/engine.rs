@@ -314,7 +314,8 @@ impl<B: Bus> Engine for EventEngine<B> {
         reply_to: ReplyTo,
         call: &[u8],
     ) -> Result<Flow, postcard::Error> {
-        let (ask, caller) = (envelope::read(call)?, Caller::new(reply_to));
+        let ask = envelope::read(call)?;
+        let caller = Caller::new(reply_to);
         self.on_panic.caller = Some(caller);
         self.on_request(cx, caller, ask);
         self.on_panic.caller = None;

@@ -469,7 +469,8 @@ fn a_cast_sent_with_a_delay_arrives_as_a_cast() {
 #[test]
 fn actors_call_and_cast_through_typed_references() {
     let mut effects = Vec::new();
-    let (mut numbers, mut serials) = (0, || Serial(2));
+    let mut numbers = 0;
+    let mut serials = || Serial(2);
     let me = running().me();
     let mut cx = ActorContext::new(Instant::ZERO, me, &mut numbers, &mut serials, &mut effects);
     let server = ServerRef::<Script>::new(me);

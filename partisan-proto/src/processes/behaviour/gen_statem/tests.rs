@@ -112,7 +112,8 @@ fn answer(solo: &mut SoloShop, request: ReplyTo) -> Option<u8> {
 #[test]
 fn a_postponed_call_is_answered_after_the_change_of_state() {
     let mut solo = closed();
-    let (first, second) = (ask(&mut solo, 7), ask(&mut solo, 8));
+    let first = ask(&mut solo, 7);
+    let second = ask(&mut solo, 8);
     solo.run();
     assert_eq!(answer(&mut solo, first), None);
     tell(&mut solo, &Tell::Open);
@@ -124,7 +125,8 @@ fn a_postponed_call_is_answered_after_the_change_of_state() {
 fn at_the_end_only_explicit_replies_are_sent() {
     let mut solo = closed();
     tell(&mut solo, &Tell::Open);
-    let (last, never) = (ask(&mut solo, 0), ask(&mut solo, 1));
+    let last = ask(&mut solo, 0);
+    let never = ask(&mut solo, 1);
     solo.run();
     assert_eq!((answer(&mut solo, last), answer(&mut solo, never)), (Some(0), None));
     assert_eq!(solo.actor().engine().machine().log, ["0", "shutdown in Open"]);

@@ -225,7 +225,8 @@ impl SupervisorEngine {
     }
 
     fn stop_children(&mut self, cx: &mut ActorContext<'_>, keys: &[Key]) {
-        let (mut left, mut timers) = (OrderedSet::new(), OrderedMap::new());
+        let mut left = OrderedSet::new();
+        let mut timers = OrderedMap::new();
         let found = keys.iter().filter_map(|key| self.children.get(*key));
         for (child, process) in found.filter_map(|child| Some((child, child.process?))) {
             let reason = match child.spec.shutdown {
@@ -306,7 +307,8 @@ impl SupervisorEngine {
         let permanent =
             self.children.get(key).is_some_and(|it| it.spec.restart == Restart::Permanent);
         if permanent || !reason.is_orderly() {
-            let (child, reason) = (self.id_of(key), reason.clone());
+            let child = self.id_of(key);
+            let reason = reason.clone();
             cx.report(Report::ChildEnded { child, process, reason });
         }
     }

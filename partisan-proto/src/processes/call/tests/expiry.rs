@@ -8,7 +8,8 @@ use crate::types::RequestId;
 
 #[test]
 fn the_withdrawals_of_a_released_caller_tell_its_timeout() {
-    let (mut queue, tally) = (ServerQueue::default(), Tally::default());
+    let mut queue = ServerQueue::default();
+    let tally = Tally::default();
     let at = Instant::from_millis;
     let arrived = |millis| Wait::new(Some(at(millis)), Limit::Unknown);
     let request = |number| {
@@ -49,14 +50,16 @@ fn an_answer_that_waits_for_room_is_dropped_when_its_caller_gives_up() {
 #[test]
 fn after_a_call_has_expired_on_a_lane_only_a_window_is_in_flight() {
     let mut net = cluster(2);
-    let (server, lane) = (process(pid(1, 2)), Lane::default());
+    let server = process(pid(1, 2));
+    let lane = Lane::default();
     let connection = net.node(0).routes().lane(net.id(1), lane.channel, None, 0, |_| 0).unwrap();
     net.handle(0, Event::Congested { connection });
     call(&mut net, 0, 1, server.clone());
     net.run_for(5 * SECOND);
     net.handle(0, Event::Drained { connection });
     for number in 2..12 {
-        let (server, payload) = (server.clone(), vec![0; 20_000].into());
+        let server = server.clone();
+        let payload = vec![0; 20_000].into();
         let act = ProcessAct::Call { number, server, payload, timeout: None, lane }.into();
         net.handle(0, Event::Process { process: Serial(1), act });
     }

@@ -284,7 +284,8 @@ fn a_function_returns_an_answer_or_any_failure() {
         net.settle();
         let request = served(&mut net, 1).pop().unwrap();
         assert_eq!(request.servant, Servant::Function(name("sum")));
-        let (reply_to, result) = (request.reply_to, outcome.clone());
+        let reply_to = request.reply_to;
+        let result = outcome.clone();
         act(&mut net, 1, 1, ProcessAct::Reply { reply_to, result });
         net.settle();
         assert_eq!(answers(&mut net, 0), [(number, outcome.map_err(CallError::Failed))]);
@@ -304,7 +305,9 @@ fn a_request_or_answer_that_is_too_long_fails_the_call() {
     act(&mut net, 1, 1, ProcessAct::Reply { reply_to: request.reply_to, result });
     net.settle();
     assert_eq!(answers(&mut net, 0), [(1, failed(Failure::AnswerTooLarge))]);
-    let (payload, timeout, lane) = (vec![0; most].into(), None, Lane::default());
+    let payload = vec![0; most].into();
+    let timeout = None;
+    let lane = Lane::default();
     act(&mut net, 0, 1, ProcessAct::Call { number: 2, server, payload, timeout, lane });
     assert!(matches!(
         &answers(&mut net, 0)[..],
@@ -386,7 +389,8 @@ fn an_answer_waits_for_room_on_its_connection() {
     reply(&mut net, 1, requests[0].reply_to, "answer");
     // The same for a driver that served the request itself.
     let connection = net.node(1).routes().lane(net.id(0), Lane::default().channel, None, 0, |_| 0);
-    let (connection, reply_to) = (connection.unwrap(), requests[1].reply_to);
+    let connection = connection.unwrap();
+    let reply_to = requests[1].reply_to;
     act(
         &mut net,
         1,

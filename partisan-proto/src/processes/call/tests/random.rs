@@ -47,13 +47,16 @@ proptest! {
     #[test]
     fn each_call_has_one_outcome(steps in prop::collection::vec(step(), 0..80)) {
         let mut net = cluster(3);
-        let (mut open, mut requests, mut next) = (BTreeSet::new(), Vec::new(), 0);
+        let mut open = BTreeSet::new();
+let mut requests = Vec::new();
+let mut next = 0;
         for step in steps {
             match step {
                 Step::Call { to, millis } => {
                     next += 1;
                     open.insert(next);
-                    let (server, lane) = (process(pid(to, 2)), Lane { channel: WIDE, key: Some(next) });
+                    let server = process(pid(to, 2));
+let lane = Lane { channel: WIDE, key: Some(next) };
                     let timeout = Some(Duration::from_millis(millis));
                     call_with(&mut net, 0, next, server, timeout, lane);
                 }

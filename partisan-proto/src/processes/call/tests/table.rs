@@ -95,14 +95,16 @@ impl CallDriver for &mut Recorder {
 
 impl Recorder {
     fn new(limits: CallConfig) -> Self {
-        let (table, now) = (CallTable::new(limits), Instant::ZERO);
+        let table = CallTable::new(limits);
+        let now = Instant::ZERO;
         Self { table, now, is_full: false, racing: None, sent: Vec::new(), outcomes: Vec::new() }
     }
 
     fn call_peer(&mut self, number: u64) {
         let server =
             Server::from(ProcessId { node: route(2).peer, birth: INCARNATION, serial: SERVER });
-        let (payload, lane) = (Bytes::new(), Lane::default());
+        let payload = Bytes::new();
+        let lane = Lane::default();
         Calls(self)
             .call(Call { request: id(number), server, payload, timeout: None, lane }, number);
     }
@@ -113,7 +115,8 @@ impl Recorder {
     }
 
     fn receive(&mut self, peer: u64, number: u64) -> ReplyTo {
-        let (request, to) = (id(number), ProcessAt { birth: INCARNATION, serial: SERVER });
+        let request = id(number);
+        let to = ProcessAt { birth: INCARNATION, serial: SERVER };
         let header = RequestHeader { birth: INCARNATION, request, to: ServerAt::Process(to) };
         Calls(self).on_request(route(peer), header, Bytes::new());
         ReplyTo { node: route(peer).peer, birth: INCARNATION, request }

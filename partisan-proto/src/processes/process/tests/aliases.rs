@@ -5,7 +5,9 @@ use crate::interface::{Alias, AliasUntil};
 
 /// Lets process 1 of node 0 monitor process 2 of node 1 with these options.
 fn watch(net: &mut Net, number: u64, alias: Option<AliasUntil>) -> Alias {
-    let (target, lane, tag) = (pid(1, 2).into(), Lane::default(), 40 + number);
+    let target = pid(1, 2).into();
+    let lane = Lane::default();
+    let tag = 40 + number;
     act(net, 0, 1, ProcessAct::Monitor { number, target, lane, tag, alias });
     Alias { process: pid(0, 1), number }
 }

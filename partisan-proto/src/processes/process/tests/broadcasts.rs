@@ -13,7 +13,8 @@ fn handler(name: &str) -> HandlerId {
 
 /// Broadcasts a text. Returns the serial numbers of the processes that got it.
 fn told(net: &mut Net, text: &'static str) -> Vec<u64> {
-    let (key, payload) = (Bytes::new(), Bytes::from(text));
+    let key = Bytes::new();
+    let payload = Bytes::from(text);
     net.command(0, Command::Broadcast(Broadcast { handler: handler("default"), key, payload }));
     let sender = net.id(0);
     let told = net.deliveries.drain(..).map(|(_, delivery)| {

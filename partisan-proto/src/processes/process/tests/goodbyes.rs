@@ -6,7 +6,9 @@ use crate::types::{CloseReason, ConnectionId};
 use crate::wire::{Destination, Frame, GoodbyeReason};
 
 fn send(net: &mut Net, from: usize, payload: &'static str) {
-    let (to, channel, destination) = (net.id(1 - from), ChannelId::DEFAULT, Destination::Inbox);
+    let to = net.id(1 - from);
+    let channel = ChannelId::DEFAULT;
+    let destination = Destination::Inbox;
     let send = Send { to, channel, key: None, destination, relay: false, payload: payload.into() };
     net.command(from, Command::Send(send));
 }

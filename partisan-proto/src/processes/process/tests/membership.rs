@@ -6,7 +6,8 @@ use crate::connections::tests::net::Shared;
 
 /// One node whose members change when the test says so.
 fn node(config: &Config) -> (Net, Shared<Change>) {
-    let (mut net, wishes) = (Net::new(), Shared::default());
+    let mut net = Net::new();
+    let wishes = Shared::default();
     net.add(config, 1, Keeper { wishes: Shared::clone(&wishes), ..Keeper::default() });
     spawn(&mut net, 0, 1, SpawnOptions::default());
     (net, wishes)

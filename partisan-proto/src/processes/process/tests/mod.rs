@@ -58,7 +58,8 @@ pub(crate) fn end(net: &mut Net, index: usize, serial: u64, reason: ExitReason) 
 }
 
 pub(crate) fn monitor(net: &mut Net, index: usize, number: u64, target: impl Into<Target>) {
-    let (target, lane) = (target.into(), Lane::default());
+    let target = target.into();
+    let lane = Lane::default();
     act(net, index, 1, ProcessAct::Monitor { number, target, lane, tag: 0, alias: None });
 }
 

@@ -43,7 +43,8 @@ fn the_longest_reason_arrives_complete() {
 #[test]
 fn a_monitor_on_a_missing_process_ends_at_once() {
     let mut net = cluster(2);
-    let (absent, nobody) = (pid(1, 99), Target::Name(net.id(1), name("nobody")));
+    let absent = pid(1, 99);
+    let nobody = Target::Name(net.id(1), name("nobody"));
     monitor(&mut net, 0, 1, absent);
     monitor(&mut net, 0, 2, nobody);
     // A process of an earlier incarnation of its node.

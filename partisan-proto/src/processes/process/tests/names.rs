@@ -14,7 +14,8 @@ fn a_name_belongs_to_one_process_until_that_ends() {
     net.command(0, register(1));
     assert_eq!(last(&mut net), Ok(Answer::Done));
     net.command(0, register(2));
-    let (taken, holder) = (name("shop"), Serial(1));
+    let taken = name("shop");
+    let holder = Serial(1);
     assert_eq!(last(&mut net), Err(CommandError::NameTaken { name: taken, holder }));
     assert_eq!(net.node(0).whereis(&name("shop")), Some(pid(0, 1)));
     end(&mut net, 0, 1, ExitReason::Normal);

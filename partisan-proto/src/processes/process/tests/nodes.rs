@@ -120,7 +120,8 @@ fn a_process_that_subscribes_while_a_session_ends_is_not_notified() {
 #[test]
 fn process_monitors_end_before_node_monitors() {
     let mut net = cluster(2);
-    let (node, target) = (net.id(1), pid(1, 2));
+    let node = net.id(1);
+    let target = pid(1, 2);
     act(&mut net, 0, 1, ProcessAct::MonitorNodes(NodeFilter::default()));
     act(&mut net, 0, 1, ProcessAct::MonitorNode { number: 1, node });
     monitor(&mut net, 0, 2, target);

@@ -75,7 +75,8 @@ impl Run {
                 end(&mut self.net, index, serial, why("x"));
             }
             Step::Monitor(index, choice, other, target) => {
-                let (serial, target) = (self.serial(index, choice), self.serial(other, target));
+                let serial = self.serial(index, choice);
+                let target = self.serial(other, target);
                 if !self.is_running(index, serial) {
                     return;
                 }
@@ -101,17 +102,20 @@ impl Run {
                 }
             }
             Step::Link(index, choice, other, target) => {
-                let (serial, target) = (self.serial(index, choice), self.serial(other, target));
+                let serial = self.serial(index, choice);
+                let target = self.serial(other, target);
                 let target = pid(other, target);
                 act(&mut self.net, index, serial, ProcessAct::Link(target));
             }
             Step::Unlink(index, choice, other, target) => {
-                let (serial, target) = (self.serial(index, choice), self.serial(other, target));
+                let serial = self.serial(index, choice);
+                let target = self.serial(other, target);
                 let target = pid(other, target);
                 act(&mut self.net, index, serial, ProcessAct::Unlink(target));
             }
             Step::Exit(index, choice, other, target, kill) => {
-                let (serial, target) = (self.serial(index, choice), self.serial(other, target));
+                let serial = self.serial(index, choice);
+                let target = self.serial(other, target);
                 let target = pid(other, target).into();
                 let reason = if kill { ExitReason::Kill } else { why("exit") };
                 act(&mut self.net, index, serial, ProcessAct::Exit { target, reason });

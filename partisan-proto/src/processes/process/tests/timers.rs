@@ -8,7 +8,8 @@ use crate::wire::Destination;
 use crate::{Answer, Timer};
 
 fn later(net: &mut Net, number: u64, millis: u64, target: impl Into<Target>) {
-    let (after, payload) = (Duration::from_millis(millis), Bytes::from_static(b"late"));
+    let after = Duration::from_millis(millis);
+    let payload = Bytes::from_static(b"late");
     act(net, 0, 1, ProcessAct::SendAfter { number, after, target: target.into(), payload });
 }
 
@@ -42,9 +43,11 @@ fn a_delayed_message_arrives_once_and_on_time() {
 #[test]
 fn a_message_for_a_past_time_is_sent_at_once() {
     let mut net = cluster(1);
-    let (own, now) = (pid(0, 1), net.now);
+    let own = pid(0, 1);
+    let now = net.now;
     let at = |net: &mut Net, number, at| {
-        let (target, payload) = (own.into(), Bytes::new());
+        let target = own.into();
+        let payload = Bytes::new();
         act(net, 0, 1, ProcessAct::SendAt { number, at, target, payload });
     };
     at(&mut net, 1, now + Duration::from_millis(700));
@@ -119,7 +122,9 @@ fn the_helpers_of_a_library_server_take_no_timers_and_monitors_from_the_applicat
     for helper in [4, 5] {
         let monitor = Some(MonitorId { owner: server.serial, number: helper });
         spawn(&mut net, 0, helper, SpawnOptions { monitor, ..SpawnOptions::default() });
-        let (after, payload, lane) = (Duration::from_secs(1), Default::default(), Lane::default());
+        let after = Duration::from_secs(1);
+        let payload = Default::default();
+        let lane = Lane::default();
         let timer = ProcessAct::SendAfter { number: 1, after, target: own.into(), payload };
         act(&mut net, 0, helper, timer);
         let target = server.into();

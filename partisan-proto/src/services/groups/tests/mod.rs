@@ -217,7 +217,8 @@ fn told(server: &mut Server) -> Vec<Change> {
 fn a_server_adds_removes_and_tells_its_watchers() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let other = server.other();
-    let (a, joins) = (name("a"), |process| GroupCall::Join(name("a"), process));
+    let a = name("a");
+    let joins = |process| GroupCall::Join(name("a"), process);
     let nobody = ask(&mut server, &GroupCall::Watch(a.clone(), other));
     assert_eq!(nobody, GroupReply::Processes(vec![]));
     assert_eq!(ask(&mut server, &joins(other)), GroupReply::Done);

@@ -76,7 +76,8 @@ fn call(solo: &mut Solo<KeyedProcess>, call: u8) -> ReplyTo {
 fn a_server_that_ends_tells_begun_requests_from_the_others() {
     for (is_aborted, reason) in [(true, ExitReason::Shutdown), (false, ExitReason::Normal)] {
         let (mut solo, activity) = start_of(kind(options()), "a");
-        let (answered, begun) = (call(&mut solo, 5), call(&mut solo, 0));
+        let answered = call(&mut solo, 5);
+        let begun = call(&mut solo, 0);
         if is_aborted {
             stop(&activity);
             activity.abort();
@@ -112,7 +113,8 @@ fn a_handler_without_a_caller_is_reported_once_and_ends_only_at_a_limit() {
             start_slow(limit.map_or_else(options, |it| options().hang_limit(it)));
         activity.tenure.extend(Instant::from_secs(100));
         solo.advance(SECOND);
-        let (hanging, held) = (call(&mut solo, 0), call(&mut solo, 5));
+        let hanging = call(&mut solo, 0);
+        let held = call(&mut solo, 5);
         solo.advance(20 * SECOND);
         answer_call(&mut solo, Ok(vec![hanging]));
         solo.advance(7 * SECOND);
@@ -260,7 +262,8 @@ fn a_server_is_in_use_until_its_start_or_its_last_handler_has_returned() {
 fn a_server_that_must_stop_finishes_one_request_and_refuses_those_behind_it() {
     let (mut solo, activity) = start_slow(options());
     solo.advance(SECOND);
-    let (begun, held) = (call(&mut solo, 5), call(&mut solo, 6));
+    let begun = call(&mut solo, 5);
+    let held = call(&mut solo, 6);
     stop(&activity);
     let late = call(&mut solo, 7);
     let refused = Some(Err(Failure::NoProcess));

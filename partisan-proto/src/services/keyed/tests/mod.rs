@@ -143,7 +143,8 @@ fn names_and_keys_have_limits() {
 
 #[test]
 fn only_a_request_that_no_server_has_begun_is_repeated() {
-    let (server, exited) = (process(2, 7), |reason| CallError::Failed(Failure::Exited(reason)));
+    let server = process(2, 7);
+    let exited = |reason| CallError::Failed(Failure::Exited(reason));
     for (error, is_repeated) in [
         (CallError::Failed(Failure::NoProcess), true),
         (CallError::NotSent(CommandError::Disconnected(server.node)), true),
@@ -233,7 +234,8 @@ fn hedged_lookups_keep_their_bytes() {
 
 #[test]
 fn a_direct_call_that_has_not_run_goes_to_the_router_with_the_time_that_is_left() {
-    let (at, timeout) = (Instant::from_secs, Duration::from_secs(5));
+    let at = Instant::from_secs;
+    let timeout = Duration::from_secs(5);
     for (takes_nested, is_in_server) in [(true, true), (true, false), (false, true)] {
         let mut locations = Locations::default();
         assert!(locations.begin_call(at(1), "a", timeout, is_in_server, drop).is_none());

@@ -6,7 +6,8 @@ use crate::services::keyed::moving::{MIN_PAUSE, Move};
 
 #[test]
 fn a_pause_in_vain_admits_nested_requests_and_then_all() {
-    let (mut wait, work) = (Move::new(Instant::ZERO, None), Some(Instant::ZERO));
+    let mut wait = Move::new(Instant::ZERO, None);
+    let work = Some(Instant::ZERO);
     let gates = [0, 1, 2, 3].map(|halves| wait.poll(Instant::ZERO + MIN_PAUSE / 2 * halves, work));
     assert_eq!(gates, [Gate::Closed, Gate::Nested, Gate::Open, Gate::Open].map(Some));
     let later = Instant::from_secs(1);

@@ -47,7 +47,8 @@ fn find(solo: &mut Solo<KeyRouter>, shard: ShardId) -> Found {
 
 #[test]
 fn shares_are_even_and_a_join_moves_less_than_twice_its_share() {
-    let (mut before, mut ratios) = (owners((1..=3).map(|it| even(mix(it)))), 0.0);
+    let mut before = owners((1..=3).map(|it| even(mix(it))));
+    let mut ratios = 0.0;
     for hosts in 4..=100 {
         let after = owners((1..=hosts as u64).map(|it| even(mix(it))));
         let share = |owner| after.iter().filter(|other| *other == owner).count();

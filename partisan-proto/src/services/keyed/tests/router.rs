@@ -61,8 +61,8 @@ fn a_router_shows_its_failed_calls_and_its_peers() {
 
 #[test]
 fn without_a_host_a_caller_learns_the_cause_from_a_node_that_is_cut_off() {
-    let (presence, cause) =
-        (Presence { role: Role::CutOff, ..host(2) }, KeyedError::OtherOptions(NodeId::from_u64(9)));
+    let presence = Presence { role: Role::CutOff, ..host(2) };
+    let cause = KeyedError::OtherOptions(NodeId::from_u64(9));
     let mut solo = probed(Ok(presence));
     answer_call(&mut solo, Ok(presence));
     let request = call(&mut solo, "a");

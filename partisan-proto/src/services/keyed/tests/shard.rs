@@ -49,7 +49,9 @@ fn spawned(solo: &mut Solo<Shard>) -> Vec<Box<dyn Actor>> {
 
 /// Lets a server take its first step, after which it is idle.
 fn start(server: &mut dyn Actor, now: Instant) {
-    let (mut numbers, serials, mut effects) = (0, &mut || Serial(9), Vec::new());
+    let mut numbers = 0;
+    let serials = &mut || Serial(9);
+    let mut effects = Vec::new();
     server.start(&mut ActorContext::new(now, process(1, 2), &mut numbers, serials, &mut effects));
 }
 
@@ -64,7 +66,8 @@ fn is_killed_within(solo: &mut Solo<Shard>, span: Duration) -> bool {
 fn a_shard_serves_only_with_its_lease_and_a_number() {
     for (fence, expected) in [(Some(3), Ok(process(1, 1))), (None, Err(KeyedError::NoMajority))] {
         let mut solo = acquiring(options());
-        let (find, early) = (solo.request(Question::Find(0).write()), locate(&mut solo, "a"));
+        let find = solo.request(Question::Find(0).write());
+        let early = locate(&mut solo, "a");
         assert_eq!(reply(&mut solo, early), Some(Found::Err(KeyedError::NotRunning)));
         give_lease(&mut solo, fence);
         assert_eq!(reply(&mut solo, find), Some(expected));
@@ -130,7 +133,8 @@ fn a_shard_that_has_used_up_its_fencing_numbers_ends() {
 
 #[test]
 fn a_start_that_fails_is_not_tried_again_at_once() {
-    let (mut solo, error) = (serving(options()), Found::Err(KeyedError::Start(ExitReason::Killed)));
+    let mut solo = serving(options());
+    let error = Found::Err(KeyedError::Start(ExitReason::Killed));
     let first = locate(&mut solo, "a");
     solo.advance(EXPLAIN_AFTER);
     assert_eq!(reply(&mut solo, first), Some(Found::Err(KeyedError::Starting)));
@@ -310,10 +314,13 @@ fn a_server_that_sets_a_timer_just_as_it_is_found_idle_starts_again() {
         on_started(&mut solo, 2);
         solo.advance(QUESTION_TIMEOUT);
 
-        let (mut numbers, serials, mut effects) = (9, &mut || Serial(9), Vec::new());
+        let mut numbers = 9;
+        let serials = &mut || Serial(9);
+        let mut effects = Vec::new();
         let mut cx =
             ActorContext::new(solo.now(), process(1, 2), &mut numbers, serials, &mut effects);
-        let (from, channel) = (cx.me().node, ChannelId::DEFAULT);
+        let from = cx.me().node;
+        let channel = ChannelId::DEFAULT;
         server.handle(&mut cx, Input::Message { from, channel, payload });
         assert!(matches!(effects.last(), Some(Effect::End(_))));
         down(&mut solo, 0, process(1, 2), unserved(process(1, 2)));

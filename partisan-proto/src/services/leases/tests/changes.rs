@@ -21,7 +21,8 @@ fn peers(me: u64, own: &LeaseOptions, others: &[(&[u64], Option<&LeaseOptions>)]
     (peers.me, peers.incarnation) = (NodeId::from_u64(me), Incarnation(me));
     for (numbers, options) in others {
         for &number in *numbers {
-            let (options, incarnation) = (options.cloned(), Incarnation(number));
+            let options = options.cloned();
+            let incarnation = Incarnation(number);
             peers.set(NodeId::from_u64(number), Some(Server { options, name: None, incarnation }));
         }
     }
@@ -58,7 +59,8 @@ fn options_keep_their_encoding_and_lose_nothing() {
 
 #[test]
 fn holders_count_with_the_shorter_length_and_voters_with_the_longer() {
-    let (long, short) = (options(&[1]), options(&[1]).length(LENGTH / 2));
+    let long = options(&[1]);
+    let short = options(&[1]).length(LENGTH / 2);
     for both in [long.clone().previous(short.clone()), short.clone().previous(long)] {
         assert_eq!((both.working_time(), both.start_wait()), (short.working_time(), LENGTH));
     }
@@ -66,7 +68,8 @@ fn holders_count_with_the_shorter_length_and_voters_with_the_longer() {
 
 #[test]
 fn the_previous_voters_count_until_a_majority_of_the_new_ones_has_dropped_them() {
-    let (old, new) = (options(&[1, 2, 3]), options(&[4, 5, 6]));
+    let old = options(&[1, 2, 3]);
+    let new = options(&[4, 5, 6]);
     let both = new.clone().previous(old.clone());
     for own in [&both, &new] {
         let early = peers(7, own, &[(&[4, 5], Some(&both)), (&[6], Some(&new))]);
@@ -93,13 +96,15 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
         let view = |me: u64| {
             let mut view = peers(me, own(me), &[]);
             for node in (1..=5).filter(|node| *node != me) {
-                let (options, incarnation) = (Some(own(node).clone()), Incarnation(node));
+                let options = Some(own(node).clone());
+                let incarnation = Incarnation(node);
                 view.set(NodeId::from_u64(node), Some(Server { options, name: None, incarnation }));
             }
             view
         };
         let votes_for = |voter: u64, candidate| {
-            let (mut view, mut conflicts) = (view(voter), Conflicts::default());
+            let mut view = view(voter);
+            let mut conflicts = Conflicts::default();
             !conflicts.update(at(0), &mut view) && conflicts.allows(&view, own(candidate))
         };
         let candidates = [4, 5].map(|node| (node, view(node)));
@@ -121,10 +126,13 @@ fn no_mix_of_options_lets_two_connected_nodes_win_with_different_voters() {
 
 #[test]
 fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
-    let (old, new) = (options(&[1, 2]), options(&[3]));
+    let old = options(&[1, 2]);
+    let new = options(&[3]);
     let both = new.clone().previous(old.clone());
-    let (rival, taken) = (candidate(9, 1), Verdict::Taken(candidate(9, 1)));
-    let (has_won, is_split) = (Outcome::Taken(process(9)), Outcome::Split(rival));
+    let rival = candidate(9, 1);
+    let taken = Verdict::Taken(candidate(9, 1));
+    let has_won = Outcome::Taken(process(9));
+    let is_split = Outcome::Split(rival);
     for (theirs, expected) in [(&old, has_won), (&both, is_split), (&new, is_split)] {
         let mut tally = Tally::default();
         let verdicts = (1..).map(NodeId::from_u64).zip([taken, taken, Verdict::Yes]);
@@ -135,7 +143,9 @@ fn the_previous_voters_alone_elect_only_a_node_that_has_not_begun_the_change() {
 
 #[test]
 fn only_a_majority_of_other_voters_with_company_contradicts() {
-    let (ours, theirs, lone) = (options(&[1, 2, 3]), options(&[4, 5, 6]), options(&[4]));
+    let ours = options(&[1, 2, 3]);
+    let theirs = options(&[4, 5, 6]);
+    let lone = options(&[4]);
     let both = theirs.clone().previous(ours.clone());
     let cases: [(&[u64], _, _); 7] = [
         (&[4, 5], Some(&theirs), true),
@@ -162,9 +172,10 @@ fn of_two_single_nodes_the_older_one_goes_on() {
 
 #[test]
 fn a_contradiction_outlasts_its_nodes_by_a_lease() {
-    let (ours, theirs) = (options(&[1]), options(&[4, 5]));
-    let (mut peers, mut conflicts) =
-        (peers(1, &ours, &[(&[4, 5], Some(&theirs))]), Conflicts::default());
+    let ours = options(&[1]);
+    let theirs = options(&[4, 5]);
+    let mut peers = peers(1, &ours, &[(&[4, 5], Some(&theirs))]);
+    let mut conflicts = Conflicts::default();
     assert!(conflicts.update(at(0), &mut peers));
     peers.set(NodeId::from_u64(4), None);
     let allows =
@@ -174,7 +185,8 @@ fn a_contradiction_outlasts_its_nodes_by_a_lease() {
 
 #[test]
 fn a_voter_with_both_options_refuses_a_node_that_the_new_voters_contradict() {
-    let (old, new) = (options(&[1]), options(&[4, 5]));
+    let old = options(&[1]);
+    let new = options(&[4, 5]);
     let both = new.clone().previous(old.clone());
     let allows =
         |voters| Conflicts::default().allows(&peers(1, &both, &[(voters, Some(&new))]), &old);

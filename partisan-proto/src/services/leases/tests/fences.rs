@@ -42,7 +42,8 @@ fn recalled(voters: u64, reports: &[TokenReport]) -> Option<u64> {
 
 #[test]
 fn a_voter_needs_so_many_others_that_each_majority_includes_one() {
-    let (kept, lost) = (TokenReport::Kept, |number| TokenReport::Lost(server(number)));
+    let kept = TokenReport::Kept;
+    let lost = |number| TokenReport::Lost(server(number));
     assert_eq!(recalled(3, &[kept(700)]), None);
     assert_eq!(recalled(3, &[kept(700), kept(900)]), Some(900));
     assert_eq!(recalled(5, &[kept(700), kept(900), lost(4)]), None);
@@ -61,7 +62,8 @@ fn a_majority_without_numbers_begins_above_its_incarnations() {
 #[test]
 fn new_voters_begin_only_above_the_number_of_the_previous_ones() {
     let both = || options(&[1, 2, 6]).previous(options(&[3, 4, 5]));
-    let (kept, lost) = (TokenReport::Kept, TokenReport::Lost(server(2)));
+    let kept = TokenReport::Kept;
+    let lost = TokenReport::Lost(server(2));
     assert_eq!(recover(both(), &[lost, kept(700)]).get(), None);
     assert_eq!(recover(both(), &[lost, kept(700), kept(900)]).get(), Some(900));
 }
@@ -208,7 +210,8 @@ fn a_voter_without_its_number_votes_and_confirms_no_number() {
 #[test]
 fn a_holder_whose_number_is_not_confirmed_asks_for_votes_at_once() {
     let mut solo = one_of_three();
-    let (name, holder) = (name(), solo.other());
+    let name = name();
+    let holder = solo.other();
     solo.request(
         ServerRef::<LeaseServer>::write_call(&LeaseCall::Acquire(name.clone(), holder)).unwrap(),
     );

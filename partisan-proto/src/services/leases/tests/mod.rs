@@ -50,7 +50,8 @@ fn holder(number: u64, attempt: u64) -> Owner {
 
 #[test]
 fn a_vote_belongs_to_one_process_until_it_expires() {
-    let (mut votes, name) = (Votes::new(at(13), LENGTH, 1), name());
+    let mut votes = Votes::new(at(13), LENGTH, 1);
+    let name = name();
     let young = votes.ask(at(12), &name, candidate(1, 1));
     assert_eq!(young, Verdict::Unavailable, "it may have voted before");
     assert_eq!(votes.ask(at(13), &name, candidate(1, 1)), Verdict::Yes);
@@ -68,7 +69,8 @@ fn a_vote_belongs_to_one_process_until_it_expires() {
 
 #[test]
 fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
-    let (mut votes, name) = (Votes::new(at(8), LENGTH, 1), name());
+    let mut votes = Votes::new(at(8), LENGTH, 1);
+    let name = name();
     votes.ask(at(9), &name, candidate(1, 2));
     votes.ask(at(9), &name, candidate(1, 1));
     votes.release(&name, process(1), 1);
@@ -77,7 +79,8 @@ fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
 
 #[test]
 fn a_holder_gets_the_vote_that_a_candidate_gives_back() {
-    let (mut votes, name) = (Votes::new(at(8), LENGTH, 1), name());
+    let mut votes = Votes::new(at(8), LENGTH, 1);
+    let name = name();
     votes.ask(at(9), &name, candidate(2, 1));
     assert_eq!(votes.ask(at(9), &name, holder(1, 5)), Verdict::Taken(candidate(2, 1)));
     votes.release(&name, process(2), 1);
@@ -93,8 +96,10 @@ fn only_an_elected_process_is_named() {
         voters.iter().zip(verdicts).for_each(|(voter, verdict)| tally.count(*voter, verdict));
         tally.outcome(&peers, voters).unwrap()
     };
-    let (yes, taken) = (Verdict::Yes, Verdict::Taken);
-    let (first, again) = (taken(candidate(1, 1)), taken(candidate(1, 2)));
+    let yes = Verdict::Yes;
+    let taken = Verdict::Taken;
+    let first = taken(candidate(1, 1));
+    let again = taken(candidate(1, 2));
     assert_eq!(outcome([yes, first, first]), Outcome::Taken(process(1)));
     assert_eq!(outcome([yes, first, taken(holder(1, 2))]), Outcome::Taken(process(1)));
     assert_eq!(outcome([yes, first, again]), Outcome::Split(candidate(1, 1)));
@@ -108,7 +113,8 @@ fn questions_and_verdicts_keep_their_encoding() {
     let options = options(&[2]);
     let subject = Subject { name: ProcessName::new("w").unwrap(), process: Serial(5), attempt: 6 };
     for (number, kind) in (0..).zip([Kind::Release, Kind::Renew, Kind::Acquire, Kind::Find]) {
-        let (options, subjects) = (options.clone(), vec![subject.clone()]);
+        let options = options.clone();
+        let subjects = vec![subject.clone()];
         let question = Question { kind, options, incarnation: Incarnation(3), subjects };
         assert_eq!(write_whole(&question).unwrap()[..], [number, 1, 2, 8, 0, 3, 1, 1, b'w', 5, 6]);
     }
@@ -142,7 +148,9 @@ impl Server {
 
     /// Since the last look: the numbers of the calls and of the monitors, and how many casts were sent.
     fn effects(&mut self) -> (Vec<u64>, Vec<u64>, usize) {
-        let (mut calls, mut monitors, mut casts) = (vec![], vec![], 0);
+        let mut calls = vec![];
+        let mut monitors = vec![];
+        let mut casts = 0;
         for effect in self.0.take_effects() {
             match effect {
                 Effect::Act(ProcessAct::Call { number, .. }) => calls.push(number),
@@ -169,8 +177,8 @@ const YES: Option<LeaseReply> = Some(LeaseReply::Done);
 #[test]
 fn two_of_three_votes_are_enough_and_one_is_not() {
     let mut server = Server::start(&[2, 3, 4]);
-    let (taken, differs) =
-        (LeaseReply::Taken(process(9)), LeaseReply::OtherOptions(NodeId::from_u64(2)));
+    let taken = LeaseReply::Taken(process(9));
+    let differs = LeaseReply::OtherOptions(NodeId::from_u64(2));
     for (replies, expected) in [
         ([None, YES, None], LeaseReply::Unavailable),
         ([Some(taken.clone()), None, None], LeaseReply::Unavailable),
@@ -219,7 +227,8 @@ fn the_votes_of_a_killed_holder_are_given_back_when_its_time_is_over() {
         let (calls, monitors, _) = server.effects();
         server.answer(calls, [YES, YES, YES]);
         server.0.advance(Duration::from_secs(ends));
-        let (target, reason) = (server.0.other().into(), ExitReason::Killed);
+        let target = server.0.other().into();
+        let reason = ExitReason::Killed;
         server.0.signal(Signal::Down { number: monitors[0], target, reason, tag: 0 });
         server.0.run();
         while server.effects().2 != 3 {

@@ -241,7 +241,9 @@ mod tests {
                         mailbox.0.lock().push(offer.payload.len());
                         true
                     };
-                    let (mut numbers, mut serials, mut effects) = (0, || Serial(0), Vec::new());
+                    let mut numbers = 0;
+                    let mut serials = || Serial(0);
+                    let mut effects = Vec::new();
                     let cx = ActorContext::new(
                         Instant::ZERO,
                         Bench::ME,

@@ -39,7 +39,8 @@ async fn see(
     start: Instant,
 ) -> Result<Seen, DemoError> {
     let watch = async {
-        let (mut down, mut left) = (None, !leaves);
+        let mut down = None;
+        let mut left = !leaves;
         while down.is_none() || !left {
             match events.next().await {
                 Some(NodeEvent::Notification(Notification::NodeDown {
@@ -153,7 +154,8 @@ pub(crate) async fn bring_back(
         "it found its cluster in its stored membership and is back after {}",
         span(start.elapsed())
     ));
-    let (id, entry) = (cluster.participant(victim).node.id(), (incarnation, new.clone()));
+    let id = cluster.participant(victim).node.id();
+    let entry = (incarnation, new.clone());
     for other in cluster.others(victim) {
         // The session may begin a moment before the member's entry is updated.
         let waited = other.node.wait_until(DEADLINE, |view| entries(view, id).eq([entry.clone()]));

@@ -53,8 +53,9 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     let subscribe =
         |node: &Node, events| (events, node.broadcasts(HANDLER, Overflow::DropOldest).ok());
     let (service, host, (events, broadcasts)) = program::start(plan, terminal, subscribe).await?;
-    let (node, greeting, stopping) =
-        (service.node().clone(), greeting(&service), service.stopping());
+    let node = service.node().clone();
+    let greeting = greeting(&service);
+    let stopping = service.stopping();
     let (console, lines) = Console::open(&node.name(), log);
     let mut telling = None;
     let work = async {

@@ -48,7 +48,8 @@ pub(super) fn shards(ShardsRow { shard, nodes, missing }: &ShardsRow) -> String 
 }
 
 fn mailboxes(Mailboxes { inbox, named, processes, fullest, .. }: &Mailboxes) -> String {
-    let (count, all) = (processes.mailboxes, [inbox, named, processes]);
+    let count = processes.mailboxes;
+    let all = [inbox, named, processes];
     let messages = all.iter().fold(0_usize, |sum, total| sum.saturating_add(total.messages));
     let rows = fullest.iter().map(|row| {
         [
@@ -64,7 +65,9 @@ fn mailboxes(Mailboxes { inbox, named, processes, fullest, .. }: &Mailboxes) -> 
 }
 
 fn groups(Groups { counts, largest, .. }: &Groups) -> String {
-    let (all, members, here) = (counts.groups, counts.members, counts.local_members);
+    let all = counts.groups;
+    let members = counts.members;
+    let here = counts.local_members;
     let rows =
         largest.iter().map(|it| [it.members.to_string(), it.nodes.to_string(), it.name.clone()]);
     line(&format!("Groups: {all}, members {members}, members here {here}"))
@@ -73,7 +76,8 @@ fn groups(Groups { counts, largest, .. }: &Groups) -> String {
 
 fn topics(topics: &Topics) -> String {
     let Topics { counts, published, missed, gaps, waiting, largest, losses, .. } = topics;
-    let (all, subscribers) = (counts.topics, counts.subscribers);
+    let all = counts.topics;
+    let subscribers = counts.subscribers;
     let largest = largest.iter().map(|it| [it.subscribers.to_string(), it.name.clone()]);
     let losses = losses.iter().map(|loss| {
         let age = format!("{} s ago", loss.age.as_secs());

@@ -41,7 +41,8 @@ impl MailboxQueue {
 
     /// Adds a run even if there is no room. Returns `false` if the process has ended.
     pub(crate) fn push_events(&self, from: (NodeId, ChannelId), run: EventRun) -> bool {
-        let (mut state, load) = (self.state.lock(), run.load());
+        let mut state = self.state.lock();
+        let load = run.load();
         if state.admission.is_closed() {
             return false;
         }

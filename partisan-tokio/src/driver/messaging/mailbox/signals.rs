@@ -19,8 +19,8 @@ impl MailboxQueue {
     ) -> Poll<bool> {
         let mut state = self.state.lock();
         // Each effect that leaves wakes the actor, and its mailbox may be long.
-        let (searched, mut has_signal) =
-            (if state.may_have_signal { usize::MAX } else { 0 }, false);
+        let searched = if state.may_have_signal { usize::MAX } else { 0 };
+        let mut has_signal = false;
         let queued = taken.iter().chain(&state.entries).take(searched);
         let queued = queued.inspect(|entry| has_signal |= matches!(entry, Entry::Signal(_)));
         let queued = queued.map(|entry| match entry {
@@ -77,9 +77,10 @@ mod tests {
 
     #[test]
     fn an_actor_that_takes_no_work_is_woken_by_a_signal_and_not_by_a_message() {
-        let (mailbox, actor) =
-            (MailboxQueue::new(None, (9, 9), Arc::default()), Arc::<Sleeper>::default());
-        let (waker, mut taken) = (Waker::from(Arc::clone(&actor)), VecDeque::new());
+        let mailbox = MailboxQueue::new(None, (9, 9), Arc::default());
+        let actor = Arc::<Sleeper>::default();
+        let waker = Waker::from(Arc::clone(&actor));
+        let mut taken = VecDeque::new();
         let mut poll =
             || mailbox.poll_urgent(&*actor, &mut taken, &mut Context::from_waker(&waker));
         assert_eq!(poll(), Poll::Pending);

@@ -15,7 +15,8 @@ pub(super) fn concerns(sample: &Sample, lost: &[String]) -> Vec<String> {
     let mut all = Vec::new();
     let missing = named(&|peer| is_missing(sample, peer));
     if !missing.is_empty() {
-        let (count, members) = (missing.len(), sample.view.members.len());
+        let count = missing.len();
+        let members = sample.view.members.len();
         all.push(format!("{count} of {members} members not connected: {}", list(&missing)));
     }
     if sample.config.manager.has_partial_view() {

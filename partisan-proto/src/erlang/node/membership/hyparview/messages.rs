@@ -189,13 +189,15 @@ impl Writer {
 
     pub(super) fn forward_join(&self, newcomer: &Newcomer, hops: u8) -> Term {
         let Newcomer { spec, tag, epoch } = newcomer;
-        let (spec, hops) = (spec.term().clone(), Term::Integer(hops.into()));
+        let spec = spec.term().clone();
+        let hops = Term::Integer(hops.into());
         let kind = Term::atom("forward_join");
         Term::tuple([kind, spec, tag.clone(), (*epoch).into(), hops, self.me()])
     }
 
     pub(super) fn neighbor(&self, to: &NodeSpec) -> Term {
-        let (kind, to) = (Term::atom("neighbor"), to.term().clone());
+        let kind = Term::atom("neighbor");
+        let to = to.term().clone();
         Term::tuple([kind, self.me(), undefined(), self.last_disconnect(), to])
     }
 
@@ -206,9 +208,10 @@ impl Writer {
     }
 
     pub(super) fn request(&self, is_urgent: bool, exchange: &[Arc<NodeSpec>]) -> Term {
-        let (kind, priority) =
-            (Term::atom("neighbor_request"), if is_urgent { "high" } else { "low" });
-        let (last, nodes) = (self.last_disconnect(), list(exchange));
+        let kind = Term::atom("neighbor_request");
+        let priority = if is_urgent { "high" } else { "low" };
+        let last = self.last_disconnect();
+        let nodes = list(exchange);
         Term::tuple([kind, self.me(), Term::atom(priority), undefined(), last, nodes])
     }
 

@@ -309,7 +309,8 @@ fn a_host_ends_the_children_of_an_owner_that_is_gone() {
     tree.call(hosted(2, "b"));
     tree.call(Ask::StartChild { id: "a".into(), args: vec![] });
     tree.log();
-    let (number, target) = (monitor.unwrap(), tree.solo.other().into());
+    let number = monitor.unwrap();
+    let target = tree.solo.other().into();
     tree.solo.signal(Signal::Down { number, target, reason: ExitReason::NoConnection, tag: 0 });
     tree.settle();
     assert_eq!(tree.log(), ["a ends", "b ends"]);
