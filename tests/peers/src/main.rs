@@ -10,8 +10,9 @@
 //!
 //! | option | sets |
 //! |---|---|
-//! | `--measure WHAT` | measurements, separated by commas: `calls`, `casts` or `idle` within a node, or `nodes` or `topics` between nodes |
+//! | `--measure WHAT` | measurements, separated by commas: `calls`, `casts` or `idle` within a node, or `nodes` between nodes |
 //! | `--only NAME` | one subject: `partisan`, `partisan-async`, `ractor`, `kameo`, `bare`, `zenoh` or `nats` |
+//! | `--rows TEXT` | only the rows between nodes that contain this text |
 //! | `--chart FILE` | where to draw the measurements between nodes, as SVG |
 //! | `--rounds N`, `--millis N` | the number and the length of the rounds |
 //! | `--senders N`, `--processes N` | the number of senders within a node, and of idle processes |
@@ -22,7 +23,7 @@ mod nodes;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use nodes::{NatsServer, apart, chart};
+use nodes::{NatsServer, chart, receivers};
 
 /// The options of the command line.
 struct Plan {
@@ -33,6 +34,7 @@ struct Plan {
     processes: usize,
     measure: Option<String>,
     only: Option<String>,
+    rows: String,
     chart: Option<String>,
 }
 
@@ -49,6 +51,7 @@ impl Plan {
             senders: number("--senders").map_or_else(|| vec![1, 16, 64], |senders| vec![senders]),
             processes: number("--processes").unwrap_or(100_000),
             measure: value("--measure").cloned(),
+            rows: value("--rows").cloned().unwrap_or_default(),
             chart: value("--chart").cloned(),
             only: value("--only").cloned(),
         }
@@ -56,6 +59,10 @@ impl Plan {
 
     fn measures(&self, what: &str) -> bool {
         self.measure.as_ref().is_none_or(|list| list.split(',').any(|it| it == what))
+    }
+
+    fn includes_row(&self, title: &str) -> bool {
+        title.contains(&self.rows)
     }
 
     fn includes(&self, subject: &str) -> bool {
@@ -67,25 +74,19 @@ impl Plan {
 async fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     if let [option, system, address, number] = &arguments[..]
-        && option == apart::RECEIVE
+        && option == receivers::RECEIVE
     {
-        apart::receive(system, address, number).await;
+        receivers::receive(system, address, number).await;
     }
     let plan = Plan::from_arguments(&arguments);
     // The server starts first, so that a run without it fails at once.
-    let has_nodes = plan.measures("nodes") || plan.measures("topics");
+    let has_nodes = plan.measures("nodes");
     let server = (has_nodes && plan.includes("nats")).then(NatsServer::start);
     let Ok(server) = server.transpose().inspect_err(|error| eprintln!("error: {error}")) else {
         return ExitCode::FAILURE;
     };
     local::compare(&plan).await;
-    let mut bars = Vec::new();
-    if plan.measures("nodes") {
-        bars.extend(nodes::compare(&plan, server.as_ref()).await);
-    }
-    if plan.measures("topics") {
-        bars.extend(apart::compare(&plan, server.as_ref()).await);
-    }
+    let bars = if has_nodes { nodes::compare(&plan, server.as_ref()).await } else { Vec::new() };
     if let Some(path) = &plan.chart
         && let Err(error) = std::fs::write(path, chart::draw(&bars))
     {

@@ -8,23 +8,23 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{CALLERS, PAYLOAD};
+use super::{CALLERS, Flow, PAYLOAD};
 
 /// A sender stays at most about this many messages ahead of its slowest receiver. NATS has no flow
 /// control, and its client drops what exceeds 65,536 messages in a subscription.
-const AHEAD: u64 = 1 << 15;
+const WINDOW: u64 = 1 << 15;
 
 /// With many subscribers on a receiver, the sender stays fewer messages ahead, but at least this many.
-const AHEAD_MIN: u64 = 1 << 10;
+const MIN_WINDOW: u64 = 1 << 10;
 
-/// The number of messages between two looks at the clock and at the receivers.
-const BETWEEN_LOOKS: u64 = 256;
+/// The number of messages between two checks of the clock and of the receivers.
+const CHECK_EVERY: u64 = 256;
 
 /// A message that has not arrived after this time is lost.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The first message is repeated after this time, until all subscriptions work.
-const REPEAT: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of messages that one receiver has got. Each has its own cache line.
 #[derive(Default)]
@@ -73,25 +73,18 @@ pub(super) struct Load(Box<dyn Fn(Instant) -> BoxFuture<'static, u64>>);
 
 impl Load {
     /// One sender. `send` sends one message to all the receivers that have these counters. Returns
-    /// when messages reach each of them, since subscriptions take time.
+    /// once messages reach each of them, because subscriptions take time.
     pub(super) async fn messages<F: Future<Output = ()> + Send + 'static>(
         counters: &'static [Counter],
+        flow: Flow,
         send: impl Fn() -> F + Copy + Send + 'static,
     ) -> Self {
-        Self::copies(counters, 1, send).await
-    }
-
-    /// As [`Load::messages`]. Each receiver counts this many copies of each message.
-    pub(super) async fn copies<F: Future<Output = ()> + Send + 'static>(
-        counters: &'static [Counter],
-        copies: u64,
-        send: impl Fn() -> F + Copy + Send + 'static,
-    ) -> Self {
+        let copies = flow.subscribers();
         let began = Instant::now();
         while slowest(counters) < copies {
-            assert!(began.elapsed() < PATIENCE, "a receiver gets no messages");
+            assert!(began.elapsed() < TIMEOUT, "a receiver gets no messages");
             send().await;
-            _ = timeout(REPEAT, arrived(counters, copies)).await;
+            _ = timeout(RETRY_INTERVAL, arrived(counters, copies)).await;
         }
         Self(Box::new(move |until| Box::pin(send_until(counters, copies, send, until))))
     }
@@ -124,12 +117,12 @@ async fn send_until<F: Future<Output = ()>>(
 ) -> u64 {
     counters.iter().for_each(|counter| counter.count.store(0, Ordering::SeqCst));
     let mut sent = 0;
-    let ahead = AHEAD.max(AHEAD_MIN * copies);
+    let ahead = WINDOW.max(MIN_WINDOW * copies);
     while Instant::now() < until {
-        for _ in 0..BETWEEN_LOOKS {
+        for _ in 0..CHECK_EVERY {
             send().await;
         }
-        sent += BETWEEN_LOOKS * copies;
+        sent += CHECK_EVERY * copies;
         if sent > slowest(counters) + ahead {
             arrived(counters, sent - ahead / 2).await;
         }
@@ -141,7 +134,7 @@ async fn send_until<F: Future<Output = ()>>(
 /// Waits until each receiver has this many messages.
 async fn arrived(counters: &[Counter], messages: u64) {
     for counter in counters {
-        let is_reached = timeout(PATIENCE, counter.reach(messages)).await.is_ok();
+        let is_reached = timeout(TIMEOUT, counter.reach(messages)).await.is_ok();
         assert!(is_reached, "{} of {messages} messages arrived", slowest(counters));
     }
 }

@@ -1,30 +1,34 @@
 //! Compares messages and calls between nodes with those of Zenoh and NATS, over loopback TCP.
 //!
-//! Each system has one sending node and four receiving nodes in this process, without encryption.
-//! Payloads have 64 bytes. All senders, and all receivers that are tasks, run on the same tokio runtime,
-//! which has one thread for each core. Zenoh and the server of NATS add the threads that they have by
-//! default.
+//! Each system has one sending node and four receiving nodes, without encryption. Each node is an OS
+//! process, whose tokio runtime has one thread for each core. Zenoh and the server of NATS add the
+//! threads that they have by default. Payloads have 64 bytes.
 //!
 //! A message counts when the application at a receiver has it, and a run fails if one is lost. The CPU
-//! time is that of this process and of the server of NATS, including the kernel. It is read from
+//! time is that of all these processes, including the kernel. It is read from
 //! `/proc`, in steps of 10 ms.
 
-pub(crate) mod apart;
 pub(crate) mod chart;
+mod flow;
 mod load;
 mod nats;
 mod partisan;
+pub(crate) mod receivers;
 mod zenoh;
 
 use std::time::{Duration, Instant};
 
 use chart::Bar;
+use flow::Flow;
 use load::Load;
 pub(crate) use nats::NatsServer;
+use receivers::Receivers;
 
 use crate::{Plan, median};
 
 const RECEIVERS: usize = 4;
+/// The name of the server that replies to each call with its payload.
+const ECHO: &str = "echo";
 const CALLERS: usize = 64;
 const PAYLOAD: &[u8; 64] = &[7; 64];
 
@@ -36,8 +40,6 @@ enum Work {
     Calls,
     /// One sender, and each message goes to all receivers.
     FanOut,
-    /// The same by a topic, with each node in a process of its own.
-    OneTopic,
     /// The same by many topics in turn.
     ManyTopics,
     /// The same by one topic with many subscribers on each receiver.
@@ -50,9 +52,19 @@ impl Work {
             Self::OneWay => "one way",
             Self::Calls => "calls, 64 callers",
             Self::FanOut => "to four nodes",
-            Self::OneTopic => "one topic",
             Self::ManyTopics => "1,000 topics",
             Self::ManySubscribers => "100 subscribers",
+        }
+    }
+}
+
+impl From<Flow> for Work {
+    fn from(flow: Flow) -> Self {
+        match flow {
+            Flow::OneWay => Self::OneWay,
+            Flow::Sends | Flow::Broadcasts | Flow::OneTopic => Self::FanOut,
+            Flow::ManyTopics => Self::ManyTopics,
+            Flow::ManySubscribers => Self::ManySubscribers,
         }
     }
 }
@@ -64,6 +76,12 @@ struct Row {
     load: Load,
 }
 
+impl Row {
+    fn title(&self) -> String {
+        format!("{} {}", self.work.name(), self.name)
+    }
+}
+
 /// One measurement of one row.
 #[derive(Clone, Copy)]
 struct Cell {
@@ -73,24 +91,24 @@ struct Cell {
     cpu: f64,
 }
 
+/// Measures all rows in turn, and prints them.
 pub(crate) async fn compare(plan: &Plan, server: Option<&NatsServer>) -> Vec<Bar> {
-    let mut rows = Vec::new();
+    let mut systems = Vec::new();
     if plan.includes("partisan") {
-        rows.extend(partisan::rows().await);
+        systems.push(partisan::start().await);
     }
     if plan.includes("zenoh") {
-        rows.extend(zenoh::rows().await);
+        systems.push(zenoh::start().await);
     }
     if let Some(server) = server {
-        rows.extend(nats::rows(server).await);
+        systems.push(nats::start(server).await);
     }
-    run(plan, "Between nodes", rows, server.map(NatsServer::id).into_iter().collect()).await
-}
-
-/// Measures the rows in turn, and prints them. The CPU time of these other processes counts too.
-async fn run(plan: &Plan, title: &str, mut rows: Vec<Row>, mut processes: Vec<u32>) -> Vec<Bar> {
+    let mut processes = vec![std::process::id()];
+    processes.extend(server.map(NatsServer::id));
+    processes.extend(systems.iter().flat_map(|(receivers, _)| receivers.process_ids()));
+    let rows = systems.iter().flat_map(|(_, rows)| rows);
+    let mut rows: Vec<&Row> = rows.filter(|row| plan.includes_row(&row.title())).collect();
     rows.sort_by_key(|row| row.work);
-    processes.push(std::process::id());
     let mut cells = vec![Vec::new(); rows.len()];
     for _ in 0..plan.rounds {
         for (row, cells) in rows.iter().zip(&mut cells) {
@@ -101,9 +119,9 @@ async fn run(plan: &Plan, title: &str, mut rows: Vec<Row>, mut processes: Vec<u3
         rate: median(cells.iter().map(|cell| cell.rate).collect()),
         cpu: median(cells.iter().map(|cell| cell.cpu).collect()),
     });
-    let table: Vec<_> = rows.iter().zip(medians).collect();
+    let table: Vec<_> = rows.into_iter().zip(medians).collect();
     if !table.is_empty() {
-        print(title, &table);
+        print(&table);
     }
     table
         .iter()
@@ -128,8 +146,8 @@ fn cpu_seconds(process: u32) -> Option<f64> {
     Some(ticks.map(|it| it.parse::<f64>().ok()).sum::<Option<f64>>()? / 100.0)
 }
 
-fn print(title: &str, table: &[(&Row, Cell)]) {
-    println!("\n{title}, {} bytes: deliveries or calls", PAYLOAD.len());
+fn print(table: &[(&Row, Cell)]) {
+    println!("\nBetween processes, {} bytes: deliveries or calls", PAYLOAD.len());
     println!("In brackets, the multiple of the better of Zenoh and NATS");
     println!("{:<40} {:>18} {:>18}", "", "thousands a second", "CPU in ns for each");
     for (row, cell) in table {

@@ -8,9 +8,9 @@ use async_nats::{Client, ConnectOptions, Subject};
 use bytes::Bytes;
 use futures_util::StreamExt;
 
-use super::apart::{Shape, rotation};
+use super::flow::round_robin;
 use super::load::{Counter, Load};
-use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
+use super::{ECHO, Flow, PAYLOAD, Receivers, Row, Work, keep};
 
 /// Debian installs the program outside the `PATH` of ordinary users.
 const PROGRAMS: [&str; 2] = ["nats-server", "/usr/sbin/nats-server"];
@@ -21,7 +21,7 @@ const LISTENING: &str = "Listening for client connections on ";
 /// A server on a free port of the loopback interface. Dropping it ends the server, also in a panic.
 pub(crate) struct NatsServer {
     process: Child,
-    pub(super) address: String,
+    address: String,
 }
 
 impl NatsServer {
@@ -56,11 +56,6 @@ impl NatsServer {
     }
 }
 
-pub(super) async fn connect(address: &str) -> &'static Client {
-    let options = ConnectOptions::new().skip_subject_validation(true);
-    keep(options.connect(address).await.expect("the server listens"))
-}
-
 impl Drop for NatsServer {
     fn drop(&mut self) {
         // This fails if the server has ended already.
@@ -69,73 +64,64 @@ impl Drop for NatsServer {
     }
 }
 
-pub(super) async fn rows(server: &NatsServer) -> Vec<Row> {
+/// Starts the sender and its receivers.
+pub(super) async fn start(server: &NatsServer) -> (Receivers, Vec<Row>) {
     let sender = connect(&server.address).await;
-    let mut receivers = Vec::new();
-    for _ in 0..RECEIVERS {
-        receivers.push(connect(&server.address).await);
+    let receivers = Receivers::start("nats", &server.address);
+    let mut rows = vec![Row { work: Work::Calls, name: "nats", load: requests(sender) }];
+    for flow in Flow::COMMON {
+        let load = publications(sender, flow, receivers.counters(flow)).await;
+        rows.push(Row { work: flow.into(), name: "nats", load });
     }
-    let row = |work, load| Row { work, name: "nats", load };
-    vec![
-        // This comes first: once later subscriptions of the receiver work, the server has this one.
-        row(Work::Calls, requests(sender, receivers[0]).await),
-        row(Work::OneWay, publications(sender, &receivers[..1], "one").await),
-        row(Work::FanOut, publications(sender, &receivers, "all").await),
-    ]
+    (receivers, rows)
 }
 
-async fn publications(sender: &'static Client, receivers: &[&Client], name: &'static str) -> Load {
-    let counters = Counter::many(receivers.len());
-    for (client, counter) in receivers.iter().zip(counters) {
-        count(client, name.to_owned(), counter).await;
-    }
-    let publish = move || async move {
-        let sent = sender.publish(Subject::from_static(name), Bytes::from_static(PAYLOAD));
-        sent.await.expect("connected");
-    };
-    Load::messages(counters, publish).await
-}
-
-async fn count(client: &Client, name: String, counter: &'static Counter) {
-    let mut subscriber = client.subscribe(name).await.expect("connected");
-    tokio::spawn(async move {
-        while let Some(message) = subscriber.next().await {
-            counter.on_message(message.payload.len());
-        }
-    });
-}
-
-pub(super) async fn subscribe(address: &str, subscriptions: Vec<(String, &'static Counter)>) {
+/// Starts a receiver, which connects to the server at `address`.
+pub(super) async fn receive(address: &str, index: usize, flows: Vec<(Flow, &'static Counter)>) {
     let client = connect(address).await;
-    for (name, counter) in subscriptions {
-        count(client, name, counter).await;
+    if index == 0 {
+        serve_echo(client).await;
+    }
+    for (flow, counter) in flows {
+        for name in flow.subscriptions() {
+            let mut subscriber = client.subscribe(name).await.expect("connected");
+            tokio::spawn(async move {
+                while let Some(message) = subscriber.next().await {
+                    counter.on_message(message.payload.len());
+                }
+            });
+        }
     }
     client.flush().await.expect("connected");
 }
 
-pub(super) async fn in_turn(
-    sender: &'static Client,
-    shape: Shape,
-    counters: &'static [Counter],
-) -> Load {
-    let next = rotation(shape.names().map(|name| &*name.leak()).collect::<Vec<&'static str>>());
-    let publish = move || async move {
-        let sent = sender.publish(Subject::from_static(*next()), Bytes::from_static(PAYLOAD));
-        sent.await.expect("connected");
-    };
-    Load::copies(counters, shape.subscribers, publish).await
+async fn connect(address: &str) -> &'static Client {
+    let options = ConnectOptions::new().skip_subject_validation(true);
+    keep(options.connect(address).await.expect("the server listens"))
 }
 
-async fn requests(sender: &'static Client, receiver: &'static Client) -> Load {
-    let mut requests = receiver.subscribe("echo").await.expect("connected");
+async fn publications(sender: &'static Client, flow: Flow, counters: &'static [Counter]) -> Load {
+    let next = round_robin(flow.names().map(|name| &*name.leak()).collect::<Vec<&'static str>>());
+    let publish = move || async move {
+        let sent = sender.publish(Subject::from_static(next()), Bytes::from_static(PAYLOAD));
+        sent.await.expect("connected");
+    };
+    Load::messages(counters, flow, publish).await
+}
+
+fn requests(sender: &'static Client) -> Load {
+    Load::calls(move || async move {
+        let reply = sender.request(Subject::from_static(ECHO), Bytes::from_static(PAYLOAD));
+        reply.await.expect("a reply").payload.len()
+    })
+}
+
+async fn serve_echo(client: &'static Client) {
+    let mut requests = client.subscribe(ECHO).await.expect("connected");
     tokio::spawn(async move {
         while let Some(request) = requests.next().await {
             let reply = request.reply.expect("a request");
-            receiver.publish(reply, request.payload).await.expect("connected");
+            client.publish(reply, request.payload).await.expect("connected");
         }
     });
-    Load::calls(move || async move {
-        let answer = sender.request(Subject::from_static("echo"), Bytes::from_static(PAYLOAD));
-        answer.await.expect("an answer").payload.len()
-    })
 }

@@ -1,82 +1,107 @@
 //! Partisan: a full mesh of five nodes with the default settings. Each receiver is a task behind a
-//! mailbox, and a full mailbox slows the sender.
+//! mailbox, and a full mailbox applies backpressure to the sender.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use partisan_tokio::{
-    Broadcast, CallOptions, Contact, Input, Node, NodeName, Overflow, Process, SendOptions,
-    Settings, SpawnOptions, TopicEvent, WhenFull,
+    Broadcast, CallOptions, Contact, Input, Node, NodeName, Overflow, Process, ProcessName,
+    SendOptions, Settings, SpawnOptions, TopicEvent, WhenFull,
 };
 
-use super::apart::{Shape, rotation};
+use super::flow::round_robin;
 use super::load::{Counter, Load};
-use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
+use super::{ECHO, Flow, PAYLOAD, RECEIVERS, Receivers, Row, Work, keep};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const HANDLER: &str = "default";
 
 /// Topics are typed, so they also encode and decode. This type takes 64 bytes on the wire.
 type Publication = [f64; 8];
 
-pub(super) async fn rows() -> Vec<Row> {
-    let (sender, receivers) = cluster().await;
-    let row = |work, name, load| Row { work, name, load };
-    vec![
-        row(Work::OneWay, "partisan", sends(sender, &receivers[..1], "one").await),
-        row(Work::Calls, "partisan", calls(sender, &receivers[0]).await),
-        // The last announcements of a broadcast leave late, so no row of a peer follows it.
-        row(Work::FanOut, "partisan, broadcast", broadcast(sender, receivers).await),
-        row(Work::FanOut, "partisan, four sends", sends(sender, receivers, "all").await),
-        row(Work::FanOut, "partisan, topic", topic(sender, receivers).await),
-    ]
-}
-
-async fn start(name: &str) -> Node {
-    let name = NodeName::new(&format!("{name}@127.0.0.1")).expect("a good name");
-    Node::start(Settings::new(name)).await.expect("a free port")
-}
-
-async fn cluster() -> (&'static Node, &'static [Node]) {
-    let mut nodes: Vec<Node> = Vec::new();
-    for number in 0..=RECEIVERS {
-        let node = start(&format!("node{number}")).await;
-        if let Some(first) = nodes.first() {
-            node.sync_join(Contact::from(&*first.spec()), PATIENCE).await.expect("it is there");
-        }
-        nodes.push(node);
+/// Starts the sender and its receivers.
+pub(super) async fn start() -> (Receivers, Vec<Row>) {
+    let sender = start_node(name("sender")).await;
+    let receivers = Receivers::start("partisan", &sender.spec().addresses()[0].to_string());
+    let meshed = sender.wait_until(TIMEOUT, |view| view.routes().peers().count() == RECEIVERS);
+    meshed.await.expect("a full mesh forms");
+    let mut rows = vec![Row { work: Work::Calls, name: "partisan", load: calls(sender) }];
+    // The last announcements of a broadcast leave late, so no row of another system follows it.
+    for flow in Flow::ALL.into_iter().rev() {
+        let counters = receivers.counters(flow);
+        let (name, load) = match flow {
+            Flow::OneWay => ("partisan", sends(sender, flow, counters).await),
+            Flow::Sends => ("partisan, four sends", sends(sender, flow, counters).await),
+            Flow::Broadcasts => ("partisan, broadcast", broadcasts(sender, counters).await),
+            Flow::OneTopic => ("partisan, topic", publications(sender, flow, counters).await),
+            _ => ("partisan", publications(sender, flow, counters).await),
+        };
+        rows.push(Row { work: flow.into(), name, load });
     }
-    for node in &nodes {
-        let meshed = node.wait_until(PATIENCE, |view| view.routes().peers().count() == RECEIVERS);
-        meshed.await.expect("a full mesh forms");
-    }
-    keep(nodes).split_first().expect("five nodes")
+    (receivers, rows)
 }
 
-async fn sends(sender: &'static Node, receivers: &'static [Node], name: &str) -> Load {
-    let counters = Counter::many(receivers.len());
-    for (node, counter) in receivers.iter().zip(counters) {
-        let mut mailbox = node.register(name).expect("a free name");
-        tokio::spawn(async move {
-            while let Some(message) = mailbox.recv().await {
-                counter.on_message(message.payload.len());
+/// Starts a receiver, which joins the sender at `address`.
+pub(super) async fn receive(address: &str, index: usize, flows: Vec<(Flow, &'static Counter)>) {
+    let node = start_node(receiver_name(index)).await;
+    let contact = Contact::at(address.parse().expect("an address"));
+    node.sync_join(contact, TIMEOUT).await.expect("it is there");
+    let server = node.spawn(echo).await.expect("the node runs");
+    node.register_process(echo_name(), server).await.expect("a free name");
+    for (flow, counter) in flows {
+        for name in flow.subscriptions() {
+            match flow {
+                Flow::OneWay | Flow::Sends => count_messages(node, &name, counter),
+                Flow::Broadcasts => count_broadcasts(node, counter),
+                _ => count_publications(node, &name, counter).await,
             }
-        });
+        }
     }
-    let options = keep(SendOptions::default().destination(name).expect("a good name"));
+}
+
+fn name(local_part: &str) -> NodeName {
+    NodeName::new(&format!("{local_part}@127.0.0.1")).expect("a valid name")
+}
+
+fn receiver_name(index: usize) -> NodeName {
+    name(&format!("receiver{index}"))
+}
+
+fn echo_name() -> ProcessName {
+    ProcessName::new(ECHO).expect("a valid name")
+}
+
+async fn start_node(name: NodeName) -> &'static Node {
+    keep(Node::start(Settings::new(name)).await.expect("a free port"))
+}
+
+async fn sends(sender: &'static Node, flow: Flow, counters: &'static [Counter]) -> Load {
+    let mailbox = flow.names().next().expect("one name");
+    let options = keep(SendOptions::default().destination(&mailbox).expect("a valid name"));
+    let receivers = keep(Vec::from_iter((0..flow.receivers()).map(|it| receiver_name(it).id())));
     let send = move || async move {
         for to in receivers {
-            sender.send_bytes(to.id(), Bytes::from_static(PAYLOAD), options).await.expect("sent");
+            sender.send_bytes(*to, Bytes::from_static(PAYLOAD), options).await.expect("sent");
         }
     };
-    Load::messages(counters, send).await
+    Load::messages(counters, flow, send).await
 }
 
-async fn calls(sender: &'static Node, receiver: &Node) -> Load {
-    let server = receiver.spawn(echo).await.expect("room for it");
+fn count_messages(node: &Node, name: &str, counter: &'static Counter) {
+    let mut mailbox = node.register(name).expect("a free name");
+    tokio::spawn(async move {
+        while let Some(message) = mailbox.recv().await {
+            counter.on_message(message.payload.len());
+        }
+    });
+}
+
+fn calls(sender: &'static Node) -> Load {
+    let server = keep((receiver_name(0).id(), echo_name()));
     Load::calls(move || async move {
-        let call = sender.call_bytes(server, Bytes::from_static(PAYLOAD), CallOptions::default());
-        call.await.expect("an answer").len()
+        let payload = Bytes::from_static(PAYLOAD);
+        let call = sender.call_bytes(server.clone(), payload, CallOptions::default());
+        call.await.expect("a reply").len()
     })
 }
 
@@ -87,17 +112,17 @@ async fn echo(mut process: Process) {
     }
 }
 
-async fn topic(sender: &Node, receivers: &[Node]) -> Load {
-    let counters = Counter::many(receivers.len());
-    for (node, counter) in receivers.iter().zip(counters) {
-        count(node, "all", counter).await;
+async fn publications(sender: &'static Node, flow: Flow, counters: &'static [Counter]) -> Load {
+    let mut topics = Vec::new();
+    for name in flow.names() {
+        topics.push(sender.topic::<Publication>(&name).await.expect("a topic"));
     }
-    let topic = keep(sender.topic::<Publication>("all").await.expect("a topic"));
-    let publish = move || async move { topic.publish(&[7.0; 8]).await.expect("sent") };
-    Load::messages(counters, publish).await
+    let next = round_robin(topics);
+    let publish = move || async move { next().publish(&[7.0; 8]).await.expect("sent") };
+    Load::messages(counters, flow, publish).await
 }
 
-async fn count(node: &Node, name: &str, counter: &'static Counter) {
+async fn count_publications(node: &Node, name: &str, counter: &'static Counter) {
     let topic = node.topic::<Publication>(name).await.expect("a topic");
     let subscriber = topic.subscribe_with(WhenFull::Wait, SpawnOptions::default());
     let mut subscriber = subscriber.await.expect("confirmed");
@@ -110,54 +135,19 @@ async fn count(node: &Node, name: &str, counter: &'static Counter) {
     });
 }
 
-/// A node, and the address at which receivers join it.
-pub(super) async fn publisher() -> (&'static Node, String) {
-    let node = keep(start("publisher").await);
-    (node, node.spec().addresses()[0].to_string())
-}
-
-pub(super) async fn subscribe(
-    address: &str,
-    number: &str,
-    subscriptions: Vec<(String, &'static Counter)>,
-) {
-    let node = keep(start(&format!("receiver{number}")).await);
-    let contact = Contact::at(address.parse().expect("an address"));
-    node.sync_join(contact, PATIENCE).await.expect("it is there");
-    for (name, counter) in subscriptions {
-        count(node, &name, counter).await;
-    }
-}
-
-pub(super) async fn in_turn(
-    sender: &'static Node,
-    shape: Shape,
-    counters: &'static [Counter],
-) -> Load {
-    let mut topics = Vec::new();
-    for name in shape.names() {
-        topics.push(sender.topic::<Publication>(&name).await.expect("a topic"));
-    }
-    let next = rotation(topics);
-    let publish = move || async move { next().publish(&[7.0; 8]).await.expect("sent") };
-    Load::copies(counters, shape.subscribers, publish).await
-}
-
-async fn broadcast(sender: &'static Node, receivers: &[Node]) -> Load {
-    let counters = Counter::many(receivers.len());
-    for (node, counter) in receivers.iter().zip(counters) {
-        let mut broadcasts = node.broadcasts(HANDLER, Overflow::Wait).expect("configured");
-        tokio::spawn(async move {
-            while let Some(Broadcast::Message(message)) = broadcasts.recv().await {
-                counter.on_message(message.payload().len());
-            }
-        });
-    }
+async fn broadcasts(sender: &'static Node, counters: &'static [Counter]) -> Load {
     let send = move || async move {
-        sender
-            .broadcast_bytes(HANDLER, Bytes::new(), Bytes::from_static(PAYLOAD))
-            .await
-            .expect("sent");
+        let payload = Bytes::from_static(PAYLOAD);
+        sender.broadcast_bytes(HANDLER, Bytes::new(), payload).await.expect("sent");
     };
-    Load::messages(counters, send).await
+    Load::messages(counters, Flow::Broadcasts, send).await
+}
+
+fn count_broadcasts(node: &Node, counter: &'static Counter) {
+    let mut broadcasts = node.broadcasts(HANDLER, Overflow::Wait).expect("configured");
+    tokio::spawn(async move {
+        while let Some(Broadcast::Message(message)) = broadcasts.recv().await {
+            counter.on_message(message.payload().len());
+        }
+    });
 }

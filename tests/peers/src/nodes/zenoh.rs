@@ -12,25 +12,37 @@ use zenoh::qos::CongestionControl;
 use zenoh::query::{ConsolidationMode, Query, Reply};
 use zenoh::{Config, Session, Wait};
 
-use super::apart::{Shape, rotation};
+use super::flow::round_robin;
 use super::load::{Counter, Load};
-use super::{PAYLOAD, RECEIVERS, Row, Work, keep};
+use super::{ECHO, Flow, PAYLOAD, Receivers, Row, Work, keep};
 
-pub(super) async fn rows() -> Vec<Row> {
-    let mut endpoints = Vec::new();
-    let mut receivers = Vec::new();
-    for number in 0..RECEIVERS {
-        endpoints.push(free_endpoint());
-        receivers.push(open(&endpoints[number..], &[]).await);
+/// Starts the sender and its receivers.
+pub(super) async fn start() -> (Receivers, Vec<Row>) {
+    let endpoint = free_endpoint();
+    let sender = open(std::slice::from_ref(&endpoint), &[]).await;
+    let receivers = Receivers::start("zenoh", &endpoint);
+    let mut rows = vec![Row { work: Work::Calls, name: "zenoh", load: queries(sender).await }];
+    for flow in Flow::COMMON {
+        let load = publications(sender, flow, receivers.counters(flow)).await;
+        rows.push(Row { work: flow.into(), name: "zenoh", load });
     }
-    receivers[0].declare_queryable("echo").callback(echo).background().await.expect("declared");
-    let sender = open(&[], &endpoints).await;
-    let row = |work, load| Row { work, name: "zenoh", load };
-    vec![
-        row(Work::OneWay, publications(sender, &receivers[..1], "one").await),
-        row(Work::Calls, queries(sender).await),
-        row(Work::FanOut, publications(sender, &receivers, "all").await),
-    ]
+    (receivers, rows)
+}
+
+/// Starts a receiver, which connects to the sender at `endpoint`.
+pub(super) async fn receive(endpoint: &str, index: usize, flows: Vec<(Flow, &'static Counter)>) {
+    let session = open(&[], &[endpoint.to_owned()]).await;
+    if index == 0 {
+        session.declare_queryable(ECHO).callback(echo).background().await.expect("declared");
+    }
+    for (flow, counter) in flows {
+        for key in flow.subscriptions() {
+            let subscriber = session.declare_subscriber(key);
+            let subscriber =
+                subscriber.callback(move |sample| counter.on_message(sample.payload().len()));
+            subscriber.background().await.expect("declared");
+        }
+    }
 }
 
 fn free_endpoint() -> String {
@@ -51,56 +63,22 @@ async fn open(listen: &[String], connect: &[String]) -> &'static Session {
     keep(zenoh::open(Config::from_json5(&config).expect("valid")).await.expect("a session"))
 }
 
-async fn publications(sender: &Session, receivers: &[&Session], key: &'static str) -> Load {
-    let counters = Counter::many(receivers.len());
-    for (session, counter) in receivers.iter().zip(counters) {
-        let subscriber = session.declare_subscriber(key);
-        let subscriber = subscriber.callback(|sample| counter.on_message(sample.payload().len()));
-        subscriber.background().await.expect("declared");
-    }
-    let publisher = sender.declare_publisher(key).congestion_control(CongestionControl::Block);
-    let publisher = keep(publisher.await.expect("declared"));
-    let payload = keep(ZBytes::from(PAYLOAD));
-    let put = move || async move { publisher.put(payload.clone()).wait().expect("sent") };
-    Load::messages(counters, put).await
-}
-
-/// A session, and the endpoint to which receivers connect.
-pub(super) async fn publisher() -> (&'static Session, String) {
-    let endpoint = free_endpoint();
-    (open(std::slice::from_ref(&endpoint), &[]).await, endpoint)
-}
-
-pub(super) async fn subscribe(endpoint: &str, subscriptions: Vec<(String, &'static Counter)>) {
-    let session = open(&[], &[endpoint.to_owned()]).await;
-    for (key, counter) in subscriptions {
-        let subscriber = session.declare_subscriber(key);
-        let subscriber =
-            subscriber.callback(move |sample| counter.on_message(sample.payload().len()));
-        subscriber.background().await.expect("declared");
-    }
-}
-
-pub(super) async fn in_turn(
-    sender: &'static Session,
-    shape: Shape,
-    counters: &'static [Counter],
-) -> Load {
+async fn publications(sender: &'static Session, flow: Flow, counters: &'static [Counter]) -> Load {
     let mut publishers = Vec::new();
-    for key in shape.names() {
+    for key in flow.names() {
         let key: &'static str = key.leak();
         let publisher = sender.declare_publisher(key).congestion_control(CongestionControl::Block);
         publishers.push(publisher.await.expect("declared"));
     }
-    let next = rotation(publishers);
+    let next = round_robin(publishers);
     let payload = keep(ZBytes::from(PAYLOAD));
     let put = move || async move { next().put(payload.clone()).wait().expect("sent") };
-    Load::copies(counters, shape.subscribers, put).await
+    Load::messages(counters, flow, put).await
 }
 
 async fn queries(sender: &Session) -> Load {
     // Without consolidation a reply is delivered at once.
-    let querier = sender.declare_querier("echo").consolidation(ConsolidationMode::None);
+    let querier = sender.declare_querier(ECHO).consolidation(ConsolidationMode::None);
     let querier = keep(querier.await.expect("declared"));
     let payload = keep(ZBytes::from(PAYLOAD));
     Load::calls(move || async move {

@@ -1,0 +1,71 @@
+//! The kinds of one-way traffic that the receivers count separately.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::{RECEIVERS, keep};
+
+/// Messages from the sender to its receivers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flow {
+    /// To the first receiver. Partisan sends to a mailbox, and the others publish.
+    OneWay,
+    /// To the mailbox of each receiver in turn. Only Partisan has this flow.
+    Sends,
+    /// To all receivers by Plumtree. Only Partisan has this flow.
+    Broadcasts,
+    /// To 1,000 topics in turn, each with one subscriber on each receiver.
+    ManyTopics,
+    /// To one topic with 100 subscribers on each receiver.
+    ManySubscribers,
+    /// To one topic with one subscriber on each receiver.
+    OneTopic,
+}
+
+impl Flow {
+    /// Receivers subscribe in this order, so all subscriptions work once those of the last flow do.
+    pub(super) const ALL: [Self; 6] = [
+        Self::OneWay,
+        Self::Sends,
+        Self::Broadcasts,
+        Self::ManyTopics,
+        Self::ManySubscribers,
+        Self::OneTopic,
+    ];
+
+    /// The flows that all systems have. The sender tries them in this order.
+    pub(super) const COMMON: [Self; 4] =
+        [Self::OneTopic, Self::ManySubscribers, Self::ManyTopics, Self::OneWay];
+
+    pub(super) const fn receivers(self) -> usize {
+        if matches!(self, Self::OneWay) { 1 } else { RECEIVERS }
+    }
+
+    /// The number of subscribers that each topic has on each receiver.
+    pub(super) const fn subscribers(self) -> u64 {
+        if matches!(self, Self::ManySubscribers) { 100 } else { 1 }
+    }
+
+    /// The names of the topics, or of the mailbox.
+    pub(super) fn names(self) -> impl Iterator<Item = String> {
+        let topics = if self == Self::ManyTopics { 1_000 } else { 1 };
+        (0..topics).map(move |topic| format!("row{}-topic{topic}", self as u8))
+    }
+
+    /// The name of each topic, once for each of its subscribers on a receiver.
+    pub(super) fn subscriptions(self) -> impl Iterator<Item = String> {
+        self.names().flat_map(move |name| (0..self.subscribers()).map(move |_| name.clone()))
+    }
+}
+
+/// Returns a function that yields these values round-robin.
+pub(super) fn round_robin<T: Sync + 'static>(
+    values: Vec<T>,
+) -> impl Fn() -> &'static T + Copy + Send {
+    let values = keep(values);
+    let next = keep(AtomicUsize::new(0));
+    move || {
+        let index = next.load(Ordering::Relaxed);
+        next.store(if index + 1 < values.len() { index + 1 } else { 0 }, Ordering::Relaxed);
+        &values[index]
+    }
+}
