@@ -1,11 +1,11 @@
-//! What the messages of a process mean, for reports that people read.
+//! Decodes the messages of a process for human-readable simulation reports.
 //!
-//! A payload is only bytes, and its meaning depends on its receiver. So each actor gives a
-//! [`Description`] of itself. A behavior knows the types of its protocol. An actor of the library
-//! knows which of its messages carry something of the application, and says so beside their type.
+//! A payload is only bytes, and its meaning depends on its receiver, so each actor provides a
+//! [`Description`] of itself. A behavior knows the types of its protocol. A library actor knows
+//! which of its messages carry application values, and declares that next to its message type.
 //!
-//! Only simulators ask for descriptions, so they cost a real node no time. The price: each program
-//! contains the `Debug` code of its protocols.
+//! Only simulators request descriptions, so they cost a real node no time. They do add the `Debug`
+//! code of its protocols to each binary.
 
 use alloc::string::String;
 use alloc::vec;
@@ -20,8 +20,8 @@ use super::marked::Mark;
 use super::report::shown;
 use crate::types::read_whole;
 
-/// Describes a process: see [`Actor::describe`](super::Actor::describe). The default is a process of
-/// the application about which nothing is known.
+/// Describes a process: see [`Actor::describe`](super::Actor::describe). The default describes an
+/// application process with unknown message types.
 #[derive(Clone, Debug, Default)]
 pub struct Description {
     start: Option<String>,
@@ -30,7 +30,7 @@ pub struct Description {
     unpack: Option<Unpack>,
 }
 
-/// Finds what a payload for an actor of the library carries for the application, if anything.
+/// Extracts the application values, if any, from a payload for a library actor.
 type Unpack = fn(Payload<'_>) -> Vec<Meaning<'_>>;
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ struct Decoders {
     cast: Decoder,
 }
 
-/// The bytes that a process gets or answers with.
+/// The bytes that a process receives or replies with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Payload<'a> {
@@ -48,11 +48,11 @@ pub enum Payload<'a> {
     Message(&'a [u8]),
     /// A request to the process.
     Request(&'a [u8]),
-    /// The answer of the process.
+    /// A reply from the process.
     Reply {
-        /// The request that it answers. A long one may be cut.
+        /// The request that it replies to. A long one may be truncated.
         request: &'a [u8],
-        /// The answer.
+        /// The reply.
         reply: &'a [u8],
     },
 }
@@ -63,7 +63,7 @@ pub enum Payload<'a> {
 pub struct Meaning<'a> {
     /// How it was sent.
     pub kind: MessageKind,
-    /// If true, the library has sent it for itself. If false, it is the application's.
+    /// Whether this is internal traffic of the library rather than an application value.
     pub is_library: bool,
     /// The topic, group or key, if the payload names one.
     pub subject: Option<&'a str>,
@@ -83,7 +83,7 @@ pub enum MessageKind {
     Cast,
     /// As a request.
     Call,
-    /// As the answer to a request.
+    /// As the reply to a request.
     Reply,
     /// To a topic.
     Publication,
@@ -96,7 +96,7 @@ pub enum MessageKind {
 pub struct Decoder(fn(&[u8]) -> Option<String>);
 
 impl Description {
-    /// A process of the library. Reports leave out its messages unless they are asked for.
+    /// A library process. Reports omit its messages by default.
     #[must_use]
     pub fn library() -> Self {
         Self::default().of_library()
@@ -111,13 +111,13 @@ impl Description {
         Self { protocol, ..Self::default() }
     }
 
-    /// Lets reports show the start of the process with these words, and its end.
+    /// Makes reports show the start of the process, with this text, and its exit.
     #[must_use]
     pub fn with_start(self, words: impl Into<String>) -> Self {
         Self { start: Some(words.into()), ..self }
     }
 
-    /// Marks the process as one of the library.
+    /// Marks the process as a library process.
     #[must_use]
     pub fn of_library(self) -> Self {
         Self { is_library: true, ..self }
@@ -130,20 +130,20 @@ impl Description {
         Self { unpack: Some(unpack), ..self }
     }
 
-    /// The words for the start of the process, if reports show it.
+    /// The text for the start of the process, if reports show it.
     #[must_use]
     pub fn start(&self) -> Option<&str> {
         self.start.as_deref()
     }
 
-    /// Whether the process is one of the library.
+    /// Whether this is a library process.
     #[must_use]
     pub const fn is_library(&self) -> bool {
         self.is_library
     }
 
-    /// What a payload of this process means. There is at least one meaning. This runs no code of the
-    /// application's types.
+    /// Classifies a payload of this process. Returns at least one meaning, and runs no application
+    /// code's types.
     #[must_use]
     pub fn meanings<'a>(&self, payload: Payload<'a>) -> Vec<Meaning<'a>> {
         let unpacked = self.unpack.map(|unpack| unpack(payload)).unwrap_or_default();
@@ -159,7 +159,8 @@ impl Description {
                 Meaning { is_library, decoder, ..Meaning::new(MessageKind::Reply, reply) }
             }
         };
-        // A value for a topic or a group is the application's, whichever process passes it on.
+        // A value for a topic or a group belongs to the application, even if a library process
+        // forwards it.
         let is_library = meaning.is_library || (self.is_library && meaning.subject.is_none());
         vec![Meaning { is_library, ..meaning }]
     }
@@ -190,8 +191,8 @@ impl<'a> Meaning<'a> {
         Self { kind, is_library: false, subject: None, value, decoder: None }
     }
 
-    /// What a message means for any receiver: a publication, an offer to a group, a cast, one of the
-    /// library, or a plain one.
+    /// Classifies a message without knowing its receiver: as a publication, an offer to a group, a
+    /// cast, a library message, or a plain message.
     #[must_use]
     pub fn of_message(message: &'a [u8]) -> Self {
         if let Some(meaning) = crate::services::describe(message) {
@@ -226,8 +227,9 @@ impl Decoder {
         Self(|value| Some(shown(&read_whole::<T>(value).ok()?)))
     }
 
-    /// The `Debug` form of a value, cut to [`MAX_REPORT_TEXT`](super::behaviour::MAX_REPORT_TEXT)
-    /// bytes. `None` if the bytes are no value of this type.
+    /// Returns the `Debug` form of a value, truncated to
+    /// [`MAX_REPORT_TEXT`](super::behaviour::MAX_REPORT_TEXT) bytes. `None` if the bytes do not
+    /// decode as this type.
     #[must_use]
     pub fn decode(self, value: &[u8]) -> Option<String> {
         self.0(value)
@@ -248,7 +250,7 @@ mod tests {
         type Cast = char;
     }
 
-    /// The kind of the only meaning, whether it is the library's, and its decoded value.
+    /// Returns the kind of a payload, whether it belongs to the library, and its decoded value.
     fn read(process: &Description, payload: Payload<'_>) -> (MessageKind, bool, String) {
         let [meaning] = process.meanings(payload)[..] else { panic!("several meanings") };
         let text = meaning.decoder.and_then(|decoder| decoder.decode(meaning.value));
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn system_requests_their_answers_and_marked_messages_belong_to_the_library() {
+    fn system_requests_their_replies_and_marked_messages_belong_to_the_library() {
         let server = Description::of_protocol::<Counter>();
         let plain = Description::default();
         let request = &SystemRequest::Suspend.write().unwrap();
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_of_the_library_passes_on_values_of_the_application() {
+    fn values_forwarded_by_a_library_process_belong_to_the_application() {
         let forwarder = Description::library().unpacking(|payload| match payload {
             Payload::Message([0, values @ ..]) => values
                 .chunks(1)

@@ -7,10 +7,10 @@
 //! request = 00  call  |  01  system request
 //! ```
 //!
-//! A message travels in many ways: in its own frame, relayed, acknowledged, broadcast, or after a
-//! timer. A mark outside the payload would need a field in each of them, so the mark of a cast is
-//! part of the payload. It is long enough that another payload begins with it by chance only once
-//! in 2^64. Even then the rest must decode as a cast to its last byte.
+//! A message can travel in many ways: in its own frame, relayed, acknowledged, broadcast, or
+//! through a timer. A tag outside the payload would need a field in each of them, so the tag of a
+//! cast is a prefix of the payload. Another payload begins with it by chance only once in 2^64, and
+//! even then the whole rest must decode as a cast.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -19,8 +19,8 @@ use crate::types::{write_behind, write_stored};
 
 /// The first bytes of a cast. No UTF-8 text begins with them.
 const CAST: [u8; 8] = [0xFF, b'g', b'c', 1, 0x6B, 0xD2, 0xF0, 0x9E];
-/// The payload of a timer that a behaviour sets for itself. It marks a timer that is outdated when
-/// it arrives, which would otherwise look like one of the application.
+/// The payload of a timer that a behavior sets for itself. Without this tag, a timer that is stale
+/// when it fires would look like an application timer.
 const TIMER: &[u8] = &[0xFF, b'g', b'c', 2];
 const CALL: u8 = 0;
 const SYSTEM: u8 = 1;
@@ -54,12 +54,12 @@ pub(super) fn is_timer(payload: &[u8]) -> bool {
     payload == TIMER
 }
 
-pub(super) fn call(question: &impl Serialize) -> Result<Bytes, postcard::Error> {
-    write_behind(&[CALL], question)
+pub(super) fn call(request: &impl Serialize) -> Result<Bytes, postcard::Error> {
+    write_behind(&[CALL], request)
 }
 
-pub(super) fn system(question: &impl Serialize) -> Result<Bytes, postcard::Error> {
-    write_behind(&[SYSTEM], question)
+pub(super) fn system(request: &impl Serialize) -> Result<Bytes, postcard::Error> {
+    write_behind(&[SYSTEM], request)
 }
 
 pub(super) const fn request_kind(payload: &[u8]) -> RequestKind<'_> {

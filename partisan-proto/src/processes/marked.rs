@@ -1,4 +1,4 @@
-//! Messages of the library that share a mailbox with those of the application.
+//! Magic prefixes that distinguish library messages from application messages in a shared mailbox.
 
 use alloc::vec::Vec;
 
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{append_flat, read_flat};
 
-/// The first bytes of one kind of message. No UTF-8 text begins with them, and another payload does
-/// by chance only once in 2^64.
+/// The magic prefix of one kind of library message. No UTF-8 text begins with it, and another
+/// payload does so by chance only once in 2^64.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark([u8; 8]);
 
@@ -28,12 +28,12 @@ impl Mark {
         payload.starts_with(&self.0)
     }
 
-    /// Encodes a message of the library. Its types always serialize.
+    /// Encodes a library message behind this prefix. Library types never fail to serialize.
     pub(crate) fn write(self, message: &impl Serialize) -> Bytes {
         self.append(Vec::new(), message).into()
     }
 
-    /// As [`Mark::write`], at the end of a buffer.
+    /// Like [`Mark::write`], at the end of a buffer.
     pub(crate) fn append(self, mut buffer: Vec<u8>, message: &impl Serialize) -> Vec<u8> {
         buffer.extend_from_slice(&self.0);
         append_flat(&mut buffer, message);

@@ -1,9 +1,9 @@
 //! Processes: their life cycle, names, monitors, links and exit signals.
 //!
-//! The core knows a process only by its number. The driver runs the process, keeps its mailbox and
+//! The core identifies a process by its number. The driver runs the process, owns its mailbox and
 //! delivers its messages. [`Command::Spawn`] starts a process, and [`Event::Process`] reports what
-//! it does. [`Action::Signal`] delivers everything that is not a message, and [`Action::End`] ends
-//! the process from outside.
+//! it does. [`Action::Signal`] delivers everything that is not a message, and [`Action::End`] kills
+//! the process.
 //!
 //! ```text
 //! watcher                                  target's node
@@ -12,43 +12,43 @@
 //! | DownSeen ----------------------------> |  if missing when the lane closes, Down is sent again
 //! ```
 //!
-//! **Order.** What one process does to another takes effect in the order in which it was done: messages
-//! and calls on one lane, and all signals on it. Monitors take the lane of their options; links and exit
-//! signals take the default channel. To and from nodes of 0.1.0, signals travel on the membership
-//! channel, and messages may overtake them.
+//! **Ordering.** Messages, calls and signals that one process sends to another on the same lane
+//! take effect in FIFO order. A monitor uses the lane in its options; links and exit signals use
+//! the default channel. To and from nodes of version 0.1.0, signals travel on the membership
+//! channel, so messages may overtake them.
 //!
-//! The watcher numbers its **monitors**, so it knows a monitor before the first notice about it can
-//! arrive, and setting one costs no round trip. Each monitor ends exactly once: with the end of its
-//! target, with the end of the session ([`ExitReason::NoConnection`]), or with `Demonitor`. Both
-//! nodes keep a monitor and its state for as long as the session lasts, and a session always ends
-//! on both sides (see [`connections`](crate::connections)). So a watcher never waits forever, even
-//! if the network fails in one direction only.
+//! **Monitors.** The watcher assigns the monitor's ID, so it knows the monitor before a `Down` can
+//! arrive, and setting one costs no round trip. Each monitor ends exactly once: when its target
+//! exits, when the session closes ([`ExitReason::NoConnection`]), or on `Demonitor`. Neither node
+//! keeps a monitor beyond the session, and a session always closes on both sides (see
+//! [`connections`](crate::connections)). So a watcher never waits forever, even if the network
+//! fails in only one direction.
 //!
 //! **Links** and exit signals follow Erlang's rules, those for unlinking included.
 //!
-//! **Aliases** ([`Alias`]) are reserved names that stand for a process for a limited time.
+//! **Aliases** ([`Alias`]) are temporary, reserved names for a process.
 //!
-//! A process lives on one node only, so all of this works with every membership manager. A monitor
-//! or a link to a process of a node that is not connected waits for a session on demand. Without one it
-//! ends with [`ExitReason::NoConnection`].
+//! A process lives on only one node, so all of this works with every membership manager. A monitor
+//! or link to a process on a node that is not connected waits for a session on demand. If there is
+//! none, it ends with [`ExitReason::NoConnection`].
 //!
 //! Modeled on Partisan's `partisan_monitor`, `partisan_remote_ref` and `partisan_erpc`. The
 //! operations mean what they mean in distributed Erlang.
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`call`] | requests and their answers |
+//! | [`call`] | request/reply, deadlines and load shedding |
 //! | [`behaviour`] | OTP's behaviours: servers, state machines, supervisors, event managers |
-//! | [`groups`] | groups of processes that the whole cluster knows |
+//! | [`groups`] | cluster-wide process groups and presence |
 //! | [`topics`] | publish and subscribe across the cluster |
-//! | [`leases`] | names that never belong to two processes, given by votes |
-//! | [`mailbox`] | which message a mailbox takes, and which sender waits |
+//! | [`leases`] | distributed locks that a quorum grants |
+//! | [`mailbox`] | mailbox limits and backpressure |
 //! | [`keyed`] | one server for each key, somewhere in the cluster |
 //! | [`client`] | typed requests to the servers of groups, topics, leases and keys |
-//! | [`host`] | the rules by which drivers run actors |
-//! | [`overview`] | what the application does on a node, for its operators |
-//! | [`description`] | what the messages of a process mean, for reports |
-//! | [`streams`] | what is too long for one message, with flow control |
+//! | [`host`] | how drivers run actors |
+//! | [`overview`] | a snapshot of a node's processes and services, for operators |
+//! | [`description`] | decodes the messages of a process for simulation reports |
+//! | [`streams`] | byte streams with flow control, for data that is too large for one message |
 //!
 //! [`Action::End`]: crate::Action::End
 //! [`Action::Signal`]: crate::Action::Signal
@@ -57,9 +57,9 @@
 //! [`Event::Process`]: crate::Event::Process
 //! [`ExitReason::NoConnection`]: crate::ExitReason::NoConnection
 //!
-//! The core knows a process as a number: whether it lives, under which names, and which processes
-//! must learn of its end. Identifiers carry the incarnation in which the node was started, so a
-//! leave keeps them and a restart does not.
+//! For each process, the core tracks whether it is alive, its names, and which processes to notify
+//! of its exit. Process IDs carry the incarnation in which the node was started, so they stay valid
+//! when the node leaves its cluster, but not when it restarts.
 
 pub mod behaviour;
 pub mod description;
@@ -76,7 +76,7 @@ pub mod streams;
 #[cfg(test)]
 pub(crate) mod testing;
 
-// The documentation shows what is for drivers in `crate::driver` alone.
+// The documentation lists the modules for drivers only under `crate::driver`.
 #[path = ""]
 mod for_drivers {
     pub mod call;

@@ -1,8 +1,9 @@
-//! Keeps the names that an application chooses apart from those of the library.
+//! Prevents collisions between application names and library names.
 //!
-//! The library has groups, cluster names and leases of its own, and nodes of all releases must agree
-//! on their names. So the server of each escapes an application's name that looks like one of them,
-//! and removes the escape in what it tells the application. All other names travel unchanged.
+//! The library has its own groups, cluster names and leases, and nodes of all releases must agree
+//! on their names. So each service escapes an application name that looks like one of them, and
+//! unescapes it in everything that it returns to the application. All other names are sent
+//! unchanged.
 
 use crate::interface::declaration::is_reserved_lease;
 use crate::types::ProcessName;
@@ -23,7 +24,7 @@ impl Namespace {
         Self { is_reserved }
     }
 
-    /// Returns the name under which servers keep and send a name of the application.
+    /// Returns the form in which servers store and send an application name.
     pub(crate) fn to_wire(self, name: &ProcessName) -> ProcessName {
         if self.needs_escape(name.as_str()) { encode(name.as_str()) } else { name.clone() }
     }
@@ -34,7 +35,8 @@ impl Namespace {
         text.and_then(|text| ProcessName::new(&text).ok()).unwrap_or_else(|| name.clone())
     }
 
-    /// Whether this is a name of the library, or the escape of one, which must stay free for it.
+    /// Whether this is a library name, or the escaped form of one. The latter must be escaped
+    /// again, so that it cannot collide with an escaped name.
     fn needs_escape(self, name: &str) -> bool {
         (self.is_reserved)(name.trim_start_matches(PREFIX))
     }

@@ -1,4 +1,4 @@
-//! Messages that go into a mailbox at once, or not at all.
+//! Non-blocking delivery to local mailboxes: a message is enqueued immediately or rejected.
 
 use core::fmt::Debug;
 use core::panic::RefUnwindSafe;
@@ -10,14 +10,16 @@ use crate::interface::Signal;
 use crate::services::topics::record::EventRun;
 use crate::types::{ChannelId, Instant, NodeId, Serial};
 
-/// The number of [`Offer::ROOM`]. The numbers of a process begin at 1.
+/// The timer number of [`Offer::ROOM`]. No real timer has it, because a process numbers its timers
+/// from 1.
 pub(crate) const ROOM_NUMBER: u64 = 0;
 
-/// A message that an actor passes on to a process of its node: see
+/// A non-blocking send from an actor to the mailbox of a local process: see
 /// [`ActorContext::offering`](super::ActorContext::offering).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(not(api_check), doc(hidden))]
+#[doc(alias = "try_send")]
 pub struct Offer {
     /// The receiver.
     pub to: Serial,
@@ -27,12 +29,13 @@ pub struct Offer {
     pub channel: ChannelId,
     /// The content.
     pub payload: Bytes,
-    /// If the mailbox is full, this process wants [`Offer::ROOM`] once it has room or is closed.
+    /// If the mailbox is full, this process gets [`Offer::ROOM`] once it has capacity or is closed.
     pub wake: Option<Serial>,
 }
 
 impl Offer {
-    /// The signal for [`Offer::wake`]; for drivers. Without it the process tries again by a timer.
+    /// The wake-up signal for [`Offer::wake`]; for drivers. Without it, the process retries on a
+    /// timer.
     pub const ROOM: Signal = Signal::Timer { number: ROOM_NUMBER, payload: Bytes::new() };
 
     pub(crate) const fn new(to: Serial, from: NodeId, channel: ChannelId, payload: Bytes) -> Self {
@@ -40,25 +43,29 @@ impl Offer {
     }
 }
 
-/// The mailboxes of a node, for a driver that can keep an [`EventRun`] as one entry. It then locks a mailbox
-/// once for many publications. See [`Runner::share_mailboxes`](super::host::Runner::share_mailboxes).
+/// Batch delivery to local mailboxes, for a driver that can store an [`EventRun`] (a *run* of
+/// consecutive publications) as one entry. It then locks a mailbox once per run. See
+/// [`Runner::share_mailboxes`](super::host::Runner::share_mailboxes).
 #[cfg_attr(not(api_check), doc(hidden))]
 pub trait RunMailboxes: Debug + Send + Sync + RefUnwindSafe {
-    /// Whether the mailbox of a process [has room](super::mailbox::Admission::has_room_for) for a run.
+    /// Whether the mailbox of a process [has capacity](super::mailbox::Admission::has_room_for) for
+    /// a run.
     fn has_room(&self, process: Serial, load: Load) -> bool;
 
-    /// Adds a run to the mailbox of a process, even if another thread has taken the room meanwhile. The
-    /// process must receive each event as a message from this node and channel.
+    /// Adds a run to the mailbox of a process, even if another thread has filled the mailbox since
+    /// the check. The process must receive each event as a message from this node and channel.
     fn add(&self, process: Serial, from: (NodeId, ChannelId), run: EventRun);
 }
 
 /// Lets a driver deliver the publications for a topic's forwarder without waking that process.
 #[doc(hidden)]
 pub trait DirectDelivery: Debug + Send + Sync + RefUnwindSafe {
-    /// Takes a message for the forwarder and adds it to the mailboxes of all subscribers. Returns `false`,
-    /// and changes nothing, if the message must go into the forwarder's mailbox instead. It never blocks.
+    /// Takes a message for the forwarder and adds it to the mailboxes of all subscribers. Returns
+    /// `false`, and changes nothing, if the message must go into the forwarder's mailbox instead.
+    /// It never blocks.
     ///
-    /// The driver may call this on any thread, but only if the forwarder has handled all earlier inputs.
+    /// The driver may call this on any thread, but only if the forwarder has handled all earlier
+    /// inputs.
     fn try_deliver(
         &self,
         now: Instant,

@@ -9,7 +9,7 @@ use super::behaviour::supervisor::ChildError;
 use crate::services::keyed::KeyedError;
 use crate::types::{Duration, ExitReason, ProcessId};
 
-/// The maximum length of a state or a message in a report, in bytes. Longer texts are cut.
+/// The maximum length of a state or a message in a report, in bytes. Longer texts are truncated.
 pub const MAX_REPORT_TEXT: usize = 1 << 10;
 
 /// How serious a report is (the levels of OTP's `logger`).
@@ -26,17 +26,17 @@ pub enum Severity {
 /// A report for the operators, from
 /// [`ActorContext::report`](crate::processes::ActorContext::report). The driver logs and counts it.
 ///
-/// An orderly end ([`ExitReason::is_orderly`]) is never an error.
+/// A graceful exit ([`ExitReason::is_orderly`]) is never an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Report {
-    /// A behaviour ends, and not in an orderly way (`Generic server terminating`). There is no such
-    /// report for a process that is killed, or that an exit signal ends because it does not trap
-    /// exits: its code does not run again.
+    /// A behavior exits abnormally (`Generic server terminating`). There is no such report for a
+    /// process that is killed, or that exits on a signal because it does not trap exits, since its
+    /// code does not run again.
     Terminating {
         /// The name of the behaviour in OTP.
         behaviour: &'static str,
-        /// Why it ends.
+        /// The exit reason.
         reason: ExitReason,
         /// The input that it was handling, if any.
         handling: Option<String>,
@@ -54,7 +54,7 @@ pub enum Report {
         /// Its state.
         state: String,
     },
-    /// No code handles a message or a signal that came.
+    /// A message or signal arrived that no code handles.
     Unexpected {
         /// The message or signal.
         info: String,
@@ -73,27 +73,27 @@ pub enum Report {
         /// Why it did not start.
         error: ChildError,
     },
-    /// A child ended by itself (`child_terminated`): not in an orderly way, or although it is
+    /// A child exited by itself (`child_terminated`), either abnormally or although it is
     /// permanent.
     ChildEnded {
         /// The name of the child.
         child: String,
-        /// The process that ended.
+        /// The process that exited.
         process: ProcessId,
-        /// Why it ended.
+        /// The exit reason.
         reason: ExitReason,
     },
-    /// A child did not shut down as its supervisor asked: it ended with another reason, or was
-    /// killed after its time had run out (`shutdown_error`).
+    /// A child did not shut down as its supervisor requested: it exited with another reason, or was
+    /// killed after its shutdown timeout (`shutdown_error`).
     ChildNotShutDown {
         /// The name of the child.
         child: String,
-        /// The process that ended.
+        /// The process that exited.
         process: ProcessId,
-        /// Why it ended.
+        /// The exit reason.
         reason: ExitReason,
     },
-    /// A supervisor ends because of too many restarts (`reached_max_restart_intensity`).
+    /// A supervisor exits because of too many restarts (`reached_max_restart_intensity`).
     TooManyRestarts {
         /// The child that would have been restarted next.
         child: String,
@@ -102,19 +102,20 @@ pub enum Report {
         /// The period.
         period: Duration,
     },
-    /// An actor ends with [`ExitReason::SystemLimit`], because too much of its output waits
+    /// An actor exits with [`ExitReason::SystemLimit`], because too much of its output is queued
     /// ([`OUTPUT_MAX`](crate::processes::host::OUTPUT_MAX)).
     OutputLimit {
         /// How many effects are dropped.
         effects: usize,
     },
-    /// An actor was ended from outside while its output waited for slow receivers.
+    /// An actor was killed while its output was queued for slow receivers.
     OutputLost {
         /// How many effects are dropped.
         effects: usize,
     },
-    /// Output of an actor cannot be sent: it has waited in vain, is too long, or names an unknown
-    /// channel or handler. One report stands for all such effects until nothing waits.
+    /// Output of an actor cannot be sent: it failed after being queued, is too large, or names an
+    /// unknown channel or handler. Further failures are not reported until the actor's output queue
+    /// is empty.
     OutputFailed {
         /// Why the first one cannot be sent.
         error: crate::types::CommandError,
@@ -125,19 +126,20 @@ pub enum Report {
         kind: String,
         /// Its key.
         key: String,
-        /// Why it ended.
+        /// The exit reason.
         reason: ExitReason,
     },
-    /// A handler of a keyed server goes on although no caller waits for it. Its key answers nothing meanwhile.
+    /// A handler of a keyed server is still running although no caller waits for it. It blocks all
+    /// other calls to its key.
     KeyHangs {
         /// The kind of the server.
         kind: String,
         /// Its key.
         key: String,
-        /// For how long no caller has waited.
+        /// How long the handler has run without a waiting caller.
         waited: Duration,
     },
-    /// This node has given up a shard of keyed servers, for another host.
+    /// This node has handed over a shard of keyed servers to another host.
     ShardMoved {
         /// The kind of the servers.
         kind: String,
@@ -146,8 +148,8 @@ pub enum Report {
         /// How long the shard waited for its servers.
         waited: Duration,
     },
-    /// A shard of keyed servers is needed and gets no votes, or no fencing number. One report stands for all
-    /// shards of its kind, for ten seconds.
+    /// A host needs a shard of keyed servers, but cannot get a quorum or a fencing token. This is
+    /// reported at most once in ten seconds for each kind.
     ShardWaits {
         /// The kind of the servers.
         kind: String,
@@ -156,15 +158,15 @@ pub enum Report {
         /// What is missing.
         error: KeyedError,
     },
-    /// A shutdown, a drain or a move is over, and has killed keyed servers at the end of their grace.
+    /// A shutdown, drain or rebalancing has killed keyed servers that outlasted their grace period.
     KeysKilled {
         /// The kind of the servers.
         kind: String,
         /// How many were killed since the last such report. Their final writes may be lost.
         servers: usize,
     },
-    /// Keyed servers get more work than their threads or their database can do, and an automatic limit
-    /// sheds load. One report stands for ten seconds.
+    /// Keyed servers get more work than their threads or their database can handle, and an
+    /// automatic limit sheds load. This is reported at most once in ten seconds.
     KeysOverloaded {
         /// The kind of the servers.
         kind: String,
@@ -173,8 +175,8 @@ pub enum Report {
         /// Whether handlers block their threads for so long that the runtime would lag.
         are_threads_busy: bool,
     },
-    /// Keyed servers get more work than their stated limit admits, and shed load. One report stands for
-    /// ten seconds.
+    /// Keyed servers get more work than their configured concurrency limit admits, and shed load.
+    /// This is reported at most once in ten seconds.
     #[non_exhaustive]
     KeysAtLimit {
         /// The kind of the servers.
@@ -193,7 +195,8 @@ pub enum Report {
         /// How many keys start again only at their next call.
         keys: usize,
     },
-    /// A server has refused a call that it cannot decode. A node logs at most ten of these in ten seconds.
+    /// A server has refused a call that it cannot decode. A node logs at most ten of these in ten
+    /// seconds.
     IncompatibleCall {
         /// The type of the server.
         server: &'static str,
@@ -205,7 +208,7 @@ pub enum Report {
     NestedCallTimedOut {
         /// The server that has called, as `kind/key`.
         caller: String,
-        /// The server that has not answered, as `kind/key`.
+        /// The server that has not replied, as `kind/key`.
         callee: String,
     },
 }
@@ -286,7 +289,7 @@ impl Report {
         }
     }
 
-    /// Returns the reason, if this is about an end.
+    /// Returns the exit reason, if this report has one.
     #[must_use]
     pub const fn reason(&self) -> Option<&ExitReason> {
         match self {
@@ -372,11 +375,11 @@ impl fmt::Display for Report {
             }
             Self::OutputLimit { effects } => write!(
                 f,
-                "the process ends because {effects} of its messages wait; send less, or make \
+                "the process exits with {effects} messages queued; send less, or make \
                  their receivers read"
             ),
             Self::OutputLost { effects } => {
-                write!(f, "the process was ended while {effects} of its messages waited for room")
+                write!(f, "the process was terminated with {effects} messages still queued")
             }
             Self::OutputFailed { error } => {
                 write!(f, "messages of the process are dropped: {error}")
@@ -419,25 +422,25 @@ impl fmt::Display for Report {
     }
 }
 
-/// Formats a value, cut to the maximum length.
+/// Formats a value with `Debug`, truncated to [`MAX_REPORT_TEXT`] bytes.
 pub(crate) fn shown(value: &(impl fmt::Debug + ?Sized)) -> String {
-    let mut cut = Cut(String::new());
+    let mut cut = TruncatingWriter(String::new());
     // An error means that the maximum length is reached.
     _ = write!(cut, "{value:?}");
     cut.0
 }
 
-/// Cuts a text to the maximum length.
+/// Truncates a text to [`MAX_REPORT_TEXT`] bytes.
 pub(super) fn cut(text: &str) -> String {
-    let mut cut = Cut(String::new());
+    let mut cut = TruncatingWriter(String::new());
     _ = cut.write_str(text);
     cut.0
 }
 
-/// A text of limited length.
-struct Cut(String);
+/// A writer that fails once it holds [`MAX_REPORT_TEXT`] bytes.
+struct TruncatingWriter(String);
 
-impl Write for Cut {
+impl Write for TruncatingWriter {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let mut room = (MAX_REPORT_TEXT - self.0.len()).min(text.len());
         while !text.is_char_boundary(room) {
@@ -457,7 +460,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn long_values_are_cut_between_characters() {
+    fn long_values_are_truncated_at_a_char_boundary() {
         assert_eq!(shown(&"short"), "\"short\"");
         let long: Vec<u32> = (0..100_000).collect();
         assert_eq!(shown(&long).len(), MAX_REPORT_TEXT);
@@ -466,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn an_orderly_end_is_not_an_error() {
+    fn a_graceful_exit_is_not_an_error() {
         let ended = |reason| {
             let node = NodeId::from_u64(1);
             let birth = Incarnation(1);
@@ -481,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_a_sentence() {
+    fn a_report_displays_as_a_sentence() {
         let handler = HandlerId { kind: "count".into(), instance: Some("first".into()) };
         let report = Report::HandlerCrashed {
             handler,

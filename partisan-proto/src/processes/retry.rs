@@ -1,4 +1,4 @@
-//! The timer of an actor that waits for room in the mailboxes of other processes.
+//! The backoff timer of an actor that waits for capacity in the mailboxes of other processes.
 
 use bytes::Bytes;
 
@@ -6,41 +6,44 @@ use super::ActorContext;
 use super::offer::ROOM_NUMBER;
 use crate::types::Duration;
 
-/// Not every driver tells when a mailbox has room again. The first pause is short, so that a reader
-/// that keeps up does not run dry; the last is long, so that one that has stopped costs little.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The actor polls because not every driver signals when a mailbox has capacity again. The minimum
+/// is short, so that a fast reader is not starved. The maximum is long, so that a stalled reader
+/// costs little.
+const MIN_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A timer whose pause doubles until there is progress.
+/// A timer whose backoff doubles until there is progress.
 #[derive(Debug, Default)]
 pub(crate) struct Retry {
     timer: Option<u64>,
-    pause: Duration,
-    /// Whether the driver has given [`Offer::ROOM`](super::Offer::ROOM). Then the pause stays long.
-    is_woken: bool,
+    backoff: Duration,
+    /// Whether the driver has ever sent [`Offer::ROOM`](super::Offer::ROOM). If so, polling is only
+    /// a fallback, and the backoff stays at its maximum.
+    has_wakeups: bool,
 }
 
 impl Retry {
-    /// Sets the timer, unless it is set.
+    /// Sets the timer, unless it is already pending.
     pub(crate) fn set(&mut self, cx: &mut ActorContext<'_>) {
         if self.timer.is_none() {
-            self.pause = (self.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
-            self.timer = Some(cx.send_after(self.pause, cx.me(), Bytes::new()));
+            self.backoff = (self.backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
+            self.timer = Some(cx.send_after(self.backoff, cx.me(), Bytes::new()));
         }
     }
 
-    /// Returns whether it is time to try again: this timer has fired, or a mailbox has room.
+    /// Returns whether to retry now: this timer has fired, or a mailbox has capacity again.
     pub(crate) fn on_timer(&mut self, number: u64) -> bool {
-        self.is_woken |= number == ROOM_NUMBER;
+        self.has_wakeups |= number == ROOM_NUMBER;
         number == ROOM_NUMBER || self.timer.take_if(|timer| *timer == number).is_some()
     }
 
-    /// Whether the wait is long, or the driver tells of room.
+    /// Whether the backoff is at its maximum, after a long wait or because the driver sends
+    /// wake-ups.
     pub(crate) fn is_slow(&self) -> bool {
-        self.pause >= PAUSE_MAX
+        self.backoff >= MAX_BACKOFF
     }
 
     pub(crate) const fn on_progress(&mut self) {
-        self.pause = if self.is_woken { PAUSE_MAX } else { Duration::ZERO };
+        self.backoff = if self.has_wakeups { MAX_BACKOFF } else { Duration::ZERO };
     }
 }

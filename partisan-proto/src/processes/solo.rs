@@ -18,8 +18,8 @@ use crate::types::{
 };
 use crate::wire::{Destination, ProcessAt};
 
-/// A single actor with its mailbox, its timers, and a clock that the test moves. All other effects
-/// are kept for the test to inspect.
+/// A test harness for a single actor, with its mailbox, its timers, and a clock that the test
+/// advances. All other effects are recorded for the test to inspect.
 ///
 /// ```
 /// use partisan_proto::processes::{Actor, ActorContext, Input, Solo};
@@ -41,6 +41,7 @@ use crate::wire::{Destination, ProcessAt};
 /// assert_eq!(echo.take_reply(request), Some(Ok("hello".into())));
 /// ```
 #[derive(Debug)]
+#[doc(alias = "test harness")]
 pub struct Solo<A> {
     runner: Runner<A>,
     me: ProcessId,
@@ -51,9 +52,9 @@ pub struct Solo<A> {
     timers: OrderedMap<(Instant, u64), (Target, Bytes)>,
     replies: OrderedMap<ReplyTo, Result<Bytes, Failure>>,
     effects: Vec<Effect>,
-    /// The effects of the current turn. If the actor panics, they are performed with those of the
-    /// next.
-    turn_effects: Vec<Effect>,
+    /// The effects of the current step. If the actor panics, they are performed with those of the
+    /// next step.
+    step_effects: Vec<Effect>,
     ended: Option<ExitReason>,
 }
 
@@ -63,7 +64,7 @@ impl<A: Actor> Solo<A> {
         Self::start_at(Duration::ZERO, actor)
     }
 
-    /// As [`Solo::start`], at this [time of day](super::ActorContext::time_of_day).
+    /// Like [`Solo::start`], at this [time of day](super::ActorContext::time_of_day).
     pub fn start_at(time_of_day: Duration, actor: A) -> Self {
         let node = NodeId::from_u64(1);
         let birth = Incarnation(1);
@@ -78,11 +79,11 @@ impl<A: Actor> Solo<A> {
             timers: OrderedMap::new(),
             replies: OrderedMap::new(),
             effects: Vec::new(),
-            turn_effects: Vec::new(),
+            step_effects: Vec::new(),
             ended: None,
         };
         solo.runner.set_time_of_day(TimeOfDay::counted_from(solo.now, time_of_day));
-        solo.turn(Runner::start);
+        solo.run_step(Runner::start);
         solo
     }
 
@@ -101,12 +102,12 @@ impl<A: Actor> Solo<A> {
         self.now
     }
 
-    /// Returns the process that sends the requests: another one of the same node.
+    /// Returns the simulated local process that sends the requests.
     pub const fn other(&self) -> ProcessId {
         ProcessId { serial: Serial(u64::MAX), ..self.me }
     }
 
-    /// Returns why the actor ended, if it has.
+    /// Returns the exit reason, if the actor has exited.
     pub const fn ended(&self) -> Option<&ExitReason> {
         self.ended.as_ref()
     }
@@ -142,7 +143,7 @@ impl<A: Actor> Solo<A> {
         self.put(Input::Signal(signal));
     }
 
-    /// Handles one input. Returns `false` if there is none that the actor takes.
+    /// Handles one input. Returns `false` if there is none that the actor can accept now.
     pub fn step(&mut self) -> bool {
         if self.ended.is_some() {
             return false;
@@ -151,14 +152,14 @@ impl<A: Actor> Solo<A> {
         let Some(input) = next.and_then(|position| self.mailbox.remove(position)) else {
             return false;
         };
-        self.turn(|runner, step| runner.handle(step, input));
+        self.run_step(|runner, step| runner.handle(step, input));
         true
     }
 
-    /// Lets the actor go on if it [waits](Actor::is_waiting) for something outside its context.
+    /// Resumes the actor if it [waits](Actor::is_waiting) for something outside its context.
     pub fn resume(&mut self, task: &mut Context<'_>) {
         if self.ended.is_none() && self.runner.is_waiting() {
-            self.turn(|runner, step| runner.resume(step, task));
+            self.run_step(|runner, step| runner.resume(step, task));
         }
     }
 
@@ -184,15 +185,17 @@ impl<A: Actor> Solo<A> {
     /// Tells the actor that it panicked, as drivers do.
     pub fn panicked(&mut self, text: &str) {
         let reason = ExitReason::panicked(text);
-        self.turn(|runner, step| runner.with_context(step, |actor, cx| actor.panicked(cx, reason)));
+        self.run_step(|runner, step| {
+            runner.with_context(step, |actor, cx| actor.panicked(cx, reason))
+        });
     }
 
-    /// Takes the answer to a request. Returns [`None`] if there is none yet, or if it was taken.
+    /// Takes the reply to a request. Returns [`None`] if there is none yet, or if it was taken.
     pub fn take_reply(&mut self, request: ReplyTo) -> Option<Result<Bytes, Failure>> {
         self.replies.remove(&request)
     }
 
-    /// Takes the effects since the last call, except timers, answers and messages to the actor
+    /// Takes the effects since the last call, except timers, replies and messages to the actor
     /// itself.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         core::mem::take(&mut self.effects)
@@ -214,7 +217,7 @@ impl<A: Actor> Solo<A> {
     }
 
     /// Runs a step and performs its effects. A panic of the actor reaches the test.
-    fn turn(&mut self, run: impl FnOnce(&mut Runner<A>, Step<'_>)) {
+    fn run_step(&mut self, run: impl FnOnce(&mut Runner<A>, Step<'_>)) {
         let serials = &mut || {
             self.serials += 1;
             Serial(self.serials)
@@ -228,12 +231,12 @@ impl<A: Actor> Solo<A> {
             Step {
                 now: self.now,
                 serials,
-                effects: &mut self.turn_effects,
+                effects: &mut self.step_effects,
                 mailboxes: None,
                 catch,
             },
         );
-        for effect in core::mem::take(&mut self.turn_effects) {
+        for effect in core::mem::take(&mut self.step_effects) {
             if self.ended.is_none() {
                 self.perform(effect);
             }
@@ -259,7 +262,9 @@ impl<A: Actor> Solo<A> {
             Effect::Act(ProcessAct::Reply { reply_to, result }) => {
                 self.replies.entry(reply_to).or_insert(result);
             }
-            Effect::Send(send) if send.destination == self.here() && send.to == self.me.node => {
+            Effect::Send(send)
+                if send.destination == self.own_destination() && send.to == self.me.node =>
+            {
                 let from = self.me.node;
                 let channel = send.channel;
                 let payload = send.payload;
@@ -270,7 +275,7 @@ impl<A: Actor> Solo<A> {
         }
     }
 
-    fn here(&self) -> Destination {
+    fn own_destination(&self) -> Destination {
         Destination::Process(ProcessAt { birth: self.me.birth, serial: self.me.serial })
     }
 }

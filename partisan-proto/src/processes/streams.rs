@@ -1,39 +1,41 @@
-//! Streams of bytes from one process to another, with flow control. They carry what is too long for
-//! one message.
+//! Byte streams from one process to another, with flow control, for data that is too large for one
+//! message.
 //!
-//! A stream consists of calls:
+//! A stream is a sequence of calls, each of which carries one chunk (a *piece*):
 //!
 //! ```text
 //! sender                                  listener
 //! | opening, with a header ------------>  |  starts a receiver, or receives itself
 //! | <---------- the receiver, the window  |
 //!                                         receiver
-//! | piece ----------------------------->  |  up to `window` pieces may wait for their answers
+//! | piece ----------------------------->  |  up to `window` pieces may be in flight
 //! | <----------------------------- empty  |  the application has taken the piece
 //! | empty piece ----------------------->  |  the end
 //! | <----------------------------- empty  |  the application has confirmed the whole stream
 //! ```
 //!
-//! **The window.** The receiver chooses it ([`StreamWindow`]), as in TCP, and it stays the same for
-//! the whole stream. A stream carries at most one window in each round trip. The price of a wide
-//! window is memory on both sides, since the sender keeps each piece until it is answered. Senders of
-//! 0.1.1 use at most [`WINDOW`] pieces of it.
+//! **Window.** The receiver chooses the window ([`StreamWindow`]), as in TCP, and it is fixed for
+//! the whole stream. A stream carries at most one window per round trip. A large window costs
+//! memory on both sides, because the sender keeps each piece until it is acknowledged. Senders of
+//! version 0.1.1 use at most [`WINDOW`] pieces of it.
 //!
-//! **Order.** Each piece says at which offset it stands. A piece waits for room on its connection, as
-//! every call does. It is refused if a node has too many open calls or the mailbox is full, and the
-//! receiver then refuses all later pieces. The sender repeats them after a pause of 1 ms, which doubles
-//! up to 100 ms while no piece is taken. It also halves the number of pieces that it keeps on their
-//! way, and adds one for each piece that is taken. Otherwise each refusal would waste a whole window.
+//! **Ordering and retries.** Each piece carries its offset. Like any call, it is queued while its
+//! connection is congested. It is refused if a node has too many open calls or the mailbox is full,
+//! and the receiver then refuses all later pieces (go-back-N). The sender retransmits them after a
+//! backoff of 1 ms, which doubles up to 100 ms while no piece is accepted. It also halves the
+//! number of pieces in flight, and adds one for each accepted piece. Otherwise each refusal would
+//! waste a whole window.
 //!
-//! **The end.** A sender that is told [`Progress::Confirmed`] knows that the receiver had every byte
-//! and said that all is well. If one side ends before, or the connection is lost, both sides are told.
-//! A stream does not go on in another session: the application begins a new one, and can say in its
-//! header where to go on.
+//! **Completion.** [`Progress::Confirmed`] tells the sender that the receiver got every byte and
+//! confirmed the stream. If one side exits early, or the connection is lost, the sides that remain
+//! are notified. A stream does not resume in another session: the application opens a new one, and
+//! can put the offset to resume from in its header.
 //!
-//! [`OutgoingStream`] and [`IncomingStream`] are parts of an [`Actor`](super::Actor). A process sends at
-//! most one stream at a time to the same receiver.
+//! [`OutgoingStream`] and [`IncomingStream`] are components of an [`Actor`](super::Actor). A
+//! process sends at most one stream at a time to the same receiver.
 //!
-//! Each call has exactly one outcome and keeps its lane, so a stream needs no frames of its own.
+//! Streams need no frame types of their own, because each call has exactly one outcome and stays on
+//! its lane.
 
 use alloc::collections::VecDeque;
 
@@ -49,7 +51,7 @@ use crate::types::{
     write_whole,
 };
 
-/// The greatest number of bytes in a piece.
+/// The maximum number of bytes in a piece.
 pub const MAX_PIECE: usize = 64 << 10;
 
 /// The number of pieces in the default [`StreamWindow`].
@@ -59,19 +61,19 @@ pub const WINDOW: usize = 16;
 const OPENING: &[u8] = &[0xFF, b's', b't', 1];
 
 /// The length of the offset in front of each piece.
-const OFFSET: usize = size_of::<u64>();
+const OFFSET_LEN: usize = size_of::<u64>();
 
-/// How much of a stream may be sent and not taken by its receiver. The default is 1 MiB.
+/// The receive window: how much of a stream may be in flight or unread. The default is 1 MiB.
 ///
-/// To fill a link, choose at least its bandwidth times its round trip: 6.25 MB for 1 Gbit/s and 50 ms.
-/// Pieces that the link cannot carry yet wait for their lane, and later calls and messages on that lane
-/// wait behind them. So give a stream with a wide window a channel of its own.
+/// To saturate a link, choose at least its bandwidth-delay product: 6.25 MB for 1 Gbit/s and 50 ms.
+/// Pieces that the link cannot carry yet are queued on their lane, and block later calls and
+/// messages on that lane. So give a stream with a large window its own channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamWindow {
     pieces: usize,
 }
 
-/// The size for a [`StreamWindow`] is beyond its limits.
+/// The size for a [`StreamWindow`] is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("a stream cannot have a window of {bytes} bytes; choose 1 byte to 64 MiB")]
 #[non_exhaustive]
@@ -81,7 +83,7 @@ pub struct InvalidWindow {
 }
 
 impl StreamWindow {
-    /// The widest window: 64 MiB, which fills a link of 10 Gbit/s with a round trip of 50 ms.
+    /// The largest window: 64 MiB, which saturates a 10 Gbit/s link with a round trip of 50 ms.
     pub const MAX: Self = Self { pieces: (64 << 20) / MAX_PIECE };
 
     /// A window of this many bytes, rounded up to whole pieces of [`MAX_PIECE`].
@@ -109,24 +111,25 @@ impl Default for StreamWindow {
     }
 }
 
-/// The answer to an opening.
+/// The reply to the request that opens a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Acceptance {
     receiver: ProcessId,
     window: u32,
 }
 
-/// Bytes of a stream that travel together, at most [`MAX_PIECE`].
+/// A chunk of a stream: at most [`MAX_PIECE`] bytes that are sent in one call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[doc(alias = "chunk")]
 pub struct Piece(BytesMut);
 
 impl Piece {
-    /// Adds as many bytes as there is room for. Returns how many.
+    /// Appends as much of `data` as fits. Returns the number of bytes added.
     pub fn add(&mut self, data: &[u8]) -> usize {
         if self.0.is_empty() && !data.is_empty() {
             // The offset is written when the piece is sent.
-            self.0.reserve(OFFSET + MAX_PIECE);
-            self.0.put_bytes(0, OFFSET);
+            self.0.reserve(OFFSET_LEN + MAX_PIECE);
+            self.0.put_bytes(0, OFFSET_LEN);
         }
         let fits = data.len().min(MAX_PIECE - self.len());
         self.0.extend_from_slice(&data[..fits]);
@@ -136,7 +139,7 @@ impl Piece {
     /// Returns the number of bytes.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len().saturating_sub(OFFSET)
+        self.0.len().saturating_sub(OFFSET_LEN)
     }
 
     /// Whether the piece has no bytes. Sending it ends the stream.
@@ -146,7 +149,7 @@ impl Piece {
     }
 
     fn at(mut self, offset: u64) -> Bytes {
-        match self.0.first_chunk_mut::<OFFSET>() {
+        match self.0.first_chunk_mut::<OFFSET_LEN>() {
             Some(place) => *place = offset.to_le_bytes(),
             None => self.0.put_u64_le(offset),
         }
@@ -154,17 +157,18 @@ impl Piece {
     }
 }
 
-/// Uses the memory of answered pieces again, for a sender that is fast.
+/// A buffer pool that reuses the memory of acknowledged pieces, for fast senders.
 ///
-/// An allocator may give the memory of a window back to the system, and the next pieces then wait for
-/// new pages. The pool keeps the memory of as many pieces as were on their way at one time, and never
-/// much more than a window.
+/// Without it, the allocator may return the memory of a window to the OS, and the next pieces then
+/// cause page faults. The pool keeps as many buffers as were in flight at one time, and never much
+/// more than a window.
 #[derive(Debug)]
 #[cfg_attr(not(api_check), doc(hidden))]
+#[doc(alias = "buffer pool")]
 pub struct PiecePool {
     /// An empty handle to the memory of each piece, oldest first.
     handles: VecDeque<BytesMut>,
-    handles_max: usize,
+    max_handles: usize,
 }
 
 impl Default for PiecePool {
@@ -177,13 +181,13 @@ impl PiecePool {
     /// A pool for a stream with a window of this many pieces.
     #[must_use]
     pub const fn new(window: usize) -> Self {
-        /// Pieces outside of the window: those that wait for it, and the one that is being read.
-        const BESIDE: usize = 8;
-        Self { handles: VecDeque::new(), handles_max: window.saturating_add(BESIDE) }
+        /// Pieces outside the window: those that wait to be sent, and the one that is being read.
+        const EXTRA_PIECES: usize = 8;
+        Self { handles: VecDeque::new(), max_handles: window.saturating_add(EXTRA_PIECES) }
     }
 
-    /// Takes a piece to send it. Leaves an empty one, which has the memory of the oldest piece if
-    /// that one was dropped.
+    /// Takes the content of `piece` for sending. Leaves `piece` empty, with the buffer of the
+    /// oldest piece if that one has been dropped.
     pub fn take(&mut self, piece: &mut Piece) -> Piece {
         // An empty piece may have no memory, and its handle would then block the pool.
         if piece.is_empty() {
@@ -191,35 +195,35 @@ impl PiecePool {
         }
         let taken = Piece(piece.0.split());
         self.handles.push_back(core::mem::take(&mut piece.0));
-        if self.handles[0].try_reclaim(OFFSET + MAX_PIECE) {
+        if self.handles[0].try_reclaim(OFFSET_LEN + MAX_PIECE) {
             piece.0 = self.handles.pop_front().unwrap_or_default();
-        } else if self.handles.len() > self.handles_max {
-            // A receiver on this node keeps the piece.
+        } else if self.handles.len() > self.max_handles {
+            // A local receiver still holds the oldest piece, so stop tracking its buffer.
             self.handles.pop_front();
         }
         taken
     }
 }
 
-/// The sending side of a stream, as a part of an actor.
+/// The sending side of a stream, as a component of an actor.
 #[derive(Debug)]
 pub struct OutgoingStream {
     lane: Lane,
-    /// The number of the call that opens the stream, until it is answered.
+    /// The number of the call that opens the stream, until its reply arrives.
     opening: Option<u64>,
     receiver: Option<ProcessId>,
     /// The receiver's window, in pieces.
     window: usize,
-    /// How many pieces may be on their way: the window, or fewer after a refusal.
+    /// How many pieces may be in flight: the window, or fewer after a refusal.
     limit: usize,
     /// How many bytes were sent.
     sent: u64,
     has_ended: bool,
-    /// The pieces that have no answer yet, each with the number of its call.
-    unanswered: VecDeque<(u64, Bytes)>,
-    /// The pieces that must be repeated, in the order of their offsets.
+    /// The pieces in flight, each with the number of its call.
+    in_flight: VecDeque<(u64, Bytes)>,
+    /// The pieces to retransmit, ordered by offset.
     refused: VecDeque<Bytes>,
-    /// No piece is sent from a refusal until `retry` fires.
+    /// Set from a refusal until `retry` fires. No piece is sent meanwhile.
     is_paused: bool,
     retry: Retry,
 }
@@ -236,8 +240,9 @@ pub enum Progress {
 }
 
 impl OutgoingStream {
-    /// Asks a listener to receive a stream. The header says what the stream is. All of it takes one lane;
-    /// without a key, the stream gets one of its own.
+    /// Opens a stream to a listener. The header tells the listener what the stream contains. The
+    /// whole stream uses one lane; if `lane` has no ordering key, the sender's process number is
+    /// used.
     ///
     /// Pieces can be sent after [`Progress::Continues`].
     pub fn open(
@@ -258,7 +263,7 @@ impl OutgoingStream {
             limit: 0,
             sent: 0,
             has_ended: false,
-            unanswered: VecDeque::new(),
+            in_flight: VecDeque::new(),
             refused: VecDeque::new(),
             is_paused: false,
             retry: Retry::default(),
@@ -267,9 +272,10 @@ impl OutgoingStream {
 
     /// How many pieces can be sent now.
     #[must_use]
+    #[doc(alias = "capacity")]
     pub fn room(&self) -> usize {
         match self.refused.is_empty() && !self.has_ended {
-            true => self.limit.saturating_sub(self.unanswered.len()),
+            true => self.limit.saturating_sub(self.in_flight.len()),
             false => 0,
         }
     }
@@ -293,12 +299,12 @@ impl OutgoingStream {
         if let Some(receiver) = self.receiver {
             let server = Server::Process(receiver.into());
             let number = cx.call_on(server, piece.clone(), None, self.lane);
-            self.unanswered.push_back((number, piece));
+            self.in_flight.push_back((number, piece));
         }
     }
 
-    fn repeat(&mut self, cx: &mut ActorContext<'_>) {
-        while self.unanswered.len() < self.limit
+    fn retransmit(&mut self, cx: &mut ActorContext<'_>) {
+        while self.in_flight.len() < self.limit
             && let Some(piece) = self.refused.pop_front()
         {
             self.call(cx, piece);
@@ -313,13 +319,13 @@ impl OutgoingStream {
                 Some(self.on_opened(result))
             }
             Signal::Answer { number, result } => {
-                let place = self.unanswered.iter().position(|(call, _)| call == number)?;
-                let (_, piece) = self.unanswered.remove(place)?;
-                Some(self.on_answer(cx, piece, result))
+                let place = self.in_flight.iter().position(|(call, _)| call == number)?;
+                let (_, piece) = self.in_flight.remove(place)?;
+                Some(self.on_piece_reply(cx, piece, result))
             }
             Signal::Timer { number, .. } if self.retry.on_timer(*number) => {
                 (self.is_paused, self.limit) = (false, self.limit.div_ceil(2));
-                self.repeat(cx);
+                self.retransmit(cx);
                 Some(Progress::Continues)
             }
             _ => None,
@@ -341,19 +347,19 @@ impl OutgoingStream {
         }
     }
 
-    fn on_answer(
+    fn on_piece_reply(
         &mut self,
         cx: &mut ActorContext<'_>,
         piece: Bytes,
         result: &Result<Bytes, CallError>,
     ) -> Progress {
         match result {
-            Ok(_) if piece.len() == OFFSET => return Progress::Confirmed,
+            Ok(_) if piece.len() == OFFSET_LEN => return Progress::Confirmed,
             Ok(_) => {
                 self.limit = self.window.min(self.limit + 1);
                 self.retry.on_progress();
             }
-            Err(error) if found_no_room(error) => {
+            Err(error) if is_retryable(error) => {
                 let place = self.refused.partition_point(|it| offset_of(it) < offset_of(&piece));
                 self.refused.insert(place, piece);
                 self.is_paused = true;
@@ -361,17 +367,18 @@ impl OutgoingStream {
             Err(error) => return Progress::Failed(error.clone()),
         }
         if !self.is_paused {
-            self.repeat(cx);
-        } else if self.unanswered.is_empty() {
-            // Later pieces are refused as well, so the pause begins when all have their answers.
+            self.retransmit(cx);
+        } else if self.in_flight.is_empty() {
+            // The receiver refuses all later pieces too, so the backoff starts once none is in
+            // flight.
             self.retry.set(cx);
         }
         Progress::Continues
     }
 }
 
-/// Whether a piece can be sent again: the receiver has certainly not taken it.
-const fn found_no_room(error: &CallError) -> bool {
+/// Whether a piece can be retransmitted, because the receiver has certainly not accepted it.
+const fn is_retryable(error: &CallError) -> bool {
     matches!(
         error,
         CallError::Failed(Failure::Overloaded)
@@ -390,7 +397,7 @@ pub fn opening_header(request: &Bytes) -> Option<Bytes> {
     request.starts_with(OPENING).then(|| request.slice(OPENING.len()..))
 }
 
-/// The receiving side of a stream, as a part of an actor.
+/// The receiving side of a stream, as a component of an actor.
 #[derive(Debug)]
 pub struct IncomingStream {
     sender: ProcessId,
@@ -406,32 +413,37 @@ pub enum Arrival {
     Piece(Bytes, Receipt),
     /// The end. The receipt confirms the whole stream.
     End(Receipt),
-    /// A piece that stands behind a missing one. The sender repeats both.
+    /// A piece arrived after a missing one, and was refused. The sender retransmits both.
     Refused,
-    /// The sender has ended without an end of the stream, or the connection to its node was lost.
+    /// The sender exited before it finished the stream, or the connection to its node was lost.
     Lost(ExitReason),
 }
 
-/// Tells the sender that the application has taken a piece, or that it confirms the whole stream.
+/// An acknowledgment: tells the sender that the application has consumed a piece, or confirms the
+/// whole stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the sender waits for it"]
+#[doc(alias = "ack")]
 pub struct Receipt(ReplyTo);
 
 impl Receipt {
     /// Sends the receipt.
+    #[doc(alias = "acknowledge")]
     pub fn give(self, cx: &mut ActorContext<'_>) {
         cx.reply(self.0, Ok(Bytes::new()));
     }
 }
 
 impl IncomingStream {
-    /// Accepts the stream that a request opens ([`opening_header`]). The calling process receives it,
-    /// even if the request came to another one. Its mailbox needs room for [`WINDOW`] pieces.
+    /// Accepts the stream that a request opens ([`opening_header`]). The calling process receives
+    /// it, even if the request came to another one. Its mailbox needs capacity for [`WINDOW`]
+    /// pieces.
     pub fn accept(cx: &mut ActorContext<'_>, opening: ReplyTo) -> Self {
         Self::accept_with(cx, opening, StreamWindow::default())
     }
 
-    /// As [`IncomingStream::accept`], with another window. The mailbox needs room for its pieces.
+    /// Like [`IncomingStream::accept`], with another window. The mailbox needs capacity for its
+    /// pieces.
     pub fn accept_with(cx: &mut ActorContext<'_>, opening: ReplyTo, window: StreamWindow) -> Self {
         let sender = opening.caller();
         let acceptance = Acceptance { receiver: cx.me(), window: window.pieces as u32 };
@@ -447,7 +459,7 @@ impl IncomingStream {
                     cx.reply(*reply_to, Err(Failure::Overloaded));
                     return Some(Arrival::Refused);
                 }
-                let bytes = payload.slice(OFFSET..);
+                let bytes = payload.slice(OFFSET_LEN..);
                 let receipt = Receipt(*reply_to);
                 self.received += bytes.len() as u64;
                 Some(match bytes.is_empty() {
@@ -474,7 +486,7 @@ mod tests {
     use crate::processes::{Actor, Effect, Solo};
     use crate::types::{NodeId, RequestId};
 
-    /// Sends its data as soon as there is room.
+    /// Sends its data as fast as the window allows.
     #[derive(Debug)]
     struct Sender {
         data: Vec<u8>,
@@ -532,11 +544,12 @@ mod tests {
         }
     }
 
-    /// Lets two actors talk. `chance` decides which calls find no room.
-    fn talk(
+    /// Runs a stream from a sender to a receiver. `should_refuse` decides which calls fail with
+    /// `QueueFull`.
+    fn run_stream(
         data: &[u8],
         window: StreamWindow,
-        mut chance: impl FnMut() -> bool,
+        mut should_refuse: impl FnMut() -> bool,
     ) -> (Solo<Sender>, Solo<Receiver>) {
         let mut sender = Solo::start(Sender { data: data.to_vec(), stream: None, end: None });
         let mut receiver = Solo::start(Receiver { window, ..Receiver::default() });
@@ -546,7 +559,7 @@ mod tests {
                 let Effect::Act(ProcessAct::Call { number, payload, .. }) = effect else {
                     continue;
                 };
-                if last.is_some() && chance() {
+                if last.is_some() && should_refuse() {
                     let full = CommandError::QueueFull(NodeId::from_u64(2));
                     sender.signal(Signal::Answer { number, result: Err(CallError::NotSent(full)) });
                     continue;
@@ -598,7 +611,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_has_whole_pieces_and_limits() {
+    fn a_window_is_rounded_up_to_whole_pieces_and_range_checked() {
         let pieces = |bytes| StreamWindow::new(bytes).map(StreamWindow::pieces);
         assert_eq!([1, MAX_PIECE, MAX_PIECE + 1, 64 << 20].map(pieces), [1, 1, 2, 1_024].map(Ok));
         assert_eq!(StreamWindow::new(1 << 20), Ok(StreamWindow::default()));
@@ -614,13 +627,13 @@ mod tests {
     }
 
     #[test]
-    fn refusals_lengthen_the_pause_and_halve_the_pieces_until_some_are_taken() {
+    fn refusals_double_the_backoff_and_halve_the_pieces_in_flight() {
         let mut sender = accepted(16);
         let full = Err(CallError::Failed(Failure::Overloaded));
         let mut sent = calls(&mut sender);
-        for (pause, pieces) in [(1, 8), (2, 4), (4, 2), (8, 1), (16, 1)] {
+        for (backoff, pieces) in [(1, 8), (2, 4), (4, 2), (8, 1), (16, 1)] {
             answer(&mut sender, &sent, &full);
-            sender.advance(Duration::from_millis(pause - 1));
+            sender.advance(Duration::from_millis(backoff - 1));
             assert_eq!(calls(&mut sender), []);
             sender.advance(Duration::from_millis(1));
             sent = calls(&mut sender);
@@ -638,13 +651,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn everything_arrives_in_order_whatever_finds_no_room(
+        fn all_bytes_arrive_in_order_despite_refusals(
             data in proptest::collection::vec(any::<u8>(), 0..5_000),
             pieces in 1_usize..60,
             refusals in proptest::collection::vec(any::<bool>(), 0..60),
         ) {
             let mut refusals = refusals.into_iter();
-            let (sender, receiver) = talk(&data, StreamWindow { pieces }, || refusals.next().unwrap_or(false));
+            let (sender, receiver) = run_stream(&data, StreamWindow { pieces }, || refusals.next().unwrap_or(false));
             prop_assert_eq!(&sender.actor().end, &Some(Progress::Confirmed));
             prop_assert_eq!(&receiver.actor().data, &data);
             prop_assert!(matches!(receiver.actor().end, Some(Arrival::End(_))));
@@ -652,8 +665,8 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_that_ends_early_is_reported_to_the_receiver() {
-        let (_, mut receiver) = talk(&[7; 100], StreamWindow::default(), || false);
+    fn a_sender_that_exits_early_is_reported_to_the_receiver() {
+        let (_, mut receiver) = run_stream(&[7; 100], StreamWindow::default(), || false);
         let monitor = receiver.actor().stream.as_ref().unwrap().monitor;
         let target = receiver.me().into();
         let reason = ExitReason::Killed;
@@ -674,7 +687,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_uses_the_memory_of_a_piece_again_once_that_is_dropped() {
+    fn a_pool_reuses_the_buffer_of_a_dropped_piece() {
         let mut pool = PiecePool::default();
         let mut piece = Piece::default();
         assert!(pool.take(&mut piece).is_empty());
@@ -686,14 +699,14 @@ mod tests {
             sent.push_back(pool.take(&mut piece).at(0));
             places.extend(sent.back().map(|piece| piece.as_ptr()));
             if sent.len() > 3 {
-                assert_eq!(sent.pop_front().unwrap()[OFFSET..], [number - 3; 10]);
+                assert_eq!(sent.pop_front().unwrap()[OFFSET_LEN..], [number - 3; 10]);
             }
         }
         assert_eq!((pool.handles.len(), &places[..15]), (4, &places[5..]));
     }
 
     #[test]
-    fn a_pool_gives_up_a_piece_that_its_receiver_keeps() {
+    fn a_pool_stops_tracking_a_piece_that_its_receiver_keeps() {
         let mut pool = PiecePool::new(2);
         let mut piece = Piece::default();
         let mut send = || {
@@ -702,11 +715,11 @@ mod tests {
         };
         let _kept = [send(), send()];
         (0..100).for_each(|_| drop(send()));
-        assert!(pool.handles.len() <= pool.handles_max);
+        assert!(pool.handles.len() <= pool.max_handles);
     }
 
     #[test]
-    fn a_piece_takes_no_more_than_its_length() {
+    fn a_piece_holds_at_most_max_piece_bytes() {
         let mut piece = Piece::default();
         assert!(piece.is_empty());
         assert_eq!(piece.add(&[1; MAX_PIECE - 1]), MAX_PIECE - 1);

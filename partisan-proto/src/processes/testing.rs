@@ -12,9 +12,10 @@ use super::{Actor, ActorContext, Effect, Input, Offer, Solo};
 use crate::interface::{ProcessAct, Signal};
 use crate::types::{ExitReason, Incarnation, Instant, NodeId, ProcessId, ProcessName, Serial};
 
-/// The first process of the first node, and the mailboxes of the others.
+/// A test harness that runs code as process 1 of node 1, and records what it offers to the
+/// mailboxes of other processes.
 pub(crate) struct Bench {
-    /// The processes whose mailboxes take nothing.
+    /// The processes whose mailboxes are full.
     pub(crate) full: BTreeSet<Serial>,
     pub(crate) effects: Vec<Effect>,
     offered: Vec<Offer>,
@@ -71,7 +72,8 @@ impl Bench {
         }
     }
 
-    /// Starts an actor that monitors another process, and returns the signal of that one's end.
+    /// Starts an actor that monitors another process, and returns the `Down` signal for that
+    /// monitor.
     pub(crate) fn start_watcher(&mut self, actor: &mut impl Actor) -> Input {
         self.step(|cx| actor.start(cx));
         let down = self.effects.drain(..).find_map(|effect| {
@@ -84,7 +86,7 @@ impl Bench {
         Input::Signal(down.unwrap())
     }
 
-    /// Takes the messages of a process.
+    /// Takes the messages that were delivered to a process.
     pub(crate) fn take(&mut self, serial: u64) -> Vec<Offer> {
         self.offered.extract_if(.., |offer| offer.to == Serial(serial)).collect()
     }
@@ -112,7 +114,7 @@ pub(crate) fn reports(solo: &mut Solo<impl Actor>) -> Vec<Report> {
     reports.collect()
 }
 
-/// Compares payloads with a file of `tests/vectors`, which has a line for each.
+/// Compares payloads with a golden file from `tests/vectors`, which has one line per payload.
 pub(crate) fn assert_golden(file: &str, payloads: &[(&str, Bytes)]) {
     let line = |(name, bytes): &(&str, Bytes)| format!("{name} [{}]\n", hex(bytes));
     assert_eq!(payloads.iter().map(line).collect::<String>(), file);

@@ -1,11 +1,12 @@
-//! Requests, answers and withdrawals that wait for room on their connection.
+//! The send backlog: requests, replies and withdrawals that wait for a congested connection.
 //!
-//! A connection is *overloaded* from the time when a call expires here. It then has a [`Pace`], refuses new
-//! calls while its delay is above a quarter of their time, and drops the frames that have waited
-//! for longer than they have left. The overload ends one timeout after the last such failure.
+//! A connection becomes *overloaded* when a call times out in its backlog. It then gets a [`Pacer`]
+//! and sheds load: it refuses a new call if the queueing delay exceeds a quarter of the call's
+//! timeout, and it drops a frame that has been queued for longer than its call has left. The
+//! overload ends one timeout after the last such failure.
 //!
-//! Calls with a clearly longer timeout than the one that was missed are neither paced nor shed. They may be
-//! a burst that drains in time, and only impatient callers suffer from it.
+//! Calls whose timeout is clearly longer than the missed one are neither paced nor shed, because
+//! they may be a burst that drains in time and only hurts callers with short timeouts.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -16,33 +17,34 @@ use bytes::Bytes;
 use super::CallRoute;
 use super::followers::{Follower, follower_bytes};
 use super::missed::Withdrawals;
-use super::pace::Pace;
+use super::pacer::Pacer;
 use super::wait::{Limit, Wait};
 use crate::interface::Share;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Failure, Instant, ReplyTo, Serial, TraceParent};
 use crate::wire::{Frame, ProcessMessage, ReplyHeader, RequestHeader, ServerAt};
 
-/// The position of the answer to a probe. It passes all other frames and needs no room in the pace.
-/// Otherwise two nodes could wait for each other.
-const FRONT: u64 = 0;
-/// The positions of the application's frames begin here. Those of the library come before them, and need
-/// no room in the pace either.
-const APPLICATION: u64 = 1 << 63;
-/// About the bytes of a frame without its payload.
-pub(super) const HEADER: usize = 32;
+/// The queue position of the reply to a probe. That reply overtakes all other frames and ignores
+/// the pacing window, because two overloaded nodes could otherwise deadlock.
+const PROBE_REPLY_POSITION: u64 = 0;
+/// The first queue position of application frames. Library frames have lower positions, so they
+/// leave first. They also ignore the pacing window.
+const FIRST_APP_POSITION: u64 = 1 << 63;
+/// The approximate size of a frame without its payload, in bytes.
+pub(super) const FRAME_OVERHEAD: usize = 32;
 
-/// What one node tells another about the call with some address.
+/// A message that one node sends to another about a call.
 #[derive(Clone, Debug, Hash)]
 pub(super) enum CallMessage {
     Request(ServerAt, Bytes),
     Reply(Result<Bytes, Failure>),
     Abandon,
-    /// No part of a call. Its address means nothing.
+    /// A frame that is not part of a call, but must stay in order with calls. Its address is a
+    /// placeholder.
     Follower(Follower),
 }
 
-/// A message with its call.
+/// A message to send, with the address and the timeout state of its call.
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {
     pub(super) address: ReplyTo,
@@ -50,31 +52,32 @@ pub(super) struct Outgoing {
     pub(super) wait: Wait,
 }
 
-/// One queue for each connection that has no room.
+/// One send queue for each congested connection.
 ///
-/// `calls.max_asked` bounds the requests, since each is an open call. It also bounds the
-/// withdrawals, since no further request leaves while one of them waits.
+/// `calls.max_asked` bounds the queued requests, because each is an open call. It also bounds the
+/// withdrawals, because no later request is sent while a withdrawal is queued.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     queues: OrderedMap<CallRoute, Queue>,
-    /// Where each request and each answer stands.
+    /// The queue and the position of each request and reply, by the address of its call.
     positions: OrderedMap<ReplyTo, (CallRoute, u64)>,
     last_position: u64,
-    pub(super) paces: OrderedMap<CallRoute, Pace>,
+    pub(super) pacers: OrderedMap<CallRoute, Pacer>,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Each with the time at which it began to wait.
+    /// The messages by position, each with the time at which it was queued.
     messages: OrderedMap<u64, (Instant, Outgoing)>,
     load: Load,
     withdrawals: Withdrawals,
-    /// The bytes of the followers of each share.
+    /// The bytes of the queued [`Follower`] frames, for each traffic class ([`Share`]).
     follower_bytes: [usize; Share::COUNT],
 }
 
 impl Queue {
-    /// Counts a message that begins or ends its wait at a position other than [`FRONT`].
+    /// Updates the totals for a message that enters or leaves the queue; `change` adds or
+    /// subtracts. The reply at [`PROBE_REPLY_POSITION`] is not counted.
     fn count(&mut self, outgoing: &Outgoing, change: fn(usize, usize) -> usize) {
         let load = &mut self.load;
         let bytes = outgoing.message.bytes();
@@ -101,34 +104,35 @@ impl Queue {
     }
 }
 
-/// What waits for one connection.
+/// The totals of what is queued for one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     pub(super) replies: usize,
     pub(super) reply_bytes: usize,
     pub(super) request_bytes: usize,
-    /// How many requests and answers concern a process of the peer, and not a function or a handle.
+    /// How many requests and replies are addressed to a process of the peer, rather than to a
+    /// function or a node handle.
     pub(super) for_processes: usize,
     pub(super) followers: usize,
-    /// How many of all frames are those of the library.
+    /// How many of the queued frames belong to the library.
     pub(super) of_library: usize,
 }
 
-/// What a connection does next.
+/// The next step in draining the backlog of a connection.
 #[derive(Debug)]
 pub(super) enum Next {
     /// Send this message, and then report its position to [`Backlog::on_sent`].
     Send(u64, Outgoing),
     /// Send the probe with this number.
     Probe(u64),
-    /// Fail this call, whose request would come too late.
+    /// Fail this call, because its request would arrive too late.
     Refuse(ReplyTo),
-    /// An answer was dropped, which would come too late.
+    /// A reply was dropped, because it would arrive too late.
     Dropped,
 }
 
 impl CallMessage {
-    /// The bytes that it keeps in memory besides its entry.
+    /// The size of the message's payload, which stays in memory while the message is queued.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Request(_, payload) | Self::Reply(Ok(payload)) => payload.len(),
@@ -140,12 +144,13 @@ impl CallMessage {
 }
 
 impl Outgoing {
-    /// A message that waits for as long as it must.
+    /// Creates a message that never expires and is never shed.
     pub(super) const fn exempt(address: ReplyTo, message: CallMessage) -> Self {
         Self { address, message, wait: Wait::EXEMPT }
     }
 
-    /// `timeout` is what a request says about its remaining time, if the peer reads that.
+    /// Builds the frame. `timeout` is the remaining time that a request carries; the outer `None`
+    /// means that the peer cannot read it. `has_trace` says whether the peer reads trace contexts.
     pub(super) fn to_frame(&self, timeout: Option<Option<Duration>>, has_trace: bool) -> Frame {
         let ReplyTo { birth, request, .. } = self.address;
         let reply = |failure, payload| Frame::Reply {
@@ -172,11 +177,11 @@ impl Outgoing {
 }
 
 impl Backlog {
-    /// Whether new frames for this connection must pass the backlog.
+    /// Whether new frames for this connection must go through the backlog.
     #[inline]
     pub(super) fn has(&self, route: CallRoute) -> bool {
         (!self.queues.is_empty() && self.queues.contains_key(&route))
-            || (!self.paces.is_empty() && self.paces.contains_key(&route))
+            || (!self.pacers.is_empty() && self.pacers.contains_key(&route))
     }
 
     pub(super) fn routes(&self) -> impl Iterator<Item = CallRoute> {
@@ -192,7 +197,7 @@ impl Backlog {
         self.queues.get(&route).map_or(0, |queue| queue.follower_bytes[share as usize])
     }
 
-    /// Removes all followers, and returns them in their order.
+    /// Removes all [`Follower`] frames, and returns them in queue order.
     pub(super) fn take_followers(&mut self) -> Vec<(CallRoute, Frame)> {
         let mut places = Vec::new();
         for (route, queue) in self.queues.iter() {
@@ -205,25 +210,28 @@ impl Backlog {
         places.into_iter().filter_map(take).collect()
     }
 
-    /// Whether a new call on this connection has a chance to be answered in time.
+    /// Whether a new call on this connection has a chance of getting its reply in time.
     #[inline]
     pub(super) fn admits(&mut self, route: CallRoute, wait: &Wait) -> bool {
-        let (Some(pace), Some(now)) = (self.paces.get_mut(&route), wait.since) else { return true };
+        let (Some(pacer), Some(now)) = (self.pacers.get_mut(&route), wait.since) else {
+            return true;
+        };
         let Some(queue) = self.queues.get(&route) else { return true };
-        let first = queue.messages.range(APPLICATION..).next();
+        let first = queue.messages.range(FIRST_APP_POSITION..).next();
         let delay = first.map_or(Duration::ZERO, |(_, (since, _))| now.since(*since));
-        let delay = delay.max(pace.time_for(queue.load.request_bytes + queue.load.reply_bytes));
-        let is_late = pace.missed.timeout_of(wait, now).is_some_and(|timeout| delay > timeout / 4);
-        if !is_late || pace.is_over(now) || pace.missed.spares(wait) {
+        let delay = delay.max(pacer.time_for(queue.load.request_bytes + queue.load.reply_bytes));
+        let is_late = pacer.missed.timeout_of(wait, now).is_some_and(|timeout| delay > timeout / 4);
+        if !is_late || pacer.has_expired(now) || pacer.missed.is_outlasted_by(wait) {
             return true;
         }
-        pace.prolong(now);
+        pacer.extend_overload(now);
         false
     }
 
     pub(super) fn push(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
         self.last_position += 1;
-        let first = if outgoing.wait.is_of_library { FRONT } else { APPLICATION };
+        let first =
+            if outgoing.wait.is_of_library { PROBE_REPLY_POSITION } else { FIRST_APP_POSITION };
         let queue = self.queues.entry(route).or_default();
         let position = first + self.last_position;
         queue.count(&outgoing, usize::saturating_add);
@@ -233,42 +241,49 @@ impl Backlog {
         queue.messages.insert(position, (now, outgoing));
     }
 
-    /// Adds the answer to a probe. It stands for those to earlier probes.
+    /// Queues the reply to a probe. It replaces a queued reply to an earlier probe, because probe
+    /// replies are cumulative.
     pub(super) fn push_front(&mut self, now: Instant, route: CallRoute, outgoing: Outgoing) {
-        self.queues.entry(route).or_default().messages.insert(FRONT, (now, outgoing));
+        self.queues
+            .entry(route)
+            .or_default()
+            .messages
+            .insert(PROBE_REPLY_POSITION, (now, outgoing));
     }
 
-    /// `None` if nothing waits, or if the connection must wait for the answer to a probe.
+    /// Returns the next step for a connection. `None` if its queue is empty, or if the pacing
+    /// window is full until a probe is acknowledged.
     pub(super) fn next(&mut self, now: Instant, route: CallRoute) -> Option<Next> {
-        if self.paces.get(&route).is_some_and(|pace| pace.is_over(now)) {
-            self.paces.remove(&route);
+        if self.pacers.get(&route).is_some_and(|pacer| pacer.has_expired(now)) {
+            self.pacers.remove(&route);
         }
         let first = self.queues.get(&route).and_then(|queue| queue.messages.first_key_value());
-        let mut pace = self.paces.get_mut(&route);
-        if let Some(pace) = pace.as_mut().filter(|pace| pace.needs_probe()) {
+        let mut pacer = self.pacers.get_mut(&route);
+        if let Some(pacer) = pacer.as_mut().filter(|pacer| pacer.needs_probe()) {
             self.last_position += 1;
-            pace.on_probe(now, self.last_position);
+            pacer.on_probe(now, self.last_position);
             return Some(Next::Probe(self.last_position));
         }
         let (&position, (since, outgoing)) = first?;
         let wait = &outgoing.wait;
-        let pace = pace.filter(|pace| !pace.missed.spares(wait));
-        let timeout = pace.as_ref().and_then(|pace| pace.missed.timeout_of(wait, now));
-        // The timeout of a caller on an older node is only a guess, which must not cost it an answer.
+        let pacer = pacer.filter(|pacer| !pacer.missed.is_outlasted_by(wait));
+        let timeout = pacer.as_ref().and_then(|pacer| pacer.missed.timeout_of(wait, now));
+        // An older node sends no timeout, so this one is only a guess. No reply is dropped on a
+        // guess.
         let timeout = timeout.filter(|_| wait.limit != Limit::Unknown);
         let is_stale =
             timeout.is_some_and(|it| now.since(*since) > it.saturating_sub(wait.age(now)));
         let address = outgoing.address;
-        match (&outgoing.message, pace) {
-            (CallMessage::Reply(_), _) if outgoing.wait.is_over(now) => {
-                self.give_up(now, &address);
+        match (&outgoing.message, pacer) {
+            (CallMessage::Reply(_), _) if outgoing.wait.has_expired(now) => {
+                self.on_caller_gone(now, &address);
             }
-            (CallMessage::Reply(Ok(_)), Some(pace)) if is_stale => pace.prolong(now),
-            (CallMessage::Request(..), Some(pace)) if is_stale => {
-                pace.prolong(now);
+            (CallMessage::Reply(Ok(_)), Some(pacer)) if is_stale => pacer.extend_overload(now),
+            (CallMessage::Request(..), Some(pacer)) if is_stale => {
+                pacer.extend_overload(now);
                 return Some(Next::Refuse(address));
             }
-            (_, Some(pace)) if !pace.has_room() && position >= APPLICATION => return None,
+            (_, Some(pacer)) if !pacer.has_room() && position >= FIRST_APP_POSITION => return None,
             _ => return Some(Next::Send(position, outgoing.clone())),
         }
         self.remove(route, position);
@@ -276,12 +291,15 @@ impl Backlog {
     }
 
     pub(super) fn on_sent(&mut self, now: Instant, route: CallRoute, position: u64) {
-        let Some(sent) = self.remove(route, position).filter(|_| position != FRONT) else { return };
-        if let Some(pace) = self.paces.get_mut(&route) {
-            pace.on_sent(HEADER + sent.message.bytes());
+        let Some(sent) = self.remove(route, position).filter(|_| position != PROBE_REPLY_POSITION)
+        else {
+            return;
+        };
+        if let Some(pacer) = self.pacers.get_mut(&route) {
+            pacer.on_sent(FRAME_OVERHEAD + sent.message.bytes());
         }
-        // Frames of the library skip the queue, so their age says nothing about it.
-        if position >= APPLICATION
+        // Library frames skip the queue, so their age says nothing about the queueing delay.
+        if position >= FIRST_APP_POSITION
             && sent.wait.limit != Limit::Exempt
             && let Some(queue) = self.queues.get_mut(&route)
         {
@@ -289,22 +307,23 @@ impl Backlog {
         }
     }
 
-    /// Removes the request or the answer of a call. Returns whether it was waiting.
+    /// Removes the request or the reply of a call. Returns whether it was queued.
     #[inline]
     pub(super) fn withdraw(&mut self, address: &ReplyTo) -> bool {
         let place = self.positions.get(address).copied();
         place.is_some_and(|(route, position)| self.remove(route, position).is_some())
     }
 
-    /// As [`Backlog::withdraw`], for a caller that has gone. If its call has expired here, the connection
-    /// is overloaded.
-    pub(super) fn give_up(&mut self, now: Instant, address: &ReplyTo) -> bool {
+    /// Like [`Backlog::withdraw`], for a caller that has stopped waiting. If the call timed out in
+    /// this queue, the connection becomes overloaded.
+    pub(super) fn on_caller_gone(&mut self, now: Instant, address: &ReplyTo) -> bool {
         let Some((route, position)) = self.positions.get(address).copied() else { return false };
         if let Some(queue) = self.queues.get_mut(&route)
             && let Some((since, outgoing)) = queue.messages.get(&position)
-            && let Some(missed) = queue.withdrawals.on_gone(now, &outgoing.wait, now.since(*since))
+            && let Some(missed) =
+                queue.withdrawals.on_caller_gone(now, &outgoing.wait, now.since(*since))
         {
-            self.paces.entry(route).or_insert_with(Pace::new).on_missed(now, missed);
+            self.pacers.entry(route).or_insert_with(Pacer::new).on_missed(now, missed);
         }
         self.remove(route, position).is_some()
     }
@@ -320,7 +339,7 @@ impl Backlog {
     fn remove(&mut self, route: CallRoute, position: u64) -> Option<Outgoing> {
         let queue = self.queues.get_mut(&route)?;
         let (_, outgoing) = queue.messages.remove(&position)?;
-        if position != FRONT {
+        if position != PROBE_REPLY_POSITION {
             queue.count(&outgoing, usize::saturating_sub);
         }
         if queue.messages.is_empty() {

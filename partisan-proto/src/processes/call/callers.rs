@@ -1,7 +1,8 @@
-//! What the steps of an actor know about its callers.
+//! How an actor finds out, during a step, whether its callers are still waiting.
 //!
-//! On a driver with threads the actor asks the table of calls. A [`ProcessHost`](crate::process_host::ProcessHost)
-//! runs steps without its node, so there each actor has a copy of the waits of its own callers.
+//! On a multi-threaded driver the actor queries the shared call table. A
+//! [`ProcessHost`](crate::process_host::ProcessHost) runs steps without access to its node, so
+//! there each actor keeps a copy of the timeout state of its own callers.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -9,7 +10,7 @@ use core::fmt;
 use core::panic::RefUnwindSafe;
 
 use super::ServerKind;
-use super::counters::Tally;
+use super::counters::AtomicCounters;
 use super::queue::{ServerQueue, Serving, Take, Turn};
 use super::trace::Handlers;
 use super::wait::Wait;
@@ -17,12 +18,13 @@ use crate::interface::declaration::is_service;
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, ProcessName, ReplyTo, Serial, TraceParent};
 
-/// The tables of calls of a driver with threads; for drivers. See
+/// An actor's access to the call tables of a multi-threaded driver; for drivers. See
 /// [`Runner::share_callers`](crate::processes::host::Runner::share_callers).
 #[cfg_attr(not(api_check), doc(hidden))]
 pub trait SharedCallers: Send + Sync + RefUnwindSafe {
-    /// Calls [`CallTable::take_request`](super::CallTable::take_request) of the table of this request, and
-    /// [`CallTable::trace_of`](super::CallTable::trace_of) under the same lock.
+    /// Calls [`CallTable::take_request`](super::CallTable::take_request) and
+    /// [`CallTable::trace_of`](super::CallTable::trace_of) under one lock, on the table that holds
+    /// this request.
     fn take_request(
         &self,
         request: &ReplyTo,
@@ -30,52 +32,53 @@ pub trait SharedCallers: Send + Sync + RefUnwindSafe {
         serving: Serving,
     ) -> (Turn, Option<TraceParent>);
 
-    /// Calls [`CallTable::trace_of`](super::CallTable::trace_of) of the table of this request.
+    /// Calls [`CallTable::trace_of`](super::CallTable::trace_of) on the table of this request.
     fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent>;
 
-    /// Calls [`CallTable::time_left`](super::CallTable::time_left) of the table of this request.
+    /// Calls [`CallTable::time_left`](super::CallTable::time_left) on the table of this request.
     fn time_left(&self, request: &ReplyTo) -> Option<Duration>;
 }
 
 /// The callers of one actor.
 pub(crate) struct Callers {
     pub(crate) serving: Serving,
-    /// The actor puts requests aside, so it asks for their turn itself.
+    /// The actor buffers requests internally, so it checks each for expiry itself when it dequeues
+    /// it.
     pub(crate) is_deferring: bool,
-    /// The node shuts down, and the actor ends as soon as its running handler has finished.
+    /// The node is shutting down, and the actor exits as soon as its running handler has finished.
     pub(crate) is_finishing: bool,
     pub(crate) handlers: Handlers,
     source: Source,
 }
 
 enum Source {
-    /// The driver tells nothing, so the actor begins every request.
+    /// The driver provides no information about callers, so the actor handles every request.
     Unknown,
     Shared(Arc<dyn SharedCallers>),
     Copied(Box<Copied>),
 }
 
-/// What a host copies of an open call.
+/// The part of an open call that a `ProcessHost` copies to the actor that serves it.
 pub(super) type CopiedCall = (Wait, Option<TraceParent>);
 
 struct Copied {
     waits: OrderedMap<ReplyTo, CopiedCall>,
     queue: ServerQueue,
-    tally: Arc<Tally>,
+    atomic_counters: Arc<AtomicCounters>,
 }
 
-/// The end of a call that a process of this node serves.
+/// Tells a local server that one of the calls to it has completed or was abandoned.
 #[derive(Debug)]
 pub(crate) struct EndedRequest {
     pub(crate) server: Serial,
     pub(super) request: ReplyTo,
-    /// The time, if the call has ended without an answer.
-    pub(super) gone: Option<Instant>,
+    /// When the caller stopped waiting. `None` if the call got a reply.
+    pub(super) abandoned_at: Option<Instant>,
 }
 
 impl Callers {
-    /// For a process that starts under this name. The servers of the library begin every request,
-    /// since a late `Release` or `Leave` must still take effect.
+    /// Creates the state for a process that starts under this name. Library servers handle even
+    /// expired requests, because a late `Release` or `Leave` must still take effect.
     pub(crate) fn new(name: Option<&ProcessName>) -> Self {
         let serving = Serving::new(ServerKind::Process, name.is_some_and(is_of_library));
         let handlers = Handlers::new(serving.begins_all);
@@ -96,39 +99,40 @@ impl Callers {
         !matches!(self.source, Source::Unknown)
     }
 
-    /// Copies the wait of a request that arrives. Returns `false` if the server refuses it.
+    /// Records the timeout state of an incoming request. Returns `false` if the server sheds it.
     ///
-    /// A request of the server's own node is refused only at its turn. A caller that repeats at once would
-    /// otherwise never let the time pass.
+    /// A request from the local node is shed only when the server dequeues it. Otherwise a caller
+    /// that retries immediately would spin, and time would never advance.
     pub(crate) fn admits(
         &mut self,
         (request, is_local): (ReplyTo, bool),
         (mut wait, trace): CopiedCall,
-        tally: &Arc<Tally>,
+        atomic_counters: &Arc<AtomicCounters>,
     ) -> bool {
         if !self.are_known() {
             let waits = OrderedMap::new();
             let queue = ServerQueue::default();
-            let tally = Arc::clone(tally);
-            self.source = Source::Copied(Box::new(Copied { waits, queue, tally }));
+            let atomic_counters = Arc::clone(atomic_counters);
+            self.source = Source::Copied(Box::new(Copied { waits, queue, atomic_counters }));
         }
         let Source::Copied(copied) = &mut self.source else { return true };
-        let is_admitted = is_local || copied.queue.admits(&mut wait, tally);
+        let is_admitted = is_local || copied.queue.admits(&mut wait, atomic_counters);
         if is_admitted {
             copied.waits.insert(request, (wait, trace));
         }
         is_admitted
     }
 
-    pub(crate) fn on_end(&mut self, &EndedRequest { request, gone, .. }: &EndedRequest) {
+    pub(crate) fn on_end(&mut self, &EndedRequest { request, abandoned_at, .. }: &EndedRequest) {
         if let Source::Copied(copied) = &mut self.source
             && let Some((wait, _)) = copied.waits.remove(&request)
         {
-            copied.queue.on_end(request, &wait, gone);
+            copied.queue.on_end(request, &wait, abandoned_at);
         }
     }
 
-    /// The process `me` takes a request. Returns its trace context too.
+    /// Decides what the process `me` does with a request that it has dequeued. Also returns the
+    /// trace context of the request.
     #[inline]
     pub(crate) fn take(
         &mut self,
@@ -142,10 +146,10 @@ impl Callers {
             Source::Unknown => (Turn::Begin(None), None),
             Source::Shared(callers) => callers.take_request(request, me, serving),
             Source::Copied(copied) => {
-                let Copied { waits, queue, tally } = &mut **copied;
+                let Copied { waits, queue, atomic_counters } = &mut **copied;
                 let (wait, trace) =
                     waits.get_mut(request).map(|(wait, trace)| (wait, *trace)).unzip();
-                (queue.take((request, wait), serving, tally, || now), trace.flatten())
+                (queue.take((request, wait), serving, atomic_counters, || now), trace.flatten())
             }
         }
     }
@@ -158,7 +162,8 @@ impl Callers {
         }
     }
 
-    /// Ends a step. Only the handler of a behavior can outlast it.
+    /// Ends a step. Only the handler of a behavior can span several steps, so any other handler
+    /// ends here.
     #[inline]
     pub(crate) fn end_step(&mut self) {
         if self.is_deferring { self.handlers.pause() } else { self.handlers.end() }

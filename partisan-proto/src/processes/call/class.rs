@@ -5,7 +5,8 @@ use core::mem;
 
 use foldhash::fast::FixedState;
 
-/// The variant of a call. If the calls of a server are no enum, all have the same class.
+/// Identifies the enum variant of a call. If the call type is not an enum, all calls have the same
+/// class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallClass(u64);
 

@@ -1,7 +1,8 @@
-//! The question with which a process learns which of its requests have ended.
+//! The query with which a server finds out which of its requests are no longer open.
 //!
-//! A server does not see that another process answers a request for it, nor that a caller gives up. The table of
-//! its node sees both. The question is a call that [`Calls`](super::Calls) answers itself, so each driver has it.
+//! A server does not see when another process replies on its behalf, or when a caller stops
+//! waiting. The call table of its node sees both. The query is a call that [`Calls`](super::Calls)
+//! handles itself, so it works on every driver.
 
 use alloc::vec::Vec;
 
@@ -11,23 +12,23 @@ use crate::interface::Server;
 use crate::processes::ActorContext;
 use crate::types::{CallError, ProcessName, ReplyTo, read_whole, write_whole};
 
-/// The function that the question names. Only processes of the same node can call it.
+/// The name of the built-in function that handles the query. Only local processes can call it.
 pub(super) const FUNCTION: &str = "partisan.ended_requests";
 
-/// Asks which of these requests have ended. Returns the number of the call.
+/// Queries which of these requests are no longer open. Returns the number of the query's call.
 pub(crate) fn ask_which_ended(cx: &mut ActorContext<'_>, requests: &[ReplyTo]) -> Option<u64> {
     let function = Server::Function(cx.me().node, ProcessName::new(FUNCTION).ok()?);
     Some(cx.call(function, write_whole(&requests).ok()?, None))
 }
 
-/// Reads the answer to [`ask_which_ended`].
+/// Decodes the response to [`ask_which_ended`].
 pub(crate) fn read_ended(answer: &Result<Bytes, CallError>) -> Vec<ReplyTo> {
     answer.as_ref().ok().and_then(|payload| read_whole(payload).ok()).unwrap_or_default()
 }
 
-/// Returns the answer to the question.
-pub(super) fn answer(question: &[u8], mut is_open: impl FnMut(&ReplyTo) -> bool) -> Bytes {
-    let mut requests: Vec<ReplyTo> = read_whole(question).unwrap_or_default();
+/// Returns the encoded response to a query: those of its requests that are no longer open.
+pub(super) fn respond(query: &[u8], mut is_open: impl FnMut(&ReplyTo) -> bool) -> Bytes {
+    let mut requests: Vec<ReplyTo> = read_whole(query).unwrap_or_default();
     requests.retain(|request| !is_open(request));
     write_whole(&requests).unwrap_or_default()
 }

@@ -1,25 +1,27 @@
-//! Messages and signals that must not overtake the calls that wait for their lane.
+//! Keeps messages and signals in FIFO order with the calls that are queued for their lane.
 //!
-//! What one process does to another takes effect in order, and a node does not know which process sends a
-//! message. So such a frame *follows*: it joins the backlog, and leaves in the order of its arrival. If it
-//! waited until the backlog is empty, busy callers would starve it.
+//! What one process sends to another must take effect in order, and a node does not know which
+//! process has sent a message. So a message or signal for a lane with queued calls becomes a
+//! *follower*: it joins the backlog, and leaves in arrival order. If it waited for an empty backlog
+//! instead, busy callers could starve it.
 //!
-//! The servers of the library keep their order among themselves, and pass all frames of the application.
+//! Frames of library servers stay in order among themselves, and overtake all application frames.
 
 use core::hash::{Hash, Hasher};
 
-use super::backlog::{CallMessage, HEADER, Outgoing};
-use super::pace::PROBER;
+use super::backlog::{CallMessage, FRAME_OVERHEAD, Outgoing};
+use super::pacer::PROBE_OWNER;
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Share;
 use crate::interface::declaration::{is_between_servers, is_control_request, is_control_server};
 use crate::types::{Incarnation, ReplyTo, RequestId, Serial};
 use crate::wire::{Destination, Frame, ProcessMessage, ServerAt};
 
-/// A `Node` takes no more messages or signals for a lane while so many bytes of their share follow calls.
-const FOLLOWER_BYTES_MAX: usize = 256 << 10;
+/// A `Node` accepts no more messages or signals for a lane while this many bytes of the same
+/// traffic class ([`Share`]) are queued behind calls.
+const MAX_FOLLOWER_BYTES: usize = 256 << 10;
 
-/// A frame that waits behind calls.
+/// A message or signal that is queued behind calls.
 #[derive(Clone, Debug)]
 pub(super) struct Follower {
     pub(super) frame: Frame,
@@ -32,13 +34,13 @@ impl Hash for Follower {
     }
 }
 
-/// What a request is for, as far as it shows.
+/// Classifies a request by its address and payload, to give library traffic priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// It is for the server of a service.
+    /// The request is for the server of a library service.
     Service,
-    /// It looks like a question of the library. A payload of the application may look the same.
-    Question,
+    /// The request looks like a library query, but an application payload may look the same.
+    Query,
     Other,
 }
 
@@ -47,35 +49,37 @@ impl Purpose {
     pub(super) fn of(to: &ServerAt, payload: &[u8]) -> Self {
         match to {
             ServerAt::Name(name) if is_control_server(name.as_str()) => Self::Service,
-            ServerAt::Function(name) if name.is_reserved() => Self::Question,
+            ServerAt::Function(name) if name.is_reserved() => Self::Query,
             ServerAt::Function(_) => Self::Other,
-            _ if is_control_request(payload) => Self::Question,
+            _ if is_control_request(payload) => Self::Query,
             _ => Self::Other,
         }
     }
 
-    /// Whether the request and its answer pass the frames of the application. `party` is the caller or the
-    /// server, whichever lives on this node. The calls that a router of keys passes on do not.
+    /// Whether the request and its reply overtake application frames. `party` is the caller or the
+    /// server, whichever is local. The calls that a keyed router forwards get no priority.
     #[inline]
     pub(super) fn is_of_library<C>(self, table: &CallTable<C>, party: Option<Serial>) -> bool {
         let is_known = || party.is_some_and(|party| table.library.contains(&party));
-        self == Self::Service || self == Self::Question && is_known()
+        self == Self::Service || self == Self::Query && is_known()
     }
 }
 
-/// The bytes with which a frame counts while it follows calls. For drivers.
+/// The bytes that a frame counts toward the queue limit while it is queued behind calls. For
+/// drivers.
 #[must_use]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub fn follower_bytes(frame: &Frame) -> usize {
-    HEADER + frame.payload_frame_len()
+    FRAME_OVERHEAD + frame.payload_frame_len()
 }
 
 impl<D: CallDriver> Calls<D> {
-    /// Keeps a frame that is no part of a call, if it must not overtake what waits for its connection.
-    /// Otherwise returns it, and the driver sends it.
+    /// Queues a message or signal if it must not overtake the frames in the backlog of its
+    /// connection. Otherwise returns the frame, and the driver sends it.
     ///
-    /// [`Calls::flush`] passes a kept frame to [`CallDriver::send`]. The driver bounds the kept frames: it
-    /// counts their `follower_bytes` as if they were in the queue of the connection.
+    /// [`Calls::flush`] passes a queued frame to [`CallDriver::send`]. The driver must bound these
+    /// frames, by counting their `follower_bytes` toward the send queue of the connection.
+    #[doc(alias = "queue_behind_calls")]
     pub fn follow(&mut self, route: CallRoute, frame: Frame) -> Option<Frame> {
         let now = self.0.now();
         let mut table = self.0.table();
@@ -84,7 +88,8 @@ impl<D: CallDriver> Calls<D> {
             Frame::App { destination, payload } if is_between_servers(destination, payload) => {
                 (Share::Library, load.of_library > 0)
             }
-            // The inbox belongs to no process, and acknowledged messages have no order with calls.
+            // These need not wait for calls: the inbox belongs to no process, and acknowledged
+            // messages are not ordered with calls.
             Frame::App { destination: Destination::Inbox, .. } => {
                 (Share::Messages, load.followers > 0)
             }
@@ -98,7 +103,7 @@ impl<D: CallDriver> Calls<D> {
         if !must_wait {
             return Some(frame);
         }
-        let request = RequestId { owner: PROBER, number: 0 };
+        let request = RequestId { owner: PROBE_OWNER, number: 0 };
         let address = ReplyTo { node: route.peer, birth: Incarnation::NONE, request };
         let mut outgoing =
             Outgoing::exempt(address, CallMessage::Follower(Follower { frame, share }));
@@ -109,8 +114,9 @@ impl<D: CallDriver> Calls<D> {
         None
     }
 
-    /// Sends the frames that follow calls, without those calls. The driver calls this before the goodbye
-    /// of its node: the senders were told that these frames are queued.
+    /// Sends the messages and signals that are queued behind calls, but not those calls. The driver
+    /// calls this before its node sends the goodbye, because the senders were already told that
+    /// these frames are queued.
     pub fn flush_followers(&mut self) {
         let followers = self.0.table().backlog.take_followers();
         for (route, frame) in followers {
@@ -121,13 +127,13 @@ impl<D: CallDriver> Calls<D> {
 }
 
 impl<C> CallTable<C> {
-    /// Notes that a process is a server of the library or its helper, until it ends. For drivers.
+    /// Marks a process as a library server or one of its helpers, until it exits. For drivers.
     pub fn add_library_process(&mut self, process: Serial) {
         self.library.insert(process);
     }
 
-    /// Whether more frames of this share may follow the calls on a route.
+    /// Whether more frames of this traffic class may be queued behind the calls on a route.
     pub(crate) fn has_room_behind(&self, route: CallRoute, share: Share) -> bool {
-        self.backlog.follower_bytes(route, share) < FOLLOWER_BYTES_MAX
+        self.backlog.follower_bytes(route, share) < MAX_FOLLOWER_BYTES
     }
 }

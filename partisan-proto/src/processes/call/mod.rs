@@ -1,55 +1,59 @@
-//! Calls: requests with exactly one outcome each.
+//! Calls: request/reply between processes, with exactly one outcome per call.
 //!
 //! ```text
 //! caller                            server's node
-//! | Request ----------------------> |  on the lane that the caller chose: after what it sent there
+//! | Request ----------------------> |  on the caller's lane, after its earlier messages
 //! | <------------------------ Reply |  on the same connection
 //! ```
 //!
-//! A call takes one round trip and no monitor. The server's node knows which requests a process has
-//! not answered, and answers them with the exit reason when the process ends.
+//! A call takes one round trip and needs no monitor. The server's node tracks the requests that a
+//! process has not replied to, and fails them with the exit reason when the process exits.
 //!
-//! A request, an answer or a withdrawal that finds its lane full waits there for room, in order. A
-//! request waits until its timeout. The driver holds back its own senders on that lane meanwhile.
+//! If its lane is congested, a request, reply or withdrawal waits in a FIFO backlog. A request
+//! waits there until its timeout. Meanwhile the driver applies backpressure to its other senders on
+//! that lane.
 //!
-//! A request is bound to the connection that it was sent on. When that connection is lost, both
-//! nodes know it, and the call ends with [`CallError::NoConnection`]. So no call waits forever. When
-//! a caller times out or gives up, its node withdraws the request (`Abandon`). The withdrawal takes
-//! the same connection, so it cannot overtake the request. An answer that arrives after that is
-//! dropped and counted.
+//! A request is bound to the connection that it was sent on. If that connection is lost, both nodes
+//! notice, and the call fails with [`CallError::NoConnection`], so no call waits forever. When a
+//! caller times out or cancels, its node *withdraws* the request with an `Abandon` message. The
+//! withdrawal uses the same connection, so it cannot overtake the request. A reply that arrives
+//! later is dropped and counted.
 //!
-//! **Work that no caller waits for is not done.** A request carries its remaining time. A server does
-//! not begin a request that has expired or was withdrawn, and its node does not send such an answer.
-//! Requests without a timeout are always begun. After calls have expired in the queue of a server or of
-//! a connection, that queue refuses those that it cannot pass in time, with [`Failure::Overloaded`].
+//! **Deadline propagation and load shedding.** A request carries its remaining time. A server skips
+//! a request that has expired or was withdrawn, and its node does not send a reply to such a
+//! request. Requests without a timeout are always handled. Once calls have timed out in the queue
+//! of a server or a connection, that queue sheds the calls that would miss their deadline, with
+//! [`Failure::Overloaded`].
 //!
-//! Answers are addressed to requests, not to processes. So no caller takes an answer for that of
-//! another call, and any process on any node that holds the [`ReplyTo`] may answer.
+//! Replies are addressed to requests, not to processes. So a caller cannot mistake a reply for that
+//! of another call, and any process on any node that holds the [`ReplyTo`] may reply.
 //!
-//! A call may carry a [`TraceParent`]. The calls that an actor makes while it handles the request inherit it.
+//! A call may carry a [`TraceParent`]. The calls that an actor makes while it handles the request
+//! inherit it.
 //!
 //! A request is for a process or for a *function*: code that the application registers under a
 //! name. A function runs once for each request, and its runs are concurrent (`partisan_rpc`,
 //! `erpc`).
 //!
-//! Modeled on Partisan's `partisan_gen`, `partisan_rpc` and `partisan_erpc`. There, a caller can
-//! take a late answer for that of its next call.
+//! The design follows `partisan_gen`, `partisan_rpc` and `partisan_erpc` of Erlang's Partisan,
+//! except that a caller there can mistake a late reply for the reply to its next call.
 //!
 //! # For drivers
 //!
 //! | type | role |
 //! |---|---|
 //! | `CallTable` | the state: one entry and one deadline for each open call, and the limits |
-//! | `Calls` | the rules: one method for each thing that can happen to a call |
-//! | `CallDriver` | what the rules need: the table, connections, servers, callers |
+//! | `Calls` | the logic: one method for each event in the life of a call |
+//! | `CallDriver` | what `Calls` needs from a driver: the table, connections, servers, callers |
 //!
-//! A [`Node`](crate::Node) uses them itself, so most drivers never see them. A driver with several
-//! threads can keep a table behind a lock instead, and use `Calls` on the thread of a caller, a
-//! server or a connection. Calls then pass no event loop. Such a driver gives its `Node` no calls.
+//! A [`Node`](crate::Node) uses these types itself, so most drivers never see them. A
+//! multi-threaded driver can instead keep a table behind a lock, and use `Calls` on the thread of a
+//! caller, a server or a connection. Calls then bypass the event loop, and the driver passes none
+//! to its `Node`.
 //!
-//! The rules never hold the table while they send, serve or wake, so compression and interposers run
-//! outside the driver's lock. The price: another thread may end a call while its request is being
-//! sent, so the rules look at the table once more afterwards.
+//! `Calls` never holds the table's lock while it sends, serves or wakes, so compression and
+//! interposers run outside that lock. As a result, another thread may complete a call while its
+//! request is being sent, so `Calls` checks the table again after sending.
 //!
 //! [`CallError::NoConnection`]: crate::types::CallError::NoConnection
 
@@ -61,7 +65,7 @@ mod ended;
 mod followers;
 mod missed;
 mod open;
-mod pace;
+mod pacer;
 mod parked;
 mod queue;
 mod rules;
@@ -94,7 +98,8 @@ use crate::types::{
 use crate::wire::{Frame, ServerAt};
 pub(crate) use class::CallClass;
 
-/// What `Calls` needs of a node. The methods carry and look up; they decide nothing.
+/// What `Calls` needs from a node. The methods only do I/O and lookups; `Calls` makes all
+/// decisions.
 #[cfg_attr(not(api_check), doc(hidden))]
 pub trait CallDriver {
     /// The handle through which a caller gets its outcome.
@@ -109,25 +114,26 @@ pub trait CallDriver {
     /// Locks the table.
     fn table(&mut self) -> impl DerefMut<Target = CallTable<Self::Caller>>;
 
-    /// Whether a request that this node serves still waits for its answer. A driver with several tables looks
-    /// into the one of that request.
+    /// Whether a request that this node serves still awaits its reply. A driver with several tables
+    /// checks the one that holds the request.
     fn is_open(&mut self, request: &ReplyTo) -> bool {
         self.table().contains(request)
     }
 
-    /// The process of this node with this address.
+    /// Resolves an address to a local process.
     fn find(&mut self, address: &ServerAt) -> Option<Serial>;
 
     /// Passes a request to its process or function.
     ///
     /// # Errors
-    /// The answer, if the request is refused at once.
+    /// The failure to reply with, if the request is refused immediately.
     fn serve(&mut self, request: Request) -> Result<(), Failure>;
 
     /// Gives a caller the outcome of its call.
     fn complete(&mut self, caller: Self::Caller, call: ReplyTo, outcome: Result<Bytes, CallError>);
 
-    /// Whether the calls of this caller end with its process. Otherwise the driver abandons them.
+    /// Whether this caller's calls are abandoned when its process exits. If not, the driver must
+    /// abandon them itself.
     fn ends_with_process(_caller: &Self::Caller) -> bool {
         true
     }
@@ -135,7 +141,7 @@ pub trait CallDriver {
     /// The connection for a frame of this length.
     ///
     /// # Errors
-    /// As [`Routes::lane`](crate::Routes::lane).
+    /// Like [`Routes::lane`](crate::Routes::lane).
     fn lane(&self, to: NodeId, lane: Lane, bytes: usize) -> Result<ConnectionId, CommandError>;
 
     /// Whether requests to this peer carry their remaining time: see
@@ -160,7 +166,8 @@ pub trait CallDriver {
         false
     }
 
-    /// A request or an answer has begun to wait for a session on demand: see [`Calls::resume_next`].
+    /// Called when a request or reply starts to wait for a session on demand: see
+    /// [`Calls::resume_next`].
     fn on_parked(&mut self, _peer: NodeId) {}
 
     /// Sends a frame.
@@ -170,10 +177,11 @@ pub trait CallDriver {
     /// [`Calls::flush`]. All other errors are final.
     fn send(&mut self, route: CallRoute, frame: Frame) -> Result<(), CommandError>;
 
-    /// A frame has begun to wait, or those that wait may go on: see [`CallTable::blocked_routes`].
+    /// Called when a frame enters the backlog, or when queued frames can be sent again: see
+    /// [`CallTable::blocked_routes`].
     fn on_blocked(&mut self, _route: CallRoute) {}
 
-    /// A call with this deadline has begun: see [`CallTable::next_deadline`].
+    /// Called when a call with this deadline has started: see [`CallTable::next_deadline`].
     fn on_deadline(&mut self, _deadline: Deadline) {}
 }
 
@@ -192,7 +200,7 @@ pub struct CallRoute {
 #[cfg_attr(not(api_check), doc(hidden))]
 pub enum Deadline {
     /// This long after the next [`CallTable::next_deadline`], which the driver must call soon. This
-    /// saves a look at the clock, which takes a tenth of a call within a node.
+    /// avoids reading the clock, which costs a tenth of the time of a local call.
     // The first variant, so that these deadlines sort before all others.
     After(Duration),
     /// At this time.

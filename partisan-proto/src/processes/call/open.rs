@@ -1,8 +1,9 @@
-//! The open calls: found by their address, by their server and by their deadline.
+//! The set of open calls, indexed by address, by server and by deadline.
 //!
-//! Most calls end within microseconds, and nothing asks for their order. So a new call enters only
-//! the slot that its address names. It moves to the ordered containers when a question needs an order,
-//! or when a later call needs its slot. Addresses that a peer has chosen to collide only cost that move.
+//! Most calls complete within microseconds, before anything needs to iterate over them. So a new
+//! call only enters a direct-mapped slot, chosen by a hash of its address. It moves to the ordered
+//! indexes when a query needs them, or when a later call needs its slot. If a peer chooses
+//! colliding addresses, the only cost is that move.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -12,11 +13,11 @@ use super::{CallRoute, Deadline};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Incarnation, Instant, NodeId, ProcessId, ReplyTo, RequestId, Serial};
 
-/// The most slots.
+/// The maximum number of slots in `OpenCalls::recent`.
 const MAX_SLOTS: usize = 1024;
 
 /// The smallest address.
-const FIRST: ReplyTo = ReplyTo {
+const MIN_ADDRESS: ReplyTo = ReplyTo {
     node: NodeId::from_u64(0),
     birth: Incarnation::NONE,
     request: RequestId { owner: Serial(0), number: 0 },
@@ -36,7 +37,8 @@ pub(super) struct OpenCall<C> {
 }
 
 impl<C> OpenCall<C> {
-    /// The queue in which the request waits, if this node serves it. All functions share one.
+    /// The server in whose queue the request waits, if this node serves the call. All functions
+    /// share the queue of [`Serial::NODE`].
     #[inline]
     pub(super) fn queue(&self) -> Option<Serial> {
         (self.caller.is_none() || self.route.is_none()).then(|| self.server.unwrap_or(Serial::NODE))
@@ -45,7 +47,7 @@ impl<C> OpenCall<C> {
 
 #[derive(Debug)]
 pub(super) struct OpenCalls<C> {
-    /// The slots. Their number is zero or a power of two.
+    /// The direct-mapped slots. The length is zero or a power of two.
     recent: Vec<Option<(ReplyTo, OpenCall<C>)>>,
     ordered: OrderedMap<ReplyTo, OpenCall<C>>,
     by_server: OrderedSet<(Serial, ReplyTo)>,
@@ -106,7 +108,7 @@ impl<C> OpenCalls<C> {
 
     /// The calls for which `wanted` is true.
     pub(super) fn filter(&mut self, wanted: impl Fn(&OpenCall<C>) -> bool) -> Vec<ReplyTo> {
-        self.order();
+        self.index_recent();
         self.ordered.iter().filter(|(_, call)| wanted(call)).map(|(address, _)| *address).collect()
     }
 
@@ -117,23 +119,23 @@ impl<C> OpenCalls<C> {
 
     /// The calls that a process has made, each with its caller.
     pub(super) fn made_by(&mut self, process: ProcessId) -> impl Iterator<Item = (ReplyTo, &C)> {
-        self.order();
+        self.index_recent();
         let ProcessId { node, birth, serial: owner } = process;
         let address = |number| ReplyTo { node, birth, request: RequestId { owner, number } };
         let calls = self.ordered.range(address(0)..=address(u64::MAX));
         calls.filter_map(|(address, call)| Some((*address, call.caller.as_ref()?)))
     }
 
-    /// The calls that a process must answer.
+    /// The calls that a process must reply to.
     pub(super) fn served_by(&mut self, process: Serial) -> Vec<ReplyTo> {
-        self.order();
-        let calls = self.by_server.range((process, FIRST)..);
+        self.index_recent();
+        let calls = self.by_server.range((process, MIN_ADDRESS)..);
         calls.take_while(|(server, _)| *server == process).map(|(_, address)| *address).collect()
     }
 
-    /// Lets each [`Deadline::After`] count from `now`.
+    /// Converts each [`Deadline::After`] to an absolute deadline, counted from `now`.
     pub(super) fn start_deadlines(&mut self, now: Instant) {
-        self.order();
+        self.index_recent();
         while let Some(&(Deadline::After(timeout), address)) = self.by_deadline.first() {
             let deadline = Deadline::At(now + timeout);
             self.by_deadline.pop_first();
@@ -147,8 +149,8 @@ impl<C> OpenCalls<C> {
 
     /// The first [`Deadline::At`], and its call.
     pub(super) fn first_deadline(&mut self) -> Option<(Instant, ReplyTo)> {
-        self.order();
-        match self.by_deadline.range((Deadline::At(Instant::ZERO), FIRST)..).next()? {
+        self.index_recent();
+        match self.by_deadline.range((Deadline::At(Instant::ZERO), MIN_ADDRESS)..).next()? {
             (Deadline::At(at), address) => Some((*at, *address)),
             (Deadline::After(_), _) => None,
         }
@@ -169,7 +171,8 @@ impl<C> OpenCalls<C> {
         request.number.wrapping_add(caller) as usize & self.recent.len().wrapping_sub(1)
     }
 
-    /// Doubles the slots, up to their limit, and orders the call that still has this slot.
+    /// Frees the slot for an address: doubles the number of slots, up to the limit, and moves any
+    /// call that still occupies this slot to the ordered indexes.
     #[cold]
     fn free_slot(&mut self, address: &ReplyTo) {
         let slots = self.recent.len();
@@ -180,7 +183,7 @@ impl<C> OpenCalls<C> {
                 self.recent.swap(old, new);
             }
         }
-        self.order_slot(self.slot(address));
+        self.index_slot(self.slot(address));
     }
 
     fn remove_ordered(&mut self, address: &ReplyTo) -> Option<OpenCall<C>> {
@@ -195,12 +198,12 @@ impl<C> OpenCalls<C> {
     }
 
     /// Moves the recent calls to the ordered containers.
-    fn order(&mut self) {
-        (0..self.recent.len()).for_each(|slot| self.order_slot(slot));
+    fn index_recent(&mut self) {
+        (0..self.recent.len()).for_each(|slot| self.index_slot(slot));
         self.recent.clear();
     }
 
-    fn order_slot(&mut self, slot: usize) {
+    fn index_slot(&mut self, slot: usize) {
         let Some((address, call)) = self.recent[slot].take() else { return };
         if let Some(server) = call.server {
             self.by_server.insert((server, address));
@@ -221,16 +224,16 @@ mod tests {
     use super::*;
 
     proptest! {
-            /// Numbers that are a multiple of `MAX_SLOTS` apart always want the same slot.
+            /// Call numbers that are a multiple of `MAX_SLOTS` apart always collide.
             #[test]
-            fn a_call_is_found_whichever_slot_it_shares(
+            fn calls_are_found_despite_slot_collisions(
                 steps in prop::collection::vec((0..3u64, 0..8u64, 0..3u64, 0..20), 0..200),
             ) {
                 let mut calls = OpenCalls::new();
     let mut model = BTreeSet::new();
-                for (owner, low, high, chance) in steps {
+                for (owner, low, high, check_roll) in steps {
                     let number = low + high * MAX_SLOTS as u64;
-                    let address = ReplyTo { request: RequestId { owner: Serial(owner), number }, ..FIRST };
+                    let address = ReplyTo { request: RequestId { owner: Serial(owner), number }, ..MIN_ADDRESS };
                     prop_assert_eq!(calls.contains(&address), model.contains(&address));
                     if model.remove(&address) {
                         prop_assert_eq!(calls.remove(&address).unwrap().caller, Some(address));
@@ -240,7 +243,7 @@ mod tests {
                         calls.insert(address, OpenCall { caller, route: None, server: None, deadline: None, wait: Wait::EXEMPT });
                         model.insert(address);
                     }
-                    if chance == 0 {
+                    if check_roll == 0 {
                         prop_assert_eq!(calls.filter(|_| true), Vec::from_iter(model.iter().copied()));
                     }
                 }

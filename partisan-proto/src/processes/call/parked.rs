@@ -1,20 +1,22 @@
-//! Requests and answers that wait for a [session on demand](crate::config::OnDemandConfig).
+//! Requests and replies that are *parked* until a [session on
+//! demand](crate::config::OnDemandConfig) opens.
 //!
-//! Such a call is open, and its timeout runs. It belongs to no connection yet, so the end of an earlier session
-//! does not fail it.
+//! A parked call is open, and its timeout is running. It is not bound to a connection yet, so it
+//! does not fail when an earlier session closes.
 
 use alloc::collections::VecDeque;
 
-use super::backlog::{CallMessage, HEADER, Outgoing};
+use super::backlog::{CallMessage, FRAME_OVERHEAD, Outgoing};
 use super::{CallDriver, CallRoute, CallTable, Calls};
 use crate::interface::Lane;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, CommandError, ConnectionId, Failure, NodeId};
 
-/// Stands for the connection of a call that waits.
+/// The placeholder connection of a parked call.
 const NO_CONNECTION: ConnectionId = ConnectionId::from_u64(u64::MAX);
 
-/// The queue of each node, and its bytes. `calls.max_waiting_bytes` bounds them.
+/// The parked frames for each peer, and their size in bytes, which `calls.max_waiting_bytes`
+/// bounds.
 pub(super) type Parked = OrderedMap<NodeId, (VecDeque<(Lane, Outgoing)>, usize)>;
 
 impl CallRoute {
@@ -28,9 +30,9 @@ impl CallRoute {
 }
 
 impl<D: CallDriver> Calls<D> {
-    /// Sends or fails the oldest request or answer that waits for a node. Returns whether there was one.
-    /// The driver calls this when [`CallDriver::awaits_session`] has ceased to hold, before it lets other
-    /// senders go on.
+    /// Sends or fails the oldest request or reply that is parked for a peer. Returns whether there
+    /// was one. The driver calls this once [`CallDriver::awaits_session`] turns `false`, before it
+    /// resumes other senders.
     pub fn resume_next(&mut self, peer: NodeId) -> bool {
         let Some((lane, mut outgoing)) = self.0.table().take_parked(peer) else { return false };
         self.fit_trace(peer, lane, &mut outgoing);
@@ -56,7 +58,7 @@ impl<D: CallDriver> Calls<D> {
         true
     }
 
-    /// As `route`, or the mark of a frame that must wait.
+    /// Like `route`, but returns the placeholder route if the frame must wait for a session.
     #[inline]
     pub(super) fn route_or_wait(
         &self,
@@ -66,13 +68,14 @@ impl<D: CallDriver> Calls<D> {
     ) -> Result<CallRoute, CommandError> {
         self.route(peer, lane, bytes).or_else(|_| match self.0.awaits_session(peer) {
             true => Ok(CallRoute::parked(peer)),
-            // The session may have opened between the two looks.
+            // Another thread may have opened the session between the two checks.
             false => self.route(peer, lane, bytes),
         })
     }
 
-    /// Whether a frame must wait. A request asks after its call has entered the table: a node that begins to end
-    /// the session then either finds the call, or has paused the senders before.
+    /// Whether a frame must wait for a session. For a request, check this after the call has
+    /// entered the table, to avoid a race with closing an idle session: the node then either sees
+    /// the call, or has already paused its senders.
     #[inline]
     pub(super) fn must_wait(&self, route: CallRoute) -> bool {
         route.is_parked() || self.0.awaits_session(route.peer)
@@ -89,7 +92,7 @@ impl<D: CallDriver> Calls<D> {
         let max = table.limits.max_waiting_bytes;
         let (queue, bytes) = table.parked.entry(peer).or_default();
         if *bytes < max {
-            *bytes += HEADER + outgoing.message.bytes();
+            *bytes += FRAME_OVERHEAD + outgoing.message.bytes();
             queue.push_back((lane, outgoing));
             drop(table);
             return self.0.on_parked(peer);
@@ -104,18 +107,18 @@ impl<D: CallDriver> Calls<D> {
 }
 
 impl<C> CallTable<C> {
-    /// The nodes for whose sessions requests or answers wait.
+    /// The peers for which requests or replies are waiting for a session.
     pub fn awaited_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.parked.keys().copied()
     }
 
-    /// Whether requests or answers wait for room or for a session.
+    /// Whether requests or replies are waiting for a congested connection or for a session.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
         !self.parked.is_empty() || self.blocked_routes().next().is_some()
     }
 
-    /// Whether a call with a node is open, or a frame of one waits.
+    /// Whether a call to or from a peer is open, or has a frame that is still unsent.
     #[must_use]
     pub fn has_calls_with(&self, peer: NodeId) -> bool {
         self.parked.contains_key(&peer)
@@ -126,7 +129,7 @@ impl<C> CallTable<C> {
     fn take_parked(&mut self, peer: NodeId) -> Option<(Lane, Outgoing)> {
         let (queue, bytes) = self.parked.get_mut(&peer)?;
         let (lane, outgoing) = queue.pop_front()?;
-        *bytes -= HEADER + outgoing.message.bytes();
+        *bytes -= FRAME_OVERHEAD + outgoing.message.bytes();
         if queue.is_empty() {
             self.parked.remove(&peer);
         }

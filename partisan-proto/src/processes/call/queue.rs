@@ -1,69 +1,72 @@
-//! Which of its requests one server begins.
+//! Load shedding in the request queue of one server.
 //!
-//! A server skips the requests whose callers have gone. That alone does not end an overload: the first
-//! request of a long queue is always about to expire, so each answer comes too late. A server whose
-//! callers have [missed](Missed) their timeout in its queue is therefore *overloaded*, and sheds load. It
-//! refuses a request at once if the queue is too long for its timeout, and at its turn if too little time is
-//! left. If that goes on, it also keeps the queue [short](Standing). The overload ends soon after the last
-//! refusal.
+//! A server skips requests whose callers have stopped waiting. That alone does not end an overload,
+//! because the head of a long queue is always about to expire, so every reply arrives too late. A
+//! server therefore becomes *overloaded* when callers [miss](MissedTimeout) their timeout in its
+//! queue. It then refuses a request on arrival if the queue is too long for its timeout, and on
+//! dequeue if too little time is left. If the overload persists, the server also keeps the queue
+//! [short](StandingQueue). The overload ends soon after the last refusal.
 //!
-//! Only the time in the queue counts. So a server that begins each request at once and answers late, as for
-//! a long poll, refuses nothing.
+//! Only queueing delay counts. So a server that dequeues each request immediately and replies late,
+//! as in long polling, sheds nothing.
 
 use alloc::boxed::Box;
 
 use super::ServerKind;
-use super::counters::Tally;
-use super::missed::{Missed, Withdrawals};
-use super::standing::Standing;
+use super::counters::AtomicCounters;
+use super::missed::{MissedTimeout, Withdrawals};
+use super::standing::StandingQueue;
 use super::wait::{Limit, Stage, Wait};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, ReplyTo};
 
-/// The most queued requests of one server that are known to have no caller. It begins further ones.
-/// This is four times the default limit of a mailbox.
-const UNWANTED_MAX: usize = 1 << 18;
+/// The maximum number of abandoned requests that are tracked for one server's queue. Further ones
+/// are handled instead of skipped. This is four times the default capacity of a mailbox.
+const MAX_ABANDONED: usize = 1 << 18;
 
-/// How a server treats its requests; for drivers.
+/// The load shedding policy of a server; for drivers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(not(api_check), doc(hidden))]
+#[doc(alias = "shedding policy")]
 pub struct Serving {
     /// The kind under which its requests are counted.
     pub kind: ServerKind,
-    /// If true, it begins every request, as in Erlang.
+    /// If true, the server handles every request, even an expired one, as in Erlang.
     pub begins_all: bool,
     pub(super) take: Take,
 }
 
-/// Why a server takes a request.
+/// How a server takes a request from its queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Take {
+    /// The normal case: the request may be skipped or shed.
     #[default]
     First,
-    /// It handles this one request in any case.
+    /// The server handles this request even if it has expired.
     Exempt,
-    /// It puts a request back that it has taken, and takes it again later.
+    /// The server puts a dequeued request back, and takes it again later.
     Postponed,
 }
 
-/// What a server does with the request that it has taken from its queue; for drivers.
+/// The admission decision for a request that a server has dequeued; for drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(api_check), doc(hidden))]
+#[doc(alias = "admission decision")]
 pub enum Turn {
-    /// Begin it. Contains how long the caller still waits, if that is known.
+    /// Handle the request. Contains the caller's remaining time, if that is known.
     Begin(Option<Duration>),
-    /// Drop it without an answer.
+    /// Drop the request without a reply.
     Skip,
-    /// Answer it with [`Failure::Overloaded`](crate::types::Failure::Overloaded).
+    /// Reply with [`Failure::Overloaded`](crate::types::Failure::Overloaded).
     Refuse,
 }
 
-/// What is known about the queue of one server. Usually that is nothing.
+/// The load shedding state of one server's queue. It is usually empty.
 #[derive(Debug, Default)]
 pub(super) struct ServerQueue {
-    /// The queued requests whose callers have gone.
-    unwanted: OrderedSet<ReplyTo>,
+    /// The queued requests whose callers have stopped waiting.
+    abandoned: OrderedSet<ReplyTo>,
     withdrawals: Withdrawals,
     overload: Option<Box<Overload>>,
 }
@@ -71,18 +74,19 @@ pub(super) struct ServerQueue {
 #[derive(Debug, Default)]
 struct Overload {
     until: Instant,
-    missed: Missed,
-    standing: Standing,
-    /// The requests at [`Stage::Counted`].
+    missed: MissedTimeout,
+    standing: StandingQueue,
+    /// The number of requests at [`Stage::Counted`], which estimates the queue length.
     queued: u32,
-    /// The mean time from the begin of one request to that of the next, while requests wait.
-    interval: Option<Duration>,
-    last_begin: Option<Instant>,
+    /// The service time: a moving average of the time between the starts of two requests, while
+    /// requests are queued.
+    service_time: Option<Duration>,
+    last_start: Option<Instant>,
     kind: ServerKind,
 }
 
 impl Serving {
-    /// Creates the description of a server.
+    /// Creates the policy for a server of this kind.
     #[must_use]
     pub const fn new(kind: ServerKind, begins_all: bool) -> Self {
         Self { kind, begins_all, take: Take::First }
@@ -92,22 +96,22 @@ impl Serving {
 impl ServerQueue {
     #[inline]
     pub(super) const fn is_idle(&self) -> bool {
-        self.overload.is_none() && self.unwanted.is_empty() && self.withdrawals.is_empty()
+        self.overload.is_none() && self.abandoned.is_empty() && self.withdrawals.is_empty()
     }
 
-    /// Whether a request that arrives may enter the queue. An empty queue takes each.
-    pub(super) fn admits(&mut self, wait: &mut Wait, tally: &Tally) -> bool {
+    /// Whether an incoming request may enter the queue. An empty queue admits every request.
+    pub(super) fn admits(&mut self, wait: &mut Wait, atomic_counters: &AtomicCounters) -> bool {
         let Some(now) = wait.since else { return true };
         let Some(overload) = self.overload(now) else { return true };
-        // The server first finishes its present request, and then needs time for this one.
-        let delay = overload.interval().saturating_mul(overload.queued.saturating_add(2));
+        // The 2 accounts for the request that the server is handling now, and for this one.
+        let delay = overload.service_time().saturating_mul(overload.queued.saturating_add(2));
         if let Some(timeout) = overload.missed.timeout_of(wait, now)
             && overload.queued > 0
             && !wait.may_be_system
             && delay > timeout - timeout / 3
         {
-            overload.standing.on_too_long(now, timeout, overload.interval());
-            overload.on_refused(now, tally);
+            overload.standing.on_too_long(now, timeout, overload.service_time());
+            overload.on_refused(now, atomic_counters);
             return false;
         }
         overload.queued = overload.queued.saturating_add(1);
@@ -115,13 +119,14 @@ impl ServerQueue {
         true
     }
 
-    /// The server takes a request. `wait` is `None` if the call is not open.
+    /// Decides what the server does with a request that it has dequeued. `wait` is `None` if the
+    /// call is no longer open.
     #[inline]
     pub(super) fn take(
         &mut self,
         (request, wait): (&ReplyTo, Option<&mut Wait>),
         serving: Serving,
-        tally: &Tally,
+        atomic_counters: &AtomicCounters,
         now: impl FnOnce() -> Instant,
     ) -> Turn {
         match wait {
@@ -129,56 +134,57 @@ impl ServerQueue {
                 wait.into_iter().for_each(|wait| wait.stage = Stage::Postponed);
                 Turn::Begin(None)
             }
-            // Most calls within a node come this way, which does not read the clock.
+            // The fast path for most local calls, which avoids reading the clock.
             Some(wait) if wait.since.is_none() && self.is_idle() => {
                 wait.stage = Stage::Taken(Duration::ZERO);
                 Turn::Begin(wait.left(Instant::ZERO))
             }
             wait => {
-                let turn = self.judge(now(), (request, wait), serving, tally);
+                let turn = self.decide(now(), (request, wait), serving, atomic_counters);
                 if turn == Turn::Skip {
-                    tally.on_expired(serving.kind);
+                    atomic_counters.on_expired(serving.kind);
                 }
                 turn
             }
         }
     }
 
-    /// A call has ended. `gone` is the time, if it has ended without an answer.
-    pub(super) fn on_end(&mut self, request: ReplyTo, wait: &Wait, gone: Option<Instant>) {
+    /// Handles the end of a call. `abandoned_at` is when the caller stopped waiting, if it got no
+    /// reply.
+    pub(super) fn on_end(&mut self, request: ReplyTo, wait: &Wait, abandoned_at: Option<Instant>) {
         self.uncount(wait);
-        let Some(now) = gone.filter(|_| wait.limit != Limit::Exempt) else { return };
+        let Some(now) = abandoned_at.filter(|_| wait.limit != Limit::Exempt) else { return };
         let is_queued = matches!(wait.stage, Stage::Queued | Stage::Counted | Stage::Postponed);
-        if is_queued && self.unwanted.len() < UNWANTED_MAX {
-            self.unwanted.insert(request);
+        if is_queued && self.abandoned.len() < MAX_ABANDONED {
+            self.abandoned.insert(request);
         }
         let delay = match wait.stage {
             Stage::Taken(delay) => delay,
             Stage::Refused | Stage::Postponed => return,
             Stage::Queued | Stage::Counted => wait.age(now),
         };
-        if let Some(missed) = self.withdrawals.on_gone(now, wait, delay) {
+        if let Some(missed) = self.withdrawals.on_caller_gone(now, wait, delay) {
             self.on_missed(now, missed);
         }
     }
 
-    fn judge(
+    fn decide(
         &mut self,
         now: Instant,
         (request, wait): (&ReplyTo, Option<&mut Wait>),
         Serving { kind, begins_all, take }: Serving,
-        tally: &Tally,
+        atomic_counters: &AtomicCounters,
     ) -> Turn {
         if begins_all {
             self.overload = None;
             self.withdrawals = Withdrawals::default();
         }
         let is_exempt = take == Take::Exempt || begins_all;
-        let has_gone = self.unwanted.remove(request);
-        if has_gone && !is_exempt {
+        let is_abandoned = self.abandoned.remove(request);
+        if is_abandoned && !is_exempt {
             return Turn::Skip;
         }
-        let Some(wait) = wait else { return Turn::Begin(has_gone.then_some(Duration::ZERO)) };
+        let Some(wait) = wait else { return Turn::Begin(is_abandoned.then_some(Duration::ZERO)) };
         self.uncount(wait);
         let delay = wait.age(now);
         let left = wait.left(now);
@@ -187,16 +193,16 @@ impl ServerQueue {
             return Turn::Begin(left);
         }
         if let (Limit::Timeout(timeout), Some(Duration::ZERO)) = (wait.limit, left) {
-            self.on_missed(now, Missed::expired(timeout));
+            self.on_missed(now, MissedTimeout::expired(timeout));
             return Turn::Skip;
         }
         self.withdrawals.on_served(now, delay);
         let Some(overload) = self.overload(now) else { return Turn::Begin(left) };
         overload.kind = kind;
         if let Some(timeout) = overload.missed.timeout_of(wait, now)
-            && overload.sheds(now, delay, timeout)
+            && overload.should_shed(now, delay, timeout)
         {
-            overload.on_refused(now, tally);
+            overload.on_refused(now, atomic_counters);
             return Turn::Refuse;
         }
         overload.on_begin(now, delay);
@@ -208,11 +214,11 @@ impl ServerQueue {
         self.overload.as_deref_mut()
     }
 
-    fn on_missed(&mut self, now: Instant, missed: Missed) {
+    fn on_missed(&mut self, now: Instant, missed: MissedTimeout) {
         self.overload(now);
         let overload = self.overload.get_or_insert_default();
         overload.missed.merge(missed);
-        overload.prolong(now);
+        overload.extend_overload(now);
     }
 
     fn uncount(&mut self, wait: &Wait) {
@@ -223,42 +229,44 @@ impl ServerQueue {
 }
 
 impl Overload {
-    fn interval(&self) -> Duration {
-        self.interval.unwrap_or_default()
+    fn service_time(&self) -> Duration {
+        self.service_time.unwrap_or_default()
     }
 
     /// Decides whether to refuse the request at the head of the queue.
-    fn sheds(&mut self, now: Instant, delay: Duration, timeout: Duration) -> bool {
-        let interval = self.interval();
-        // A request that has hardly waited is begun, however slow the server seems. So the server
-        // notices when it has become faster.
-        if delay > timeout / 8 && delay.saturating_add(interval) > timeout - timeout / 4 {
-            self.standing.on_too_long(now, timeout, interval);
+    fn should_shed(&mut self, now: Instant, delay: Duration, timeout: Duration) -> bool {
+        let service_time = self.service_time();
+        // A request with a short queueing delay is never shed, however slow the server seems.
+        // Otherwise the server would not notice that it has become faster.
+        if delay > timeout / 8 && delay.saturating_add(service_time) > timeout - timeout / 4 {
+            self.standing.on_too_long(now, timeout, service_time);
             return true;
         }
-        let Some(target) = self.standing.target(interval) else { return false };
-        // Nothing is refused while a trimmed queue fills again, but the overload is not over.
+        let Some(target) = self.standing.target(service_time) else { return false };
+        // Nothing is refused while a trimmed queue refills, so keep the overload from expiring.
         if delay > target / 2 {
             self.until = self.until.max(now + target.saturating_mul(2));
         }
-        self.standing.trims(now, delay, timeout, interval)
+        self.standing.should_trim(now, delay, timeout, service_time)
     }
 
-    fn prolong(&mut self, now: Instant) {
-        self.until = now + self.missed.timeout / 2 + self.interval();
+    fn extend_overload(&mut self, now: Instant) {
+        self.until = now + self.missed.timeout / 2 + self.service_time();
     }
 
-    fn on_refused(&mut self, now: Instant, tally: &Tally) {
-        tally.on_refused(self.kind);
-        self.prolong(now);
+    fn on_refused(&mut self, now: Instant, atomic_counters: &AtomicCounters) {
+        atomic_counters.on_refused(self.kind);
+        self.extend_overload(now);
     }
 
     fn on_begin(&mut self, now: Instant, delay: Duration) {
-        let Some(last) = self.last_begin.replace(now) else { return };
+        let Some(last) = self.last_start.replace(now) else { return };
         let interval = now.since(last);
-        // A request that has not waited tells only that the server is at least this fast.
-        if delay >= interval || interval < self.interval() {
-            self.interval = Some(self.interval.map_or(interval, |it| it - it / 8 + interval / 8));
+        // If the request was not queued, the interval includes idle time and is only an upper bound
+        // on the service time.
+        if delay >= interval || interval < self.service_time() {
+            self.service_time =
+                Some(self.service_time.map_or(interval, |mean| mean - mean / 8 + interval / 8));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What happens to a call: it is made, served, answered, withdrawn, lost or timed out.
+//! The life cycle of a call: it is made, served, replied to, withdrawn, lost or timed out.
 
 use alloc::vec::Vec;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::backlog::{CallMessage, Next, Outgoing};
 use super::followers::Purpose;
 use super::open::OpenCall;
-use super::pace::{NOBODY, PROBER};
+use super::pacer::{PROBE_OWNER, PROBE_TARGET};
 use super::table::{Ended, Refused};
 use super::wait::{Limit, Stage, Wait};
 use super::{CallDriver, CallRoute, Deadline, callers, ended};
@@ -19,7 +19,7 @@ use crate::types::{
 };
 use crate::wire::{Frame, ReplyHeader, RequestHeader, ServerAt};
 
-/// The rules of calls, applied to the table of a driver.
+/// The call protocol, applied to the table of a driver.
 #[derive(Debug)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct Calls<D>(pub D);
@@ -32,13 +32,13 @@ impl<D: CallDriver> Calls<D> {
         self.make(call, limit, caller);
     }
 
-    /// As [`Calls::call`], for a caller that ignores the answer. A request that reaches its server is
-    /// carried out, however late.
+    /// Like [`Calls::call`], for a caller that ignores the reply. A request that reaches its server
+    /// is handled, however late it is.
     pub fn cast(&mut self, call: Call, caller: D::Caller) {
         self.make(call, Limit::Exempt, caller);
     }
 
-    /// As [`Calls::call`], for a server of this node that the driver has found already.
+    /// Like [`Calls::call`], for a local server that the driver has already resolved.
     #[inline]
     pub fn call_local(
         &mut self,
@@ -59,14 +59,13 @@ impl<D: CallDriver> Calls<D> {
         self.make_local((request, servant, payload), (deadline, wait), caller);
     }
 
-    /// Handles a request of a peer. Of two open requests with one identifier, only the first is
-    /// served.
+    /// Handles a request from a peer. A request with the ID of an open one is ignored.
     pub fn on_request(&mut self, route: CallRoute, mut header: RequestHeader, mut payload: Bytes) {
         let trace = header.take_trace(&mut payload);
         let limit = header.take_timeout().map_or(Limit::Unknown, Limit::from);
         let RequestHeader { birth, request, to } = header;
         let reply_to = ReplyTo { node: route.peer, birth, request };
-        if request.owner == PROBER && to == NOBODY {
+        if request.owner == PROBE_OWNER && to == PROBE_TARGET {
             return self.on_probe(route, reply_to);
         }
         let is_for_library = is_of_library(&to);
@@ -84,7 +83,7 @@ impl<D: CallDriver> Calls<D> {
         drop(table);
         match (begun, servant) {
             (Ok(()), Some(servant)) => {
-                self.keep_trace(reply_to, trace);
+                self.store_trace(reply_to, trace);
                 self.serve(Request { reply_to, servant, payload });
             }
             (Err(Refused::Failed(_, CallError::Failed(failure))), _) => {
@@ -95,13 +94,14 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Answers a request, which any node may have received. Only the first answer counts.
+    /// Replies to a request, which any node may have received. Only the first reply counts.
     #[inline]
     pub fn reply(&mut self, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
         self.reply_on(None, reply_to, result);
     }
 
-    /// As [`Calls::reply`]. `connection` is that of the request, if the table may not know it.
+    /// Like [`Calls::reply`]. `connection` is the one on which the request arrived, for requests
+    /// that may not be in the table.
     #[inline]
     pub(crate) fn reply_on(
         &mut self,
@@ -115,7 +115,10 @@ impl<D: CallDriver> Calls<D> {
         let now = self.0.now();
         let mut table = self.0.table();
         let served = table.end(&reply_to);
-        if served.as_ref().map_or_else(|| table.is_unheard(&reply_to), |it| it.wait.is_over(now)) {
+        if served
+            .as_ref()
+            .map_or_else(|| table.is_abandoned(&reply_to), |it| it.wait.has_expired(now))
+        {
             table.counters.unsent += 1;
             return;
         }
@@ -124,36 +127,35 @@ impl<D: CallDriver> Calls<D> {
         let route = connection.map(|connection| CallRoute { peer: reply_to.node, connection });
         let route = route.or(served).map(|route| (route, table.backlog.has(route)));
         drop(table);
-        let answer = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
+        let reply = Outgoing { address: reply_to, message: CallMessage::Reply(result), wait };
         match route {
-            Some((route, true)) => self.defer(route, answer),
-            Some((route, false)) => self.send_unblocked(route, answer),
-            // Another node has received the request.
+            Some((route, true)) => self.defer(route, reply),
+            Some((route, false)) => self.send_unblocked(route, reply),
+            // The request was received by another node, so the reply has no connection yet.
             None => match self.route_or_wait(reply_to.node, Lane::default(), 0) {
-                Ok(route) if self.must_wait(route) => {
-                    self.park(route.peer, Lane::default(), answer)
-                }
-                Ok(route) => self.send(route, answer),
+                Ok(route) if self.must_wait(route) => self.park(route.peer, Lane::default(), reply),
+                Ok(route) => self.send(route, reply),
                 Err(_) => self.0.table().counters.unsent += 1,
             },
         }
     }
 
-    /// Handles an answer from a peer.
+    /// Handles a reply from a peer.
     pub fn on_reply(&mut self, route: CallRoute, header: ReplyHeader, payload: Bytes) {
         let ReplyHeader { birth, request, failure } = header;
-        if (birth, request.owner) == (Incarnation::NONE, PROBER) {
-            return self.on_probe_answered(route, request.number);
+        if (birth, request.owner) == (Incarnation::NONE, PROBE_OWNER) {
+            return self.on_probe_reply(route, request.number);
         }
         let address = ReplyTo { node: self.0.instance().node, birth, request };
         self.finish(address, Some(route), failure.map_or(Ok(payload), Err));
     }
 
-    /// Ends a call whose caller gave up. The caller gets no outcome.
+    /// Cancels a call. The caller gets no outcome.
+    #[doc(alias = "cancel")]
     pub fn abandon(&mut self, request: RequestId) {
         let address = self.address(request);
         let now = self.0.now();
-        let ended = self.0.table().give_up(now, &address);
+        let ended = self.0.table().on_caller_gone(now, &address);
         if let Some(route) = ended.and_then(|call| call.route) {
             self.withdraw(route, address);
         }
@@ -162,23 +164,23 @@ impl<D: CallDriver> Calls<D> {
     /// Handles the withdrawal of a request by a peer.
     pub fn on_abandon(&mut self, peer: NodeId, birth: Incarnation, request: RequestId) {
         let now = self.0.now();
-        self.0.table().give_up(now, &ReplyTo { node: peer, birth, request });
+        self.0.table().on_caller_gone(now, &ReplyTo { node: peer, birth, request });
     }
 
-    /// Ends the calls whose deadline has come.
+    /// Fails the calls whose deadline has passed, and discards lost probes.
     pub fn on_timer(&mut self) {
         let now = self.0.now();
         let mut table = self.0.table();
-        let paces = table.backlog.paces.iter_mut();
+        let pacers = table.backlog.pacers.iter_mut();
         let lost: Vec<_> =
-            paces.filter_map(|(route, it)| it.on_timer(now).then_some(*route)).collect();
+            pacers.filter_map(|(route, it)| it.on_timer(now).then_some(*route)).collect();
         drop(table);
         lost.into_iter().for_each(|route| self.flush_soon(route));
         loop {
             let mut table = self.0.table();
             let due = table.open.first_deadline().filter(|(at, _)| *at <= now);
             let Some((_, address)) = due else { return };
-            let Some(call) = table.give_up(now, &address) else { return };
+            let Some(call) = table.on_caller_gone(now, &address) else { return };
             let is_refused = call.wait.stage == Stage::Refused;
             table.counters.timeouts += u64::from(!is_refused);
             drop(table);
@@ -191,7 +193,8 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Abandons the calls that a process has made, and answers those that it has not answered.
+    /// Handles the exit of a process: abandons the calls that it has made, and fails those that it
+    /// has not replied to.
     pub fn on_process_ended(&mut self, process: Serial, reason: &ExitReason) {
         let Instance { node, incarnation: birth } = self.0.instance();
         let mut table = self.0.table();
@@ -207,18 +210,18 @@ impl<D: CallDriver> Calls<D> {
         self.0.table().forget_server(process);
     }
 
-    /// Ends the calls on connections that have closed. The next [`Calls::flush`] drops the answers
-    /// that wait for them.
+    /// Fails the calls on connections that have closed. The next [`Calls::flush`] drops the replies
+    /// that are queued for those connections.
     pub fn on_closed(&mut self, is_closed: impl Fn(CallRoute) -> bool) {
         let is_lost = |route: CallRoute| !route.is_parked() && is_closed(route);
         let lost = self.0.table().open.filter(|call| call.route.is_some_and(is_lost));
         lost.into_iter().for_each(|address| self.fail(address, CallError::NoConnection));
-        self.0.table().backlog.paces.retain(|route, _| !is_closed(*route));
+        self.0.table().backlog.pacers.retain(|route, _| !is_closed(*route));
     }
 
-    /// Sends the frames that wait, as far as their connections take them. The driver calls this when
-    /// a connection has room again or has closed, and when a partition ends. Only one thread may
-    /// flush at a time.
+    /// Sends as much of the backlog as the connections accept. The driver calls this when a
+    /// connection has drained or closed, and when a partition heals. Only one thread may flush at a
+    /// time.
     pub fn flush(&mut self) {
         let blocked: Vec<CallRoute> = self.0.table().blocked_routes().collect();
         for route in blocked {
@@ -226,10 +229,11 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Returns whether the connection may take more.
+    /// Performs the next step for one backlog. Returns whether the connection may accept more.
     fn flush_one(&mut self, route: CallRoute) -> bool {
         let now = self.0.now();
-        // A message stays in the backlog until it is sent, so that no later one passes it.
+        // A message stays in the backlog until it is sent, so that another thread cannot send a
+        // later one ahead of it.
         let next = self.0.table().backlog.next(now, route);
         match next {
             None => return false,
@@ -263,8 +267,8 @@ impl<D: CallDriver> Calls<D> {
             let wait = Wait::new(Some(now), if is_built_in(&to) { Limit::Exempt } else { limit });
             return match self.find(to) {
                 Some(Servant::Function(name)) if name.as_str() == ended::FUNCTION => {
-                    let answer = ended::answer(&payload, |request| self.0.is_open(request));
-                    self.0.complete(caller, address, Ok(answer));
+                    let reply = ended::respond(&payload, |request| self.0.is_open(request));
+                    self.0.complete(caller, address, Ok(reply));
                 }
                 Some(servant) => {
                     self.make_local((request, servant, payload), (deadline, wait), caller)
@@ -314,46 +318,46 @@ impl<D: CallDriver> Calls<D> {
         let fault = (server == Some(request.owner)).then_some(CallError::CallingItself);
         let call = OpenCall { caller: Some(caller), route: None, server, deadline, wait };
         if self.begin(reply_to, call, fault, false).is_some() {
-            self.keep_trace(reply_to, self.0.trace());
+            self.store_trace(reply_to, self.0.trace());
             self.serve(Request { reply_to, servant, payload });
         }
     }
 
-    /// Returns `false` if the probe must wait for room.
+    /// Sends a probe. Returns `false` if the connection cannot accept it now.
     fn send_probe(&mut self, route: CallRoute, number: u64) -> bool {
         let birth = Incarnation::NONE;
-        let request = RequestId { owner: PROBER, number };
-        let header = RequestHeader { birth, request, to: NOBODY }.into();
+        let request = RequestId { owner: PROBE_OWNER, number };
+        let header = RequestHeader { birth, request, to: PROBE_TARGET }.into();
         let sent = self.0.send(route, Frame::Request { header, payload: Bytes::new() });
         let must_wait = sent.is_err_and(|error| is_temporary(&error));
-        let deadline = self.0.table().backlog.paces.get_mut(&route).and_then(|pace| {
+        let deadline = self.0.table().backlog.pacers.get_mut(&route).and_then(|pacer| {
             if must_wait {
-                pace.on_probe_unsent();
+                pacer.on_probe_unsent();
             }
-            pace.deadline()
+            pacer.deadline()
         });
         deadline.into_iter().for_each(|at| self.0.on_deadline(Deadline::At(at)));
         !must_wait
     }
 
     fn on_probe(&mut self, route: CallRoute, address: ReplyTo) {
-        let answer = Outgoing::exempt(address, CallMessage::Reply(Err(Failure::NoProcess)));
-        if !self.try_send(route, &answer) {
+        let reply = Outgoing::exempt(address, CallMessage::Reply(Err(Failure::NoProcess)));
+        if !self.try_send(route, &reply) {
             let now = self.0.now();
-            self.0.table().backlog.push_front(now, route, answer);
+            self.0.table().backlog.push_front(now, route, reply);
             self.0.on_blocked(route);
         }
     }
 
-    fn on_probe_answered(&mut self, route: CallRoute, number: u64) {
+    fn on_probe_reply(&mut self, route: CallRoute, number: u64) {
         let now = self.0.now();
-        if let Some(pace) = self.0.table().backlog.paces.get_mut(&route) {
-            pace.on_answer(now, number);
+        if let Some(pacer) = self.0.table().backlog.pacers.get_mut(&route) {
+            pacer.on_probe_reply(now, number);
         }
         self.flush_soon(route);
     }
 
-    /// Only the driver knows on which thread it may flush.
+    /// Asks the driver to flush, because only the driver knows which thread may do that.
     fn flush_soon(&mut self, route: CallRoute) {
         self.0.table().set_needs_flush();
         self.0.on_blocked(route);
@@ -380,8 +384,8 @@ impl<D: CallDriver> Calls<D> {
         Ok(CallRoute { peer, connection: self.0.lane(peer, lane, bytes)? })
     }
 
-    /// Enters a call of this node into the table. Returns whether frames wait on its route, or `None`
-    /// if the call was refused.
+    /// Adds a call that this node makes to the table. Returns whether its route has a backlog, or
+    /// `None` if the call was refused.
     #[inline]
     fn begin(
         &mut self,
@@ -414,7 +418,7 @@ impl<D: CallDriver> Calls<D> {
         None
     }
 
-    /// Counts a call that cannot be made, and tells its caller.
+    /// Counts a call that cannot be made, and gives its caller the error.
     fn reject(&mut self, address: ReplyTo, caller: D::Caller, error: CallError) {
         let caller = Some(caller);
         let wait = Wait::EXEMPT;
@@ -430,7 +434,8 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Ends a call of this node with its answer, which came by this route or from this node.
+    /// Completes a call that this node has made. `by` is the route on which the reply arrived, or
+    /// `None` for a local reply.
     #[inline]
     fn finish(
         &mut self,
@@ -439,22 +444,23 @@ impl<D: CallDriver> Calls<D> {
         result: Result<Bytes, Failure>,
     ) {
         let mut table = self.0.table();
-        let Some(call) = table.end_by_answer(&mut address) else { return };
+        let Some(call) = table.end_by_reply(&mut address) else { return };
         table.counters.overloaded += u64::from(by.is_none() && is_overload(&result));
         drop(table);
         self.complete(address, call, by, result.map_err(CallError::Failed));
     }
 
-    /// Ends a call without telling the other node.
+    /// Fails a call without notifying the peer.
     pub(super) fn fail(&mut self, address: ReplyTo, error: CallError) {
         let now = self.0.now();
-        let ended = self.0.table().give_up(now, &address);
+        let ended = self.0.table().on_caller_gone(now, &address);
         if let Some(caller) = ended.and_then(|call| call.caller) {
             self.0.complete(caller, address, Err(error));
         }
     }
 
-    /// Gives a caller its outcome. Withdraws the request, unless the outcome came by its route.
+    /// Gives a caller its outcome. Unless the reply arrived on the request's own route, the
+    /// server's node still has the call open, so this also withdraws the request.
     #[inline]
     fn complete(
         &mut self,
@@ -475,7 +481,7 @@ impl<D: CallDriver> Calls<D> {
         self.send(route, Outgoing::exempt(address, CallMessage::Abandon));
     }
 
-    /// Sends a message behind those that wait on its route.
+    /// Sends a message, or queues it if its route has a backlog.
     pub(super) fn send(&mut self, route: CallRoute, outgoing: Outgoing) {
         if self.0.table().backlog.has(route) {
             return self.defer(route, outgoing);
@@ -489,7 +495,8 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// A request carries the time that is left and its trace context, if its peer reads them.
+    /// Builds the frame for a message. A request carries its remaining time and its trace context
+    /// if the peer supports them.
     pub(super) fn frame(
         &self,
         peer: NodeId,
@@ -502,7 +509,8 @@ impl<D: CallDriver> Calls<D> {
         outgoing.to_frame(has_time.then(|| outgoing.wait.left(now())), has_trace)
     }
 
-    /// Returns `false` if the message must wait. Otherwise it is sent, or can never be sent.
+    /// Returns `false` if the message must be queued. `true` means that it was sent or has failed
+    /// permanently.
     fn try_send(&mut self, route: CallRoute, outgoing: &Outgoing) -> bool {
         let address = outgoing.address;
         let message = &outgoing.message;
@@ -517,20 +525,22 @@ impl<D: CallDriver> Calls<D> {
         match sent {
             Err(error) if is_temporary(&error) => return false,
             Err(_) if is_reply => self.0.table().counters.unsent += 1,
-            // The call may have begun after `on_closed`.
+            // Race: the call may have entered the table after `on_closed` failed the calls of this
+            // connection.
             Err(CommandError::NoSuchConnection(_))
                 if matches!(message, CallMessage::Request(..)) =>
             {
                 self.fail(address, CallError::NoConnection);
             }
-            // After another error the connection closes, which ends its calls on both nodes.
+            // Any other error closes the connection, which fails its calls on both nodes.
             _ => {}
         }
         true
     }
 
-    /// Another thread may have ended the call while its request was being sent. Its withdrawal then
-    /// came too early, or not at all.
+    /// Withdraws a request whose call is no longer open. Another thread may have ended the call
+    /// while the request was being sent. Its withdrawal then preceded the request, or was never
+    /// sent.
     pub(super) fn on_request_sent(&mut self, route: CallRoute, address: ReplyTo) {
         if !self.0.table().open.contains(&address) {
             self.withdraw(route, address);
@@ -545,7 +555,8 @@ impl<D: CallDriver> Calls<D> {
     }
 }
 
-/// Whether the library has this name. Its servers get their requests under any load of the application.
+/// Whether the address is a library name. Application load never causes requests to those servers
+/// to be shed.
 fn is_of_library(server: &ServerAt) -> bool {
     matches!(server, ServerAt::Name(name) | ServerAt::Function(name) if callers::is_of_library(name))
 }

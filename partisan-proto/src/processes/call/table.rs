@@ -7,9 +7,9 @@ use core::mem;
 
 use super::backlog::{Backlog, CallMessage, Outgoing};
 use super::callers::{CopiedCall, EndedRequest};
-use super::counters::Tally;
+use super::counters::AtomicCounters;
 use super::open::{OpenCall, OpenCalls};
-use super::pace::PROBER;
+use super::pacer::PROBE_OWNER;
 use super::parked::Parked;
 use super::queue::{ServerQueue, Serving, Turn};
 use super::wait::{Stage, Wait};
@@ -22,11 +22,11 @@ use crate::types::{
     TraceParent,
 };
 
-/// The table remembers at least this many requests of peers whose callers have gone, and at most twice as
-/// many. The answer to an older one is sent, and the peer drops it.
-const UNHEARD_MIN: usize = 1 << 14;
-/// The longest time before a caller of this node learns of a refusal.
-const REFUSAL_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The table remembers between this many and twice this many abandoned requests from peers. The
+/// reply to an older one is sent anyway, and the peer drops it.
+const ABANDONED_PER_GENERATION: usize = 1 << 14;
+/// The maximum delay before a local caller is told that its call was shed.
+const MAX_REFUSAL_DELAY: Duration = Duration::from_millis(100);
 
 /// The calls that a node makes and serves, one entry for each. [`Calls`](super::Calls) changes it.
 ///
@@ -41,44 +41,45 @@ pub struct CallTable<C> {
     pub(super) counters: CallCounters,
     /// How many open calls this node has made.
     made: usize,
-    /// How many of them it serves itself.
+    /// How many of those calls have a local server.
     local: usize,
     /// How many open calls each peer has made.
     incoming: OrderedMap<NodeId, usize>,
     queues: Queues,
-    tally: Arc<Tally>,
-    /// The requests of peers whose callers have gone, the newer ones first. Any other answer without an
-    /// open call may be for a request that another node has received.
-    unheard: [OrderedSet<ReplyTo>; 2],
-    /// Frames wait that no event of their connection will release.
+    atomic_counters: Arc<AtomicCounters>,
+    /// The abandoned requests from peers, in two generations, the newer first. Replies to them are
+    /// dropped. Other replies without an open call must be sent, because another node may have
+    /// received the request.
+    abandoned: [OrderedSet<ReplyTo>; 2],
+    /// Queued frames can be sent, but no event on their connection will trigger the flush.
     needs_flush: bool,
-    /// The processes of the library that are known to make calls.
+    /// The library processes that are known to make calls.
     pub(super) library: OrderedSet<Serial>,
     /// The trace contexts of the open calls that this node serves. Most calls have none.
     traces: OrderedMap<ReplyTo, TraceParent>,
 }
 
-/// Where the queues of the servers are judged.
+/// Where the load shedding state of the servers' queues is kept.
 #[derive(Debug)]
 enum Queues {
-    /// Nowhere, and connections are not judged either. The driver knows nothing of expiry.
+    /// Nowhere, because the driver does not support expiry. Connections shed no load either.
     Off,
-    /// Nowhere: the driver of a `Node` runs the servers in its own way.
+    /// Nowhere, because the driver of the `Node` runs the servers in its own way.
     Unknown,
     /// In this table. A server without an entry has nothing to skip or to refuse.
     Here(OrderedMap<Serial, ServerQueue>),
-    /// In a `ProcessHost`, which has yet to learn of these ends.
+    /// In a `ProcessHost`. Contains the ended requests that the host has not collected yet.
     InHost(Vec<EndedRequest>),
 }
 
-/// Why a call does not go to its server.
+/// Why a call is not passed to its server.
 #[derive(Debug)]
 pub(super) enum Refused<C> {
     /// Another call has this address.
     Duplicate,
-    /// The call has ended with this error. Contains its caller.
+    /// The call has failed with this error. Contains its caller.
     Failed(Option<C>, CallError),
-    /// The call goes to no server, and fails at this deadline.
+    /// The call was shed, and its caller gets the error at this deadline.
     Later(Deadline),
 }
 
@@ -106,17 +107,17 @@ impl<C> CallTable<C> {
             local: 0,
             incoming: OrderedMap::new(),
             queues: Queues::Off,
-            tally: Arc::default(),
-            unheard: [OrderedSet::new(), OrderedSet::new()],
+            atomic_counters: Arc::default(),
+            abandoned: [OrderedSet::new(), OrderedSet::new()],
             needs_flush: false,
             library: OrderedSet::new(),
             traces: OrderedMap::new(),
         }
     }
 
-    /// An empty table that drops the work which no caller waits for. Its driver calls
-    /// [`CallTable::take_request`] for each request, and [`Calls::flush`](super::Calls::flush) after each
-    /// [`CallDriver::on_blocked`](super::CallDriver::on_blocked).
+    /// An empty table that skips expired requests and sheds load. Its driver calls
+    /// [`CallTable::take_request`] for each request, and [`Calls::flush`](super::Calls::flush)
+    /// after each [`CallDriver::on_blocked`](super::CallDriver::on_blocked).
     #[must_use]
     pub fn with_expiry(limits: CallConfig) -> Self {
         Self { queues: Queues::Here(OrderedMap::new()), ..Self::new(limits) }
@@ -127,7 +128,7 @@ impl<C> CallTable<C> {
         Self { queues: Queues::Unknown, ..Self::new(limits) }
     }
 
-    /// Decides about a request that its server has taken from its queue. The server of all functions is
+    /// Decides what a server does with a request that it has dequeued. For functions, the server is
     /// [`Serial::NODE`].
     #[inline]
     pub fn take_request(
@@ -138,24 +139,24 @@ impl<C> CallTable<C> {
     ) -> Turn {
         let Queues::Here(queues) = &mut self.queues else { return Turn::Begin(None) };
         let request = (request, self.open.get_mut(request).map(|call| &mut call.wait));
-        with_queue(queues, server, |queue| queue.take(request, serving, &self.tally, now))
+        with_queue(queues, server, |queue| queue.take(request, serving, &self.atomic_counters, now))
     }
 
-    /// How long the caller of a request that this node has received still waits. Zero if the call has
-    /// ended; `None` if it has no timeout, or if the caller's node does not tell.
+    /// The caller's remaining time, for a request that this node has received. Zero if the call has
+    /// ended; `None` if it has no timeout, or if the caller's node does not send timeouts.
     #[must_use]
     pub fn time_left(&self, request: &ReplyTo, now: Instant) -> Option<Duration> {
         self.open.get(request).map_or(Some(Duration::ZERO), |call| call.wait.left(now))
     }
 
-    /// The trace context of a request that this node has received and not answered.
+    /// The trace context of a request that this node has received and not yet replied to.
     #[inline]
     #[must_use]
     pub fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
         if self.traces.is_empty() { None } else { self.traces.get(request).copied() }
     }
 
-    /// How many calls of this node wait for answers, and how many requests it has not answered.
+    /// Returns the number of open calls that this node has made, and the number that it serves.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         (self.made, self.local + self.incoming.values().sum::<usize>())
@@ -167,45 +168,46 @@ impl<C> CallTable<C> {
         self.open.contains(call)
     }
 
-    /// Whether a call of this node is refused for an overload. Its caller learns that after a pause.
+    /// Whether a call that this node has made was shed. Its caller gets the error after a short
+    /// delay.
     #[must_use]
     pub fn is_refused(&self, call: &ReplyTo) -> bool {
         self.open.get(call).is_some_and(|call| call.wait.stage == Stage::Refused)
     }
 
-    /// What has happened so far, without the counts for each kind of server.
+    /// The call counters, without the counts for each kind of server.
     #[must_use]
     pub const fn counters(&self) -> CallCounters {
         self.counters
     }
 
-    /// What has happened so far.
+    /// All call counters.
     #[must_use]
     pub fn all_counters(&self) -> CallCounters {
-        self.tally.added_to(self.counters)
+        self.atomic_counters.merged_with(self.counters)
     }
 
-    /// The connections for which requests, answers or withdrawals wait. Messages must not overtake
-    /// them there.
+    /// The connections that have a backlog of requests, replies or withdrawals. Messages must not
+    /// overtake that backlog.
     pub fn blocked_routes(&self) -> impl Iterator<Item = CallRoute> {
         self.backlog.routes()
     }
 
-    /// When the driver must call [`Calls::on_timer`](super::Calls::on_timer), and which call ends
-    /// then. Each [`Deadline::After`](super::Deadline::After) counts from `now`.
+    /// When the driver must call [`Calls::on_timer`](super::Calls::on_timer), and which call times
+    /// out then. Each [`Deadline::After`](super::Deadline::After) counts from `now`.
     pub fn next_deadline(&mut self, now: Instant) -> Option<(Instant, ReplyTo)> {
         self.open.start_deadlines(now);
-        let request = RequestId { owner: PROBER, number: 0 };
-        let probes = self.backlog.paces.iter().filter_map(|(route, pace)| {
+        let request = RequestId { owner: PROBE_OWNER, number: 0 };
+        let probes = self.backlog.pacers.iter().filter_map(|(route, pacer)| {
             Some((
-                pace.deadline()?,
+                pacer.deadline()?,
                 ReplyTo { node: route.peer, birth: Incarnation::NONE, request },
             ))
         });
         probes.chain(self.open.first_deadline()).min()
     }
 
-    /// Ends all calls without an outcome, because the node has stopped. This drops their callers.
+    /// Drops all open calls and their callers without an outcome, because the node has stopped.
     pub fn clear(&mut self) {
         for address in self.open.filter(|_| true) {
             self.end(&address);
@@ -219,19 +221,19 @@ impl<C> CallTable<C> {
         self.backlog.fingerprint(hasher);
     }
 
-    /// What a host copies for the server of an open request.
-    pub(crate) fn wait_of(&self, request: &ReplyTo) -> Option<(CopiedCall, &Arc<Tally>)> {
-        Some(((self.open.get(request)?.wait, self.trace_of(request)), &self.tally))
+    /// The state of an open request that a `ProcessHost` copies to its server.
+    pub(crate) fn wait_of(&self, request: &ReplyTo) -> Option<(CopiedCall, &Arc<AtomicCounters>)> {
+        Some(((self.open.get(request)?.wait, self.trace_of(request)), &self.atomic_counters))
     }
 
     pub(super) fn set_trace(&mut self, request: ReplyTo, trace: TraceParent) {
-        // Another thread may have ended the call.
+        // Race: another thread may have ended the call, and nothing would remove the context.
         if self.open.contains(&request) {
             self.traces.insert(request, trace);
         }
     }
 
-    /// Takes the requests of processes that have ended since the last call of this method.
+    /// Takes the requests to local processes that have ended since this method was last called.
     pub(crate) fn take_ended(&mut self) -> impl Iterator<Item = EndedRequest> {
         if !matches!(self.queues, Queues::InHost(_)) {
             self.queues = Queues::InHost(Vec::new());
@@ -240,7 +242,7 @@ impl<C> CallTable<C> {
         Some(ended.drain(..)).into_iter().flatten()
     }
 
-    /// Whether frames can go on although no connection has got room.
+    /// Takes the flag that says that queued frames can be sent although no connection has drained.
     pub(crate) const fn take_needs_flush(&mut self) -> bool {
         mem::replace(&mut self.needs_flush, false)
     }
@@ -255,8 +257,9 @@ impl<C> CallTable<C> {
         matches!(&self.queues, Queues::Here(queues) if !queues.is_empty())
     }
 
-    /// Adds a call within the limits, and counts it. `fault` is a reason why it cannot be made. A call
-    /// `is_for_library` if no overload of its connection refuses it.
+    /// Adds and counts a call, unless it exceeds a limit or is shed. `fault` is an error that the
+    /// caller of this method has already found. With `is_for_library`, an overloaded connection
+    /// does not shed the call.
     #[inline]
     pub(super) fn begin(
         &mut self,
@@ -265,13 +268,15 @@ impl<C> CallTable<C> {
         fault: Option<CallError>,
         is_for_library: bool,
     ) -> Result<(), Refused<C>> {
-        let is_made = call.caller.is_some();
+        let has_local_caller = call.caller.is_some();
         let is_remote = call.route.is_some();
         if self.open.contains(&address) {
             return Err(Refused::Duplicate);
         }
-        self.counters.asked += u64::from(is_made);
-        if let Some(error) = fault.or_else(|| self.excess(address.node, is_made, is_remote)) {
+        self.counters.asked += u64::from(has_local_caller);
+        if let Some(error) =
+            fault.or_else(|| self.limit_error(address.node, has_local_caller, is_remote))
+        {
             self.counters.overloaded += u64::from(error == CallError::Failed(Failure::Overloaded));
             return Err(Refused::Failed(call.caller, error));
         }
@@ -281,18 +286,19 @@ impl<C> CallTable<C> {
             return Err(self.refuse(address, call));
         }
         self.open.insert(address, call);
-        if is_made {
+        if has_local_caller {
             self.made += 1;
             self.local += usize::from(!is_remote);
         } else {
             *self.incoming.entry(address.node).or_default() += 1;
         }
-        self.counters.served += u64::from(!is_made || !is_remote);
+        self.counters.served += u64::from(!has_local_caller || !is_remote);
         Ok(())
     }
 
-    /// Refuses a call for an overload. A caller of this node learns that after a pause. Otherwise one that
-    /// repeats at once would take the thread from the server, and would stop a simulated clock.
+    /// Sheds a call. A local caller gets the error only after a delay, because a caller that
+    /// retries immediately would starve the server's thread, and would keep a simulated clock from
+    /// advancing.
     #[cold]
     fn refuse(&mut self, address: ReplyTo, call: OpenCall<C>) -> Refused<C> {
         self.counters.overloaded += 1;
@@ -300,7 +306,7 @@ impl<C> CallTable<C> {
             return Refused::Failed(call.caller, CallError::Failed(Failure::Overloaded));
         };
         let timeout = call.wait.left(now).unwrap_or(Duration::MAX);
-        let deadline = Deadline::At(now + REFUSAL_PAUSE_MAX.min(timeout / 16));
+        let deadline = Deadline::At(now + MAX_REFUSAL_DELAY.min(timeout / 16));
         let wait = Wait { stage: Stage::Refused, ..Wait::EXEMPT };
         let call = OpenCall { route: None, server: None, deadline: Some(deadline), wait, ..call };
         self.open.insert(address, call);
@@ -308,11 +314,16 @@ impl<C> CallTable<C> {
         Refused::Later(deadline)
     }
 
-    /// The error for one more call of this node, if it would exceed a limit.
+    /// Returns the error for a new call if it would exceed `max_asked` or `max_served`.
     #[inline]
-    fn excess(&self, node: NodeId, is_made: bool, is_remote: bool) -> Option<CallError> {
+    fn limit_error(
+        &self,
+        node: NodeId,
+        has_local_caller: bool,
+        is_remote: bool,
+    ) -> Option<CallError> {
         let CallConfig { max_asked, max_served, .. } = self.limits;
-        let served = match (is_made, is_remote) {
+        let served = match (has_local_caller, is_remote) {
             (true, _) if self.made >= max_asked => {
                 return Some(CallError::TooManyCalls { limit: max_asked });
             }
@@ -323,7 +334,7 @@ impl<C> CallTable<C> {
         (served >= max_served).then_some(CallError::Failed(Failure::Overloaded))
     }
 
-    /// Whether the connection of a new call has room for its request or its answer.
+    /// Whether the backlog of a new call's connection can accept its request or its reply.
     #[inline]
     fn route_admits(&mut self, call: &OpenCall<C>) -> bool {
         let Some(route) = call.route.filter(|route| self.backlog.has(*route)) else { return true };
@@ -332,47 +343,49 @@ impl<C> CallTable<C> {
         bytes < self.limits.max_waiting_bytes && self.backlog.admits(route, &call.wait)
     }
 
-    /// Whether the server of a new call takes it.
+    /// Whether the queue of a new call's server admits it.
     #[inline]
     fn admits(&mut self, call: &mut OpenCall<C>) -> bool {
         match (&mut self.queues, call.queue()) {
             (Queues::Here(queues), Some(server)) if !queues.is_empty() => {
-                with_queue(queues, server, |queue| queue.admits(&mut call.wait, &self.tally))
+                with_queue(queues, server, |queue| {
+                    queue.admits(&mut call.wait, &self.atomic_counters)
+                })
             }
             _ => true,
         }
     }
 
-    /// Removes a call, and its request if that still waits for room.
+    /// Removes a call, and its request if that is still in the backlog.
     #[inline]
     pub(super) fn end(&mut self, address: &ReplyTo) -> Option<Ended<C>> {
         self.remove(address, None)
     }
 
-    /// As [`CallTable::end`], for a caller that has gone. Its server does not begin the request, and no
-    /// answer is sent.
-    pub(super) fn give_up(&mut self, now: Instant, address: &ReplyTo) -> Option<Ended<C>> {
+    /// Like [`CallTable::end`], for a caller that has stopped waiting. The server skips the
+    /// request, and no reply is sent.
+    pub(super) fn on_caller_gone(&mut self, now: Instant, address: &ReplyTo) -> Option<Ended<C>> {
         if matches!(self.queues, Queues::Off) {
             return self.end(address);
         }
-        let was_waiting = self.backlog.give_up(now, address);
+        let was_waiting = self.backlog.on_caller_gone(now, address);
         let ended = self.remove(address, Some(now));
         match &ended {
             None => self.counters.unsent += u64::from(was_waiting),
             Some(Ended { caller: None, .. }) => {
-                if self.unheard[0].len() == UNHEARD_MIN {
-                    self.unheard[1] = mem::take(&mut self.unheard[0]);
+                if self.abandoned[0].len() == ABANDONED_PER_GENERATION {
+                    self.abandoned[1] = mem::take(&mut self.abandoned[0]);
                 }
-                self.unheard[0].insert(*address);
+                self.abandoned[0].insert(*address);
             }
             Some(_) => {}
         }
         ended.map(|call| Ended { route: call.route.filter(|_| !was_waiting), ..call })
     }
 
-    /// Whether the caller of a request that is not open is known to have gone.
-    pub(super) fn is_unheard(&self, address: &ReplyTo) -> bool {
-        self.unheard.iter().any(|requests| requests.contains(address))
+    /// Whether a request that is no longer open is known to have been abandoned by its caller.
+    pub(super) fn is_abandoned(&self, address: &ReplyTo) -> bool {
+        self.abandoned.iter().any(|requests| requests.contains(address))
     }
 
     pub(super) fn forget_server(&mut self, server: Serial) {
@@ -383,17 +396,21 @@ impl<C> CallTable<C> {
     }
 
     #[inline]
-    fn remove(&mut self, address: &ReplyTo, gone: Option<Instant>) -> Option<Ended<C>> {
+    fn remove(&mut self, address: &ReplyTo, abandoned_at: Option<Instant>) -> Option<Ended<C>> {
         let call = self.open.remove(address)?;
         if !self.traces.is_empty() {
             self.traces.remove(address);
         }
         match (&mut self.queues, call.queue()) {
-            (Queues::Here(queues), Some(server)) if gone.is_some() || !queues.is_empty() => {
-                with_queue(queues, server, |queue| queue.on_end(*address, &call.wait, gone));
+            (Queues::Here(queues), Some(server))
+                if abandoned_at.is_some() || !queues.is_empty() =>
+            {
+                with_queue(queues, server, |queue| {
+                    queue.on_end(*address, &call.wait, abandoned_at)
+                });
             }
             (Queues::InHost(ended), Some(server)) => {
-                ended.push(EndedRequest { server, request: *address, gone });
+                ended.push(EndedRequest { server, request: *address, abandoned_at });
             }
             _ => {}
         }
@@ -411,9 +428,9 @@ impl<C> CallTable<C> {
         Some(Ended { caller, route, wait })
     }
 
-    /// Removes the call of this node that an answer is for, or counts the answer as late.
+    /// Removes the call that a reply is for, or counts the reply as late if there is none.
     #[inline]
-    pub(super) fn end_by_answer(&mut self, address: &mut ReplyTo) -> Option<Ended<C>> {
+    pub(super) fn end_by_reply(&mut self, address: &mut ReplyTo) -> Option<Ended<C>> {
         if Bug::LateAnswerEndsNextCall.is_planted() && !self.open.contains(address) {
             *address = self.open.made_by(address.caller()).next().map_or(*address, |call| call.0);
         }
@@ -422,18 +439,19 @@ impl<C> CallTable<C> {
         ended
     }
 
-    /// Lets a message wait for room. Returns `false` if it is dropped instead.
+    /// Adds a message to the backlog. Returns `false` if it is dropped instead.
     pub(super) fn defer(&mut self, now: Instant, route: CallRoute, mut outgoing: Outgoing) -> bool {
         let load = self.backlog.load(route);
         let is_full = load.reply_bytes / 2 >= self.limits.max_waiting_bytes;
         match &outgoing.message {
-            // Another thread has ended the call meanwhile.
+            // Race: another thread has ended the call since it entered the table.
             CallMessage::Request(..) if !self.open.contains(&outgoing.address) => return false,
             CallMessage::Reply(_) if load.replies >= self.limits.max_served => {
                 self.counters.unsent += 1;
                 return false;
             }
-            // The request was carried out, so its caller must not get `Overloaded`.
+            // The request was already handled, so its caller must not get `Overloaded`, which would
+            // mean that it was not.
             reply @ CallMessage::Reply(_) if is_full && reply.bytes() > 0 => {
                 self.counters.unsent += 1;
                 outgoing.message = CallMessage::Reply(Err(Failure::AnswerTooLarge));
@@ -443,7 +461,7 @@ impl<C> CallTable<C> {
         if matches!(self.queues, Queues::Off) {
             outgoing.wait = Wait { is_traced: outgoing.wait.is_traced, ..Wait::EXEMPT };
         }
-        self.needs_flush |= self.backlog.paces.contains_key(&route);
+        self.needs_flush |= self.backlog.pacers.contains_key(&route);
         self.backlog.push(now, route, outgoing);
         true
     }

@@ -1,11 +1,12 @@
-//! The trace context of calls, and the handlers in which they are served.
+//! Trace context propagation for calls, and hooks that observe their handlers.
 //!
-//! The context stands beside a call, never in the payload that a server or an interposer sees. The table of
-//! the server's node keeps it while the call is open. The calls that an actor makes while it handles a request
-//! inherit it, so a node that records no spans breaks no trace.
+//! The context is kept separate from the payload that a server or an interposer sees. The call
+//! table on the server's node stores it while the call is open. The calls that an actor makes while
+//! it handles a request inherit the context, so a trace continues through a node that records no
+//! spans.
 //!
-//! A context never makes a call fail: a request travels without it if the peer cannot read it, or if the frame
-//! would become too long.
+//! Tracing never makes a call fail: a request is sent without its context if the peer cannot read
+//! it, or if the frame would become too long.
 
 use alloc::boxed::Box;
 use core::fmt::Display;
@@ -19,28 +20,29 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{CommandError, NodeId, ReplyTo, TraceParent};
 use crate::wire::MAX_REQUEST_HEADER;
 
-/// The most calls of one actor that wait in its output with a context. One more takes the context of the oldest,
-/// which has usually expired there.
-const PLANNED_MAX: usize = 4_096;
+/// The maximum number of trace contexts that are stored for an actor's unsent calls. A further call
+/// evicts the context of the oldest one, which has usually expired by then.
+const MAX_PENDING_TRACES: usize = 4_096;
 
-/// Follows the handlers of the calls that one actor serves; for drivers. See
+/// Observes the call handlers of one actor, for tracing; for drivers. See
 /// [`Runner::observe`](crate::processes::host::Runner::observe).
 ///
-/// One handler runs at a time. One that waits takes several steps, and is paused between them.
+/// One handler runs at a time. A handler that awaits something spans several steps, and is paused
+/// between them.
 #[cfg_attr(not(api_check), doc(hidden))]
 pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
     /// The actor is a keyed server of this kind.
     fn on_keyed(&mut self, kind: &str);
 
-    /// The actor serves a typed interface. So [`on_method`](Self::on_method) follows the beginning of each
-    /// handler, unless its call does not decode or is a system request.
+    /// The actor serves a typed interface. So [`on_method`](Self::on_method) follows the beginning
+    /// of each handler, unless its call does not decode or is a system request.
     fn on_interface(&mut self) {}
 
     /// The handler of a call begins. Only behaviors have handlers.
     fn on_begin(&mut self, server: ServerKind, parent: Option<TraceParent>);
 
-    /// A behavior begins its start on behalf of a traced caller. Returns whether the observer follows the start
-    /// as it does a handler.
+    /// A behavior starts up on behalf of a traced caller. Returns whether the observer tracks the
+    /// startup like a handler.
     fn on_start(&mut self, _parent: TraceParent) -> bool {
         false
     }
@@ -53,28 +55,29 @@ pub trait HandlerObserver: Send + Sync + UnwindSafe + RefUnwindSafe {
         _ = method;
     }
 
-    /// The step ends, and the handler waits.
+    /// The step ends, and the handler is suspended.
     fn on_pause(&mut self);
 
-    /// Another step of the handler that waits begins.
+    /// A new step resumes the suspended handler.
     fn on_resume(&mut self);
 
     /// The handler has returned.
     fn on_end(&mut self);
 
-    /// The context for a call that the actor makes now. With `None` the call inherits that of the request.
+    /// The context for a call that the actor makes now. With `None` the call inherits that of the
+    /// request.
     fn trace(&self) -> Option<TraceParent>;
 }
 
-/// What one actor knows about the handler that runs.
+/// The tracing state of an actor's current handler.
 #[derive(Default)]
 pub(crate) struct Handlers {
     pub(crate) observer: Option<Box<dyn HandlerObserver>>,
-    /// Whether the observer follows a handler.
+    /// Whether the observer is tracking a handler.
     is_observed: bool,
-    /// The servers of the library do work for many callers in one step, so their calls inherit nothing.
+    /// Library servers work for many callers in one step, so their calls inherit no trace context.
     is_of_library: bool,
-    /// `None` until the actor meets a context.
+    /// `None` until the actor first sees a trace context.
     traces: Option<Box<Traces>>,
 }
 
@@ -110,24 +113,24 @@ impl Handlers {
 
     #[inline]
     pub(crate) fn pause(&mut self) {
-        self.tell(|observer| observer.on_pause());
+        self.notify_observer(|observer| observer.on_pause());
     }
 
     #[inline]
     pub(crate) fn resume(&mut self) {
-        self.tell(|observer| observer.on_resume());
+        self.notify_observer(|observer| observer.on_resume());
     }
 
     #[inline]
     pub(crate) fn end(&mut self) {
-        self.tell(|observer| observer.on_end());
+        self.notify_observer(|observer| observer.on_end());
         self.is_observed = false;
         if let Some(traces) = &mut self.traces {
             (traces.inherited, traces.chosen) = (None, None);
         }
     }
 
-    /// Notes the context of the call that the actor makes now.
+    /// Stores the trace context for a call that the actor is making, until the driver sends it.
     #[inline]
     pub(crate) fn plan(&mut self, number: u64) {
         let (chosen, inherited) =
@@ -135,7 +138,7 @@ impl Handlers {
         let observed = || self.observer.as_ref().filter(|_| !self.is_of_library)?.trace();
         let Some(trace) = chosen.unwrap_or_else(|| observed().or(inherited)) else { return };
         let planned = &mut self.traces.get_or_insert_default().planned;
-        if planned.len() == PLANNED_MAX {
+        if planned.len() == MAX_PENDING_TRACES {
             planned.pop_first();
         }
         planned.insert(number, trace);
@@ -147,7 +150,7 @@ impl Handlers {
     }
 
     #[inline]
-    fn tell(&mut self, event: impl FnOnce(&mut dyn HandlerObserver)) {
+    fn notify_observer(&mut self, event: impl FnOnce(&mut dyn HandlerObserver)) {
         if self.is_observed
             && let Some(observer) = &mut self.observer
         {
@@ -157,7 +160,7 @@ impl Handlers {
 }
 
 impl ActorContext<'_> {
-    /// Returns the trace context of a request that this process has received and not answered.
+    /// Returns the trace context of a request that this process has not yet replied to.
     #[must_use]
     pub fn trace_of(&self, request: &ReplyTo) -> Option<TraceParent> {
         self.callers.as_ref()?.trace_of(request)
@@ -186,29 +189,29 @@ impl ActorContext<'_> {
         handlers.is_observed = handlers.observer.as_mut().is_some_and(|it| it.on_start(parent));
     }
 
-    /// Says that the handler that runs has failed.
+    /// Notifies the observer that the current handler has failed.
     #[cold]
     pub(crate) fn fail_handler(&mut self, class: &'static str, error: &dyn Display) {
         if let Some(handlers) = self.handlers() {
-            handlers.tell(|observer| observer.on_failure(class, error));
+            handlers.notify_observer(|observer| observer.on_failure(class, error));
         }
     }
 
-    /// Says that the handler of a behavior has returned.
+    /// Notifies the observer that the handler of a behavior has returned.
     #[inline]
     pub(crate) fn end_handler(&mut self) {
         self.handlers().into_iter().for_each(Handlers::end);
     }
 
-    /// Says which method of a typed interface the handler runs.
+    /// Tells the observer which method of a typed interface the handler runs.
     #[cfg(any(test, feature = "std"))]
     pub(crate) fn set_method(&mut self, method: &'static str) {
         if let Some(handlers) = self.handlers() {
-            handlers.tell(|observer| observer.on_method(method));
+            handlers.notify_observer(|observer| observer.on_method(method));
         }
     }
 
-    /// Says that this actor serves a typed interface.
+    /// Tells the observer that this actor serves a typed interface.
     #[cfg(any(test, feature = "std"))]
     pub(crate) fn set_has_methods(&mut self) {
         if let Some(observer) = self.handlers().and_then(|it| it.observer.as_mut()) {
@@ -216,7 +219,7 @@ impl ActorContext<'_> {
         }
     }
 
-    /// Says that this actor is a keyed server of this kind.
+    /// Tells the observer that this actor is a keyed server of this kind.
     pub(crate) fn set_keyed_kind(&mut self, kind: &str) {
         if let Some(observer) = self.handlers().and_then(|it| it.observer.as_mut()) {
             observer.on_keyed(kind);
@@ -230,8 +233,8 @@ impl ActorContext<'_> {
 }
 
 impl<D: CallDriver> Calls<D> {
-    /// Appends its context to a new request. The peer may not be connected yet, so the frame drops it
-    /// again for a peer that cannot read it.
+    /// Appends the trace context to a new request. The peer's features may be unknown yet, so
+    /// `Outgoing::to_frame` removes the context again if the peer cannot read it.
     #[inline]
     pub(super) fn add_trace(&self, peer: NodeId, lane: Lane, outgoing: &mut Outgoing) {
         if let (Some(trace), CallMessage::Request(_, payload)) =
@@ -256,9 +259,9 @@ impl<D: CallDriver> Calls<D> {
         }
     }
 
-    /// Keeps the context of a call that this node serves.
+    /// Stores the trace context of a call that this node serves.
     #[inline]
-    pub(super) fn keep_trace(&mut self, request: ReplyTo, trace: Option<TraceParent>) {
+    pub(super) fn store_trace(&mut self, request: ReplyTo, trace: Option<TraceParent>) {
         if let Some(trace) = trace {
             self.0.table().set_trace(request, trace);
         }

@@ -1,20 +1,23 @@
-//! How long the caller of a request waits, as far as this node knows.
+//! The timeout state of a call: how long its caller waits, as far as this node knows.
 
 use crate::types::{Duration, Instant};
 
-/// A caller that names no timeout and gives up sooner than this has canceled its call.
-const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+/// If a caller with an unknown timeout withdraws sooner than this, it has canceled its call rather
+/// than timed out.
+const MIN_INFERRED_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The wait of one caller.
+/// The timeout and queueing state of one call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wait {
-    /// When the call began or arrived. `None` until a [`Deadline::After`](super::Deadline::After) starts.
+    /// When the call began or arrived. `None` until a [`Deadline::After`](super::Deadline::After)
+    /// starts.
     pub(super) since: Option<Instant>,
     pub(super) limit: Limit,
     pub(super) stage: Stage,
-    /// The payload looks like a system request, such as `stop`. Only its server knows, at its turn.
+    /// The payload looks like a system request, such as `stop`. Only the server can tell for sure,
+    /// when it dequeues the request.
     pub(super) may_be_system: bool,
-    /// Whether the frames of this call pass those of the application.
+    /// Whether the frames of this call overtake those of the application.
     pub(super) is_of_library: bool,
     /// Whether the payload that this node sends ends in a trace context.
     pub(super) is_traced: bool,
@@ -22,24 +25,24 @@ pub(crate) struct Wait {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {
-    /// The request is carried out in any case.
+    /// The request never expires and is never shed.
     Exempt,
-    /// The caller's node names no timeouts. Only its withdrawal tells.
+    /// The caller's node does not send timeouts, so only a withdrawal reveals this one.
     Unknown,
     Timeout(Duration),
 }
 
-/// How far the server is with a request.
+/// The progress of a request through its server's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Queued,
-    /// As `Queued`, and the server counts it because it is overloaded.
+    /// Like `Queued`, but also counted in the queue length of an overloaded server.
     Counted,
-    /// The server has taken it from its queue after this time.
+    /// The server has dequeued the request after this queueing delay.
     Taken(Duration),
-    /// The server has put it back.
+    /// The server has put the request back into its queue.
     Postponed,
-    /// The call is refused, and its caller learns that at the deadline.
+    /// The call was shed, and its caller gets the error at the deadline.
     Refused,
 }
 
@@ -59,16 +62,16 @@ impl Wait {
         self.since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// `None` unless the timeout is known.
+    /// The remaining time. `None` unless the timeout is known.
     #[inline]
     pub(super) fn left(&self, now: Instant) -> Option<Duration> {
         let Limit::Timeout(timeout) = self.limit else { return None };
         Some(timeout.saturating_sub(self.age(now)))
     }
 
-    /// Whether an answer that leaves now is certain to come too late.
+    /// Whether a reply that is sent now is certain to arrive too late.
     #[inline]
-    pub(super) fn is_over(&self, now: Instant) -> bool {
+    pub(super) fn has_expired(&self, now: Instant) -> bool {
         matches!(self.limit, Limit::Timeout(timeout) if self.age(now) > timeout)
     }
 
@@ -81,11 +84,12 @@ impl Wait {
         }
     }
 
-    /// The timeout of a caller that has gone now, unless it has canceled its call. A withdrawal may
-    /// travel faster than its request did, so the last eighth of the time counts too.
+    /// For a caller that stops waiting at `now`: its timeout if the call has timed out, or `None`
+    /// if it was canceled earlier. The last eighth of the timeout counts as timed out, because a
+    /// withdrawal may travel faster than its request did.
     pub(super) fn expiry(&self, now: Instant) -> Option<Duration> {
         let age = self.age(now);
-        let timeout = self.timeout_or(age.max(TIMEOUT_MIN))?;
+        let timeout = self.timeout_or(age.max(MIN_INFERRED_TIMEOUT))?;
         (age >= timeout - timeout / 8).then_some(timeout)
     }
 }

@@ -1,11 +1,11 @@
-//! Which mailbox a destination means.
+//! Resolves destinations to mailboxes.
 //!
-//! The node decides which process has which name. A driver that delivers messages must know that
-//! without the node, so it keeps this copy. The copy also has the names of the application's own
-//! mailboxes, which the node does not know: both kinds share one set of names.
+//! The node decides which process has which name. A driver must deliver messages without going
+//! through the node, so it keeps this copy. The copy also has the names of the application's own
+//! mailboxes, which the node does not know, because both kinds share one namespace.
 //!
-//! **An alias is a name** that the node makes up. So it goes wherever names go, on every driver and
-//! to nodes that know nothing of aliases.
+//! An alias is a name that the node generates. So it works wherever names do: on every driver, and
+//! from nodes that do not support aliases.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -24,7 +24,7 @@ use crate::wire::{Destination, ProcessAt};
 /// The processes and named mailboxes of one incarnation of a node. `M` is the driver's handle of a
 /// mailbox.
 ///
-/// The driver claims a name here before it asks the node for it ([`Directory::add`],
+/// The driver claims a name here before it registers it with the node ([`Directory::add`],
 /// [`Directory::claim`]). After each event and signal that may have changed a name
 /// ([`Directory::changed_by`], [`Directory::ended_by`]), it copies the node's decision with
 /// [`Directory::update`].
@@ -32,11 +32,12 @@ use crate::wire::{Destination, ProcessAt};
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct Directory<M> {
     birth: Incarnation,
-    /// Each delivery looks up its receiver here. The node chooses the keys, so a fixed hash is safe.
+    /// Each delivery looks up its receiver here. The node chooses the keys, so a fixed hash is
+    /// safe.
     processes: HashMap<Serial, Listed<M>, FixedState>,
     /// The keys of `processes`, to iterate in a deterministic order.
     serials: OrderedSet<Serial>,
-    /// Each name with its process, or with `None` for a mailbox of the application.
+    /// Each name with its process, or with `None` for an application mailbox.
     names: OrderedMap<Box<str>, (Option<Serial>, M)>,
     names_by_process: OrderedSet<(Serial, Box<str>)>,
 }
@@ -47,7 +48,7 @@ struct Listed<M> {
     supervisor: Option<Serial>,
 }
 
-/// Why a name is not given.
+/// Why a name cannot be registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameRefused {
@@ -87,7 +88,7 @@ impl<M: Clone> Directory<M> {
         }
     }
 
-    /// Adds a process, with its first name and with the supervisor that ends it when the node stops.
+    /// Adds a process, with its first name and the supervisor that stops it at shutdown.
     ///
     /// # Errors
     /// If the name is not free. The process is not added then.
@@ -113,14 +114,14 @@ impl<M: Clone> Directory<M> {
             self.names_by_process.remove(&(process, name));
         }
         self.serials.remove(&process);
-        // Gives back the memory of a burst of processes.
+        // Release the memory that a burst of processes has left allocated.
         if self.processes.capacity() > 8 * self.processes.len().max(128) {
             self.processes.shrink_to(2 * self.processes.len());
         }
         self.processes.remove(&process).map(|listed| listed.mailbox)
     }
 
-    /// Gives a process a name for which the driver is about to ask the node.
+    /// Reserves a name for a process, before the driver registers it with the node.
     ///
     /// # Errors
     /// If the name is not free.
@@ -130,8 +131,9 @@ impl<M: Clone> Directory<M> {
         Ok(())
     }
 
-    /// Notes which process has a name or an alias according to [`Node::whereis`](crate::Node::whereis).
-    /// A mailbox of the application keeps its name.
+    /// Records which process has a name or an alias according to
+    /// [`Node::whereis`](crate::Node::whereis). The name of an application mailbox is never
+    /// overwritten.
     pub fn update(&mut self, name: &ProcessName, holder: Option<Serial>) {
         let name = name.as_str();
         match self.names.get(name) {
@@ -148,7 +150,7 @@ impl<M: Clone> Directory<M> {
         }
     }
 
-    /// The name or alias that may change its process when the node handles this event.
+    /// The name or alias whose owner may change when the node handles this event.
     #[must_use]
     pub fn changed_by(&self, event: &Event) -> Option<ProcessName> {
         match event {
@@ -163,14 +165,14 @@ impl<M: Clone> Directory<M> {
         }
     }
 
-    /// The alias that may have ended with the monitor of this signal.
+    /// The alias that may have been removed together with the monitor of this signal.
     #[must_use]
     pub fn ended_by(&self, process: Serial, signal: &Signal) -> Option<ProcessName> {
         let Signal::Down { number, .. } = signal else { return None };
         self.has_aliases(process).then(|| Alias::name_of(self.birth, process, *number))
     }
 
-    /// Adds a mailbox of the application.
+    /// Adds an application mailbox.
     ///
     /// # Errors
     /// If the name is not free.
@@ -180,14 +182,14 @@ impl<M: Clone> Directory<M> {
         Ok(())
     }
 
-    /// Removes a mailbox of the application, and returns it.
+    /// Removes an application mailbox, and returns it.
     pub fn close(&mut self, name: &str) -> Option<M> {
         self.names.get(name).filter(|(process, _)| process.is_none())?;
         self.names.remove(name).map(|(_, mailbox)| mailbox)
     }
 
-    /// The mailbox of a name or of a process. `None` for the inbox, and for a process of another
-    /// incarnation, whose number a process of this one may have again.
+    /// The mailbox of a name or a process. `None` for the inbox, and for a process of another
+    /// incarnation, because this incarnation may have reused its number.
     #[inline]
     #[must_use]
     pub fn find(&self, destination: &Destination) -> Option<&M> {
@@ -206,7 +208,7 @@ impl<M: Clone> Directory<M> {
         Some(&listed.mailbox)
     }
 
-    /// Whether a process is listed.
+    /// Whether a process is in the directory.
     #[must_use]
     pub fn contains(&self, process: Serial) -> bool {
         self.processes.contains_key(&process)
@@ -230,14 +232,14 @@ impl<M: Clone> Directory<M> {
         self.serials.iter().map(|process| (*process, &self.processes[process].mailbox))
     }
 
-    /// The processes with a greater number, for a pass in several parts.
+    /// The processes with a number greater than `last`, for iterating in batches.
     pub fn processes_after(&self, last: Serial) -> impl Iterator<Item = (Serial, &M)> {
         let later = self.serials.range((Bound::Excluded(last), Bound::Unbounded));
         later.map(|process| (*process, &self.processes[process].mailbox))
     }
 
-    /// The names that sort after this one, for a pass in several parts. Each has its mailbox if that is
-    /// one of the application.
+    /// The names that sort after `last`, for iterating in batches. The name of an application
+    /// mailbox comes with that mailbox.
     pub fn names_after(&self, last: &str) -> impl Iterator<Item = (&str, Option<&M>)> {
         let later = self.names.range::<str>((Bound::Excluded(last), Bound::Unbounded));
         later.map(|(name, (process, mailbox))| (&**name, process.is_none().then_some(mailbox)))
@@ -255,19 +257,19 @@ impl<M: Clone> Directory<M> {
         names.filter_map(|(name, (process, _))| Some((&**name, (*process)?)))
     }
 
-    /// The mailboxes of the application, by name.
+    /// The application mailboxes, by name.
     pub fn mailboxes(&self) -> impl Iterator<Item = &M> {
         self.names.values().filter(|(process, _)| process.is_none()).map(|(_, mailbox)| mailbox)
     }
 
-    /// When a process ends in the orderly stop of its node.
+    /// The role that determines when a process is stopped during a graceful shutdown.
     pub(super) fn role(&self, process: Serial) -> Role {
         match self.processes.get(&process).and_then(|listed| listed.supervisor) {
             _ if self.names_of(process).any(is_service) => Role::Service,
             Some(supervisor) if self.processes.contains_key(&supervisor) => {
                 Role::ChildOf(supervisor)
             }
-            _ => Role::Free,
+            _ => Role::Unsupervised,
         }
     }
 

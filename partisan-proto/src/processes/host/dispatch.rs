@@ -1,8 +1,9 @@
 //! Performs the effects of an actor, for every driver.
 //!
-//! **A step is one unit.** Its effects apply in their order. Its spawns, names, links, flags and aliases
-//! have applied before another process acts on its messages, and before its children run. A driver with
-//! one thread gets this by running no step in between. A driver with several asks [`Scope::of`].
+//! **A step is atomic.** Its effects apply in order. Its spawns, names, links, flags and aliases
+//! take effect before another process handles its messages, and before its children run. A
+//! single-threaded driver guarantees this by running no other step in between. A multi-threaded
+//! driver uses [`Scope::of`].
 
 use alloc::boxed::Box;
 
@@ -14,39 +15,41 @@ use crate::types::{CommandError, ExitReason, Instant, NodeId, ProcessName, Seria
 
 /// Performs the effects of one process through its driver. For drivers.
 ///
-/// The driver passes each effect of a step to [`Dispatcher::perform`]. While the [`Output`] is not idle,
-/// it calls [`Dispatcher::retry`] until that returns `false`, and [`Dispatcher::poll`] after each step and at
-/// [`Output::wake_at`].
+/// The driver passes each effect of a step to [`Dispatcher::perform`]. While the [`Output`] is not
+/// idle, it calls [`Dispatcher::retry`] until that returns `false`, and [`Dispatcher::poll`] after
+/// each step and at [`Output::wake_at`].
 #[derive(Debug)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct Dispatcher<D>(pub D);
 
-/// What a [`Dispatcher`] uses of a driver, for one process. No method waits.
+/// What a [`Dispatcher`] needs from a driver, for one process. No method blocks.
 #[cfg_attr(not(api_check), doc(hidden))]
 pub trait EffectDriver {
     /// The current time.
     fn now(&self) -> Instant;
-    /// The output of the process. `None` once it has ended.
+    /// The output queue of the process. `None` once the process has exited.
     fn output(&mut self) -> Option<&mut Output>;
-    /// The process of this node that has a name or an alias.
+    /// The local process that has a name or an alias.
     fn whereis(&self, name: &str) -> Option<Serial>;
     /// Tries to send a message.
     fn send(&mut self, send: &Send) -> Attempt;
-    /// Puts a message of the process into its own mailbox, beyond the limit.
+    /// Puts a message from the process into its own mailbox, even beyond the limit.
     fn send_to_itself(&mut self, send: Send);
     /// Tries to broadcast a message.
     fn broadcast(&mut self, broadcast: &Broadcast) -> Attempt;
     /// Tries to give the process a name.
     fn register(&mut self, name: &ProcessName) -> Attempt;
-    /// Keeps an attempt that has returned [`Attempt::Asked`], for [`Dispatcher::on_reply`].
+    /// Stores an attempt that has returned [`Attempt::Asked`], for [`Dispatcher::on_reply`].
     fn on_asked(&mut self, asked: Asked) {
         _ = asked;
     }
-    /// Whether the queue to a node has room for monitors, links and exit signals.
+    /// Whether the send queue to a node has capacity for monitors, links and exit signals.
+    #[doc(alias = "has_signal_capacity")]
     fn has_signal_room(&mut self, node: NodeId) -> bool;
-    /// Gives an act to the node.
+    /// Passes a process operation to the node.
     fn act(&mut self, act: ProcessAct);
-    /// Adds a child, which runs after the present step. A refusal is told by [`SpawnOptions::refused`].
+    /// Adds a child, which runs after the current step. If that fails, the parent gets the signals
+    /// of [`SpawnOptions::refused`].
     fn spawn(&mut self, serial: Serial, actor: Box<dyn Actor>, options: SpawnOptions);
     /// Removes the signals with this number from the mailbox of the process.
     fn revoke(&mut self, number: u64);
@@ -54,14 +57,16 @@ pub trait EffectDriver {
     fn signal(&mut self, signal: Signal);
     /// Logs and counts a report.
     fn report(&mut self, report: Box<Report>);
-    /// Counts a message that was dropped because its node cannot be reached. Its sender gets no error.
+    /// Counts a message that was dropped because its node cannot be reached. Its sender gets no
+    /// error.
     fn on_cast_lost(&mut self, to: NodeId, error: &CommandError);
-    /// Ends the process.
+    /// Terminates the process.
     fn end(&mut self, reason: ExitReason);
-    /// Waits for room for the effect at a place. The driver then calls [`Dispatcher::on_room`], or
-    /// [`Dispatcher::on_waited`] if the effect must keep its turn among other senders.
+    /// Starts to wait for capacity for a queued effect. The driver then calls
+    /// [`Dispatcher::on_room`], or [`Dispatcher::on_waited`] if the effect must keep its position
+    /// among other senders.
     fn wait(&mut self, place: Place, obstacle: Obstacle);
-    /// One more call of [`Dispatcher::retry`] is due.
+    /// Tells the driver to call [`Dispatcher::retry`] again.
     fn on_retry_due(&mut self) {}
 }
 
@@ -74,9 +79,11 @@ pub enum Attempt {
     Done,
     /// A later attempt may succeed.
     Blocked(Obstacle),
-    /// No later attempt succeeds.
+    /// The effect has failed permanently.
     Refused(CommandError),
-    /// The driver has asked its node. It calls [`Dispatcher::on_reply`] before it performs anything else.
+    /// The result is pending, because the driver has passed the effect to its node. The driver
+    /// calls [`Dispatcher::on_reply`] before it performs anything else.
+    #[doc(alias = "pending")]
     Asked,
 }
 
@@ -91,9 +98,10 @@ pub enum Obstacle {
     Connection,
 }
 
-/// An attempt whose result is open. For drivers.
+/// An attempt whose result is pending. For drivers.
 #[derive(Debug)]
 #[cfg_attr(not(api_check), doc(hidden))]
+#[doc(alias = "pending attempt")]
 pub struct Asked(Tried);
 
 #[derive(Debug)]
@@ -102,18 +110,19 @@ enum Tried {
     Again(Place),
 }
 
-/// What a driver with several threads must do, so that a step stays one unit. For drivers.
+/// What a multi-threaded driver must do to keep a step atomic. For drivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub enum Scope {
-    /// The step has only timers, calls and reports. The actor's thread passes them to the node in order.
+    /// The step has only timers, calls and reports. The actor's thread passes them to the node in
+    /// order.
     Acts,
-    /// The step has messages or answers too. The actor's thread sends them, unless a
-    /// [`Fence`](crate::messaging::fast_path::Fence) stops it; the thread of the node does so then.
+    /// The step also has messages or replies. The actor's thread sends them, unless a
+    /// [`Fence`](crate::messaging::fast_path::Fence) stops it. In that case the node's thread does.
     Messages,
-    /// The thread of the node performs the whole step at once, behind a fence for all senders. The actor
-    /// waits for that.
+    /// The thread of the node performs the whole step at once, behind a fence for all senders. The
+    /// actor waits for that.
     Node,
 }
 
@@ -151,7 +160,7 @@ impl Scope {
 }
 
 impl<D: EffectDriver> Dispatcher<D> {
-    /// Performs a new effect, or leaves it to the output. Drops it if the process has ended.
+    /// Performs a new effect, or queues it in the output. Drops it if the process has exited.
     #[inline]
     pub fn perform(&mut self, effect: Effect) {
         if let Effect::Act(act) = &effect
@@ -162,12 +171,12 @@ impl<D: EffectDriver> Dispatcher<D> {
         match self.0.output() {
             Some(output) if output.is_idle() => self.attempt(effect),
             Some(output) if !output.is_ending() => self.perform_in_order(effect),
-            // The effect may own an actor.
+            // The effect may own an actor, whose `Drop` may panic.
             _ => _ = caught(|| drop(effect)),
         }
     }
 
-    /// Tries the oldest effect again that may find room now. Returns `false` if there is none.
+    /// Retries the oldest queued effect that has been woken. Returns `false` if there is none.
     pub fn retry(&mut self) -> bool {
         let Some((place, effect)) = self.0.output().and_then(Output::next_retry) else {
             return false;
@@ -196,22 +205,25 @@ impl<D: EffectDriver> Dispatcher<D> {
         self.on_attempt(tried, result.into());
     }
 
-    /// The effect at a place may find room now.
+    /// Schedules a retry for a queued effect, because its destination may have capacity now.
+    #[doc(alias = "on_capacity")]
     pub fn on_room(&mut self, place: Place) {
         if self.0.output().is_some_and(|output| output.wake(place)) {
             self.0.on_retry_due();
         }
     }
 
-    /// A wait for the connection has become a wait for the receiver, which holds up no other destination.
+    /// Records that a queued effect now waits for its receiver instead of its connection, so it no
+    /// longer blocks other destinations on the same lane.
+    #[doc(alias = "on_receiver_backpressure")]
     pub fn on_held(&mut self, place: Place) {
         if let Some(next) = self.0.output().and_then(|output| output.leave_lane(place)) {
             self.on_room(next);
         }
     }
 
-    /// The turn of the effect at a place has come. The driver has sent a message or a broadcast itself,
-    /// with this result. The dispatcher performs any other effect.
+    /// Completes a queued effect whose wait has ended. For a message or a broadcast, the driver has
+    /// already sent it, with this result. The dispatcher performs any other effect.
     pub fn on_waited(&mut self, place: Place, result: Result<(), CommandError>) {
         self.on_held(place);
         _ = result.as_ref().inspect_err(|error| self.count_if_lost(error));
@@ -225,7 +237,7 @@ impl<D: EffectDriver> Dispatcher<D> {
         self.poll();
     }
 
-    /// Does what is due for the output, except retries.
+    /// Performs all pending work of the output, except retries.
     pub fn poll(&mut self) {
         let now = self.0.now();
         while let Some(due) = self.0.output().and_then(|output| output.poll(now)) {
@@ -238,12 +250,12 @@ impl<D: EffectDriver> Dispatcher<D> {
         }
     }
 
-    /// Performs an effect unless earlier ones are in its way.
+    /// Performs an effect, or queues it if it must not overtake earlier ones.
     fn perform_in_order(&mut self, effect: Effect) {
         let now = self.0.now();
-        let holder = self.holder(&effect);
+        let local_receiver = self.local_receiver(&effect);
         let Some(output) = self.0.output() else { return };
-        match output.admit(|| now, effect, |_| holder) {
+        match output.admit(|| now, effect, |_| local_receiver) {
             Some(effect) if output.is_behind_lane(&effect) => {
                 self.block(effect, Obstacle::Connection);
             }
@@ -319,23 +331,23 @@ impl<D: EffectDriver> Dispatcher<D> {
         }
     }
 
-    /// Leaves an effect that found no room to the output.
+    /// Queues a blocked effect in the output.
     fn block(&mut self, effect: Effect, obstacle: Obstacle) {
         let now = self.0.now();
-        let holder = self.holder(&effect);
+        let local_receiver = self.local_receiver(&effect);
         let Some(output) = self.0.output() else { return };
-        match output.on_blocked(now, effect, |_| holder) {
-            Some(own) => self.0.send_to_itself(own),
+        match output.on_blocked(now, effect, |_| local_receiver) {
+            Some(to_self) => self.0.send_to_itself(to_self),
             None if obstacle == Obstacle::Connection => output.join_lane(),
             None => {}
         }
         self.poll();
     }
 
-    /// The process of this node whose name is the destination of an effect.
-    fn holder(&mut self, effect: &Effect) -> Option<Serial> {
-        let here = self.0.output()?.here();
-        super::line::Line::of(effect, here, |name| self.0.whereis(name))?.process()
+    /// The local process to which an effect is addressed, with names resolved.
+    fn local_receiver(&mut self, effect: &Effect) -> Option<Serial> {
+        let local_node = self.0.output()?.local_node();
+        super::queue::QueueId::of(effect, local_node, |name| self.0.whereis(name))?.process()
     }
 }
 

@@ -1,4 +1,4 @@
-//! The inputs that an actor gets while it takes no new work.
+//! Selects the signals that an actor still receives while it is under backpressure.
 
 use super::caught;
 use crate::interface::Signal;
@@ -11,7 +11,7 @@ use crate::types::{NodeId, Serial};
 #[non_exhaustive]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub enum Queued<'a> {
-    /// A message or a request from this node.
+    /// A message or a request, with the node that sent it.
     Work(NodeId),
     /// A signal.
     Signal(&'a Signal),
@@ -27,12 +27,13 @@ impl<'a> From<&'a Input> for Queued<'a> {
     }
 }
 
-/// Returns the position of the first signal that passes the messages and requests in a mailbox.
-/// Drivers ask this while [`Output::is_congested`](super::Output::is_congested) or
+/// Returns the position of the first signal that may overtake the queued messages and requests.
+/// Drivers call this while [`Output::is_congested`](super::Output::is_congested) or
 /// [`Actor::is_full`] is true.
 ///
-/// The news of an end stays behind the work from the same node, since it promises that nothing more
-/// comes from there. It passes only if the actor cannot go on without it ([`Actor::awaits`]).
+/// A signal that reports an exit or a closed session stays behind the messages and requests from
+/// the same node, because it promises that nothing more arrives from there. It overtakes them only
+/// if the actor cannot make progress without it ([`Actor::awaits`]).
 #[cfg_attr(not(api_check), doc(hidden))]
 pub fn urgent_signal<'a>(
     actor: &(impl Actor + ?Sized),
@@ -54,7 +55,7 @@ pub fn urgent_signal<'a>(
     })
 }
 
-/// The node of the process or of the session whose end a signal tells.
+/// If a signal reports an exit or a change of session, returns the node that it concerns.
 fn ended_on(signal: &Signal) -> Option<NodeId> {
     match signal {
         Signal::Down { target, .. } => Some(target.node()),

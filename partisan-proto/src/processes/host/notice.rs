@@ -1,7 +1,7 @@
-//! What a node tells the servers of the library while it hands over.
+//! The notices that a node sends to library servers during a handover, and their confirmations.
 //!
-//! A notice is a message from the node to its own process. A confirmation is a timer for a reserved name,
-//! because every driver passes timers to the node, in order.
+//! A notice is a message from the node to a local process. A confirmation is encoded as a timer for
+//! a reserved name, because every driver passes timers to the node in FIFO order.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,9 +19,10 @@ const CONFIRMATIONS: &str = "partisan.handed-over";
 /// One step of a hand-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Notice {
-    /// A router gives up its shards, and confirms when it has none.
+    /// A keyed router must release its shards, and confirm when it has none left.
     HandOver,
-    /// The lease server gives no new leases. A router confirms when it needs its peers no more.
+    /// The lease server must grant no new leases. A router confirms when it no longer needs its
+    /// peers.
     Leaving,
     /// The node has left its cluster, and may join one again.
     Left,
@@ -35,7 +36,7 @@ impl Notice {
         Delivery { from: node, channel, relayed: false, destination, payload }
     }
 
-    /// Reads a message from the node `from`. `None` if it is no notice of the process's own node.
+    /// Decodes a message from the node `from`. `None` unless it is a notice from the local node.
     pub(crate) fn read(cx: &ActorContext<'_>, from: NodeId, payload: &[u8]) -> Option<Self> {
         MARK.read(payload).filter(|_| from == cx.me().node)
     }

@@ -1,12 +1,13 @@
-//! The effects of one actor that wait for slow receivers.
+//! The output queue of one actor: effects that are blocked by slow receivers.
 //!
-//! **The output of an actor waits, not the actor**, since an actor that waits in a send handles no timer
-//! and no signal. The price is memory, which two bounds limit.
+//! A send never blocks the actor, because a blocked actor would handle no timers and no signals.
+//! Its effects are queued instead. Two limits bound the memory: at the first the actor is paused,
+//! and at the second it is terminated.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
-use super::line::{Line, Lines, Load, Place, Receiver};
+use super::queue::{EffectQueues, Load, Place, QueueId, Receiver};
 use super::retries::Retries;
 use crate::interface::{ProcessAct, ReachNews, Send, Signal};
 use crate::processes::report::Report;
@@ -15,57 +16,61 @@ use crate::types::{
     CallError, CommandError, Duration, ExitReason, Instant, NodeId, ProcessId, ProcessName, Serial,
 };
 
-/// An actor takes no new work while this many of its effects wait.
+/// An actor receives no messages or requests while this many of its effects are queued.
 #[cfg_attr(not(api_check), doc(hidden))]
 pub const OUTPUT_PAUSE: usize = 1_024;
-/// As [`OUTPUT_PAUSE`], in bytes of payloads.
+/// Like [`OUTPUT_PAUSE`], in bytes of payloads.
 #[cfg_attr(not(api_check), doc(hidden))]
 pub const OUTPUT_BYTES_PAUSE: usize = 4 << 20;
-/// An actor ends with [`ExitReason::SystemLimit`] when one of its steps adds to this many effects
-/// that wait. The same bound holds for its messages to itself beyond the limit of its mailbox.
+/// An actor exits with [`ExitReason::SystemLimit`] if a step queues more while this many of its
+/// effects are already queued. The same limit applies to its messages to itself that exceed the
+/// capacity of its mailbox.
+#[doc(alias = "output queue limit")]
 pub const OUTPUT_MAX: usize = 1 << 18;
-/// As [`OUTPUT_MAX`], in bytes of payloads.
+/// Like [`OUTPUT_MAX`], in bytes of payloads.
 #[cfg_attr(not(api_check), doc(hidden))]
 pub const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
-/// How long the output of an actor may wait after its crash: after an end that is not
-/// [orderly](ExitReason::is_orderly). The rest is dropped and reported, and the actor ends.
+/// How long an actor's queued output may keep draining after a crash, that is, an exit that is not
+/// [graceful](ExitReason::is_orderly). The rest is then dropped and reported, and the actor exits.
 #[cfg_attr(not(api_check), doc(hidden))]
 pub const CRASH_GRACE: Duration = Duration::from_secs(1);
 
-const MAX: Load = Load { count: OUTPUT_MAX, bytes: OUTPUT_BYTES_MAX };
-/// A server of the library drops its output for a destination beyond this load, and for all that are
-/// slow beyond [`MAX`]. Its protocol repairs the loss.
-const SERVICE_LINE_MAX: Load = Load { count: 1 << 17, bytes: 16 << 20 };
+const MAX_TOTAL: Load = Load { count: OUTPUT_MAX, bytes: OUTPUT_BYTES_MAX };
+/// A library server drops output for a destination that has this much queued, and for all blocked
+/// destinations once the total reaches [`MAX_TOTAL`]. Its protocol repairs the loss.
+const MAX_SERVICE_QUEUE: Load = Load { count: 1 << 17, bytes: 16 << 20 };
 
-/// The effects of one actor that wait for slow receivers.
+/// The output queue of one actor: effects that are blocked by slow receivers.
 ///
-/// Effects wait for each destination, in order. The actor goes on meanwhile, and so does its output
-/// for other destinations. An actor that ends does so after its output has left, or [`CRASH_GRACE`] after a
-/// crash.
+/// Each destination has its own FIFO queue. The actor keeps running, and its output for other
+/// destinations is not delayed. The exit of an actor takes effect after its output has drained, or
+/// at most [`CRASH_GRACE`] after a crash.
 ///
 /// A driver uses it through the [`Dispatcher`](super::Dispatcher).
 #[derive(Debug)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct Output {
-    here: NodeId,
+    local_node: NodeId,
     me: Serial,
     is_service: bool,
-    /// The position of the last effect that has waited. No place is used twice.
+    /// The position of the last effect that was queued. It outlives `state`, so that no position is
+    /// reused.
     last_position: u64,
-    /// `None` while nothing waits: there may be a million actors.
+    /// `None` while nothing is queued, to save memory: there may be a million actors.
     state: Option<Box<State>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    lines: Lines,
+    queues: EffectQueues,
     retries: Retries,
-    /// The messages to itself that a full mailbox took, less the messages handled since.
-    own: Load,
-    /// Whether a bound was reached before the present step.
+    /// The actor's messages to itself that went into a full mailbox, minus the messages handled
+    /// since.
+    self_sends: Load,
+    /// Whether a hard limit had been reached before the current step.
     is_at_limit: bool,
-    /// Whether a loss was reported. One report stands for all until nothing waits.
+    /// Whether a loss was reported. Further losses are not reported until the output is empty.
     has_lost: bool,
     due: VecDeque<Due>,
     end: Option<ExitReason>,
@@ -77,14 +82,14 @@ struct State {
 #[derive(Debug)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub enum Due {
-    /// This effect is the first of its line. Wait until its destination has room, then remove it
-    /// with [`Output::take`] and perform it. [`Output::get`] shows it meanwhile.
+    /// This effect is at the head of its queue. Wait until its destination has capacity, then
+    /// remove it with [`Output::take`] and perform it. Until then, [`Output::get`] returns it.
     Head(Place),
-    /// Give the actor this signal, about a call that never left.
+    /// Give the actor this signal, for example about a call that was never sent.
     Signal(Signal),
     /// Log and count this.
     Report(Report),
-    /// End the process.
+    /// Terminate the process.
     End(ExitReason),
 }
 
@@ -93,46 +98,46 @@ impl Output {
     #[must_use]
     pub fn new(me: ProcessId, name: Option<&ProcessName>) -> Self {
         let is_service = name.is_some_and(|name| super::is_service(name.as_str()));
-        Self { here: me.node, me: me.serial, is_service, last_position: 0, state: None }
+        Self { local_node: me.node, me: me.serial, is_service, last_position: 0, state: None }
     }
 
-    /// Whether nothing waits and nothing is due.
+    /// Whether nothing is queued and the driver has nothing to do.
     #[inline]
     #[must_use]
     pub const fn is_idle(&self) -> bool {
         self.state.is_none()
     }
 
-    /// Whether so much waits that the actor takes no messages and no requests. It still gets
+    /// Whether so much is queued that the actor receives no messages or requests. It still gets
     /// [urgent signals](super::urgent_signal).
     #[must_use]
     pub fn is_congested(&self) -> bool {
         let Some(state) = self.state.as_ref().filter(|_| !self.is_service) else { return false };
-        reaches(state.lines.total, Load { count: OUTPUT_PAUSE, bytes: OUTPUT_BYTES_PAUSE })
+        has_reached(state.queues.total, Load { count: OUTPUT_PAUSE, bytes: OUTPUT_BYTES_PAUSE })
     }
 
-    /// Whether the actor has ended, and only its output is left. It takes no input.
+    /// Whether the actor has exited, and only its output is still draining. It receives no input.
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.state.as_ref().is_some_and(|state| state.end.is_some())
     }
 
-    /// Notes that the actor begins a step, with an input or without.
+    /// Records that the actor begins a step, with or without an input.
     #[inline]
     pub fn on_step(&mut self, input: Option<&Input>) {
         let Some(state) = &mut self.state else { return };
         if let Some(Input::Message { payload, .. }) = input {
-            state.own.remove(payload.len());
+            state.self_sends.remove(payload.len());
         }
-        state.is_at_limit =
-            reaches(state.own, MAX) || (!self.is_service && reaches(state.lines.total, MAX));
+        state.is_at_limit = has_reached(state.self_sends, MAX_TOTAL)
+            || (!self.is_service && has_reached(state.queues.total, MAX_TOTAL));
         if state.is_idle() {
             self.take_state();
         }
     }
 
-    /// Returns the effect if the driver may try it now, and keeps it otherwise. `whereis` finds the
-    /// process of this node that has a name.
+    /// Returns the effect if the driver may attempt it now, and queues it otherwise. `whereis`
+    /// resolves a name to a local process.
     #[inline]
     pub fn admit(
         &mut self,
@@ -154,58 +159,60 @@ impl Output {
         {
             state.revoke(now(), number);
         }
-        // A forwarder with a full mailbox asks its server whether it may go on.
+        // A library server's local replies skip the queue. The caller may be a forwarder with a
+        // full mailbox that needs this reply to continue.
         if self.is_service
             && let Effect::Act(ProcessAct::Reply { reply_to, .. }) = &effect
-            && reply_to.node == self.here
+            && reply_to.node == self.local_node
         {
             return Some(effect);
         }
-        let line = Line::of(&effect, self.here, whereis);
-        match line.and_then(|line| state.lines.ahead_of(line, &effect, self.here)) {
-            Some(line) => self.keep(now(), line, effect),
+        let queue = QueueId::of(&effect, self.local_node, whereis);
+        match queue.and_then(|queue| state.queues.queue_to_join(queue, &effect, self.local_node)) {
+            Some(queue) => self.enqueue(now(), queue, effect),
             None => return Some(effect),
         }
         None
     }
 
-    /// Keeps an effect that found no room. Returns it if it is a message of the actor to itself:
-    /// the driver must put that into the mailbox beyond its limit.
+    /// Queues an effect that was blocked. Returns it instead if it is a message from the actor to
+    /// itself, which the driver must put into the mailbox even beyond its limit.
     pub fn on_blocked(
         &mut self,
         now: Instant,
         effect: Effect,
         whereis: impl Fn(&str) -> Option<Serial>,
     ) -> Option<Send> {
-        let line = Line::of(&effect, self.here, whereis)?;
+        let queue = QueueId::of(&effect, self.local_node, whereis)?;
         match effect {
-            Effect::Send(send) if line == Line(self.here, Receiver::Process(self.me)) => {
+            Effect::Send(send) if queue == QueueId(self.local_node, Receiver::Process(self.me)) => {
                 let state = self.state.get_or_insert_default();
                 if state.is_at_limit {
                     state.overflow();
                     return None;
                 }
-                state.own.add(send.payload.len());
+                state.self_sends.add(send.payload.len());
                 return Some(send);
             }
-            effect => self.keep(now, line, effect),
+            effect => self.enqueue(now, queue, effect),
         }
         None
     }
 
-    fn keep(&mut self, now: Instant, line: Line, effect: Effect) {
+    fn enqueue(&mut self, now: Instant, queue: QueueId, effect: Effect) {
         let state = self.state.get_or_insert_default();
         if state.is_at_limit {
             return state.overflow();
         }
-        let total = state.lines.total;
+        let total = state.queues.total;
         if !self.is_service
-            || !(reaches(state.lines.load(line), SERVICE_LINE_MAX) || reaches(total, MAX))
+            || !(has_reached(state.queues.load(queue), MAX_SERVICE_QUEUE)
+                || has_reached(total, MAX_TOTAL))
         {
-            state.lines.last_position = state.lines.last_position.max(self.last_position);
-            return state.lines.push(now, line, effect);
+            state.queues.last_position = state.queues.last_position.max(self.last_position);
+            return state.queues.push(now, queue, effect);
         }
-        let error = CommandError::QueueFull(line.0);
+        let error = CommandError::QueueFull(queue.0);
         if let Effect::Act(ProcessAct::Call { number, .. }) = effect {
             let result = Err(CallError::NotSent(error.clone()));
             state.due.push_back(Due::Signal(Signal::Answer { number, result }));
@@ -213,8 +220,8 @@ impl Output {
         self.on_failed(error);
     }
 
-    /// Notes that a new message or broadcast was refused for good. Both are best effort, so a peer that
-    /// cannot be reached is not reported. An effect that fails however often it is repeated is reported.
+    /// Records that a new message or broadcast has failed permanently. Both are best effort, so an
+    /// unreachable peer is not reported. Errors that no retry could fix are reported.
     #[cold]
     pub fn on_refused(&mut self, error: CommandError) {
         if matches!(
@@ -231,7 +238,7 @@ impl Output {
         }
     }
 
-    /// Notes that an effect that has waited cannot be sent at all.
+    /// Records that a queued effect has failed permanently.
     pub fn on_failed(&mut self, error: CommandError) {
         let state = self.state.get_or_insert_default();
         if let (CommandError::Unreachable { node, .. }, true) = (&error, self.is_service) {
@@ -249,10 +256,10 @@ impl Output {
             let lost = state.lost();
             state.drop_all(lost);
         }
-        if let Some((at, number, place)) = state.lines.first_deadline()
+        if let Some((at, number, place)) = state.queues.first_deadline()
             && at <= now
         {
-            state.lines.remove(now, place);
+            state.queues.remove(now, place);
             let result = Err(CallError::Timeout);
             state.due.push_back(Due::Signal(Signal::Answer { number, result }));
         }
@@ -261,10 +268,10 @@ impl Output {
                 return Some(due);
             }
         }
-        if let Some(place) = state.lines.heads.pop_front() {
+        if let Some(place) = state.queues.heads.pop_front() {
             return Some(Due::Head(place));
         }
-        if state.lines.total.count == 0 && (state.own.count == 0 || state.end.is_some()) {
+        if state.queues.total.count == 0 && (state.self_sends.count == 0 || state.end.is_some()) {
             return self.take_state()?.end.map(Due::End);
         }
         None
@@ -274,7 +281,7 @@ impl Output {
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         let state = self.state.as_ref()?;
-        state.lines.first_deadline().map(|(at, ..)| at).into_iter().chain(state.grace_until).min()
+        state.queues.first_deadline().map(|(at, ..)| at).into_iter().chain(state.grace_until).min()
     }
 
     /// Whether [`Dispatcher::retry`](super::Dispatcher::retry) may have something to do.
@@ -283,40 +290,42 @@ impl Output {
         self.state.as_ref().is_some_and(|state| state.retries.is_due())
     }
 
-    /// The effect at a place. `None` if the actor has taken it back.
+    /// The queued effect at a position. `None` if the actor has canceled it.
     #[must_use]
     pub fn get(&self, place: Place) -> Option<&Effect> {
-        self.state.as_ref()?.lines.get(place)
+        self.state.as_ref()?.queues.get(place)
     }
 
-    /// Removes the effect at a place. `None` if the actor has taken it back.
+    /// Removes the queued effect at a position. `None` if the actor has canceled it.
     pub fn take(&mut self, now: Instant, place: Place) -> Option<Effect> {
-        self.state.as_mut()?.lines.remove(now, place)
+        self.state.as_mut()?.queues.remove(now, place)
     }
 
-    /// The report for a process that is ended from outside, if output is lost with it.
+    /// The report to log if the process is killed now. `None` if no output would be lost.
     #[must_use]
     pub fn lost(&self) -> Option<Report> {
         self.state.as_ref()?.lost()
     }
 
-    pub(super) const fn here(&self) -> NodeId {
-        self.here
+    pub(super) const fn local_node(&self) -> NodeId {
+        self.local_node
     }
 
-    /// Notes that an effect may find room now. Returns `false` if that is known, or if it is gone.
+    /// Marks a queued effect for a retry. Returns `false` if it is already marked, or no longer
+    /// queued.
     pub(super) fn wake(&mut self, place: Place) -> bool {
         self.state
             .as_mut()
-            .is_some_and(|it| it.lines.get(place).is_some() && it.retries.wake(place))
+            .is_some_and(|it| it.queues.get(place).is_some() && it.retries.wake(place))
     }
 
-    /// The oldest effect that may find room now.
+    /// The oldest effect that is marked for a retry, and not behind another one on its lane.
     pub(super) fn next_retry(&mut self) -> Option<(Place, &Effect)> {
-        let State { lines, retries, .. } = &mut **self.state.as_mut()?;
+        let State { queues, retries, .. } = &mut **self.state.as_mut()?;
         loop {
             let place = retries.pop()?;
-            if let Some(effect) = lines.get(place).filter(|it| !retries.holds_back(place, it)) {
+            if let Some(effect) = queues.get(place).filter(|it| !retries.defer_if_behind(place, it))
+            {
                 return Some((place, effect));
             }
         }
@@ -327,70 +336,71 @@ impl Output {
         self.state.as_ref().is_some_and(|state| state.retries.is_behind(u64::MAX, effect))
     }
 
-    /// Notes that the effect that was just blocked waits for its lane.
+    /// Records that the effect that was just queued waits for its lane.
     pub(super) fn join_lane(&mut self) {
         if let Some(state) = &mut self.state
-            && let Some(&place) = state.lines.heads.back()
-            && let Some(effect) = state.lines.get(place)
+            && let Some(&place) = state.queues.heads.back()
+            && let Some(effect) = state.queues.get(place)
         {
             state.retries.wait_for_lane(place, effect, false);
         }
     }
 
-    /// Notes that the driver waits for the lane of an effect.
+    /// Records that the driver is waiting for capacity on the lane of an effect.
     pub(super) fn wait_for_lane(&mut self, place: Place) {
         if let Some(state) = &mut self.state
-            && let Some(effect) = state.lines.get(place)
+            && let Some(effect) = state.queues.get(place)
         {
             state.retries.wait_for_lane(place, effect, true);
         }
     }
 
-    /// Notes that an effect does not wait for its lane any more. Returns the next one that does.
+    /// Records that an effect no longer waits for its lane. Returns the next one that does.
     pub(super) fn leave_lane(&mut self, place: Place) -> Option<Place> {
         let state = self.state.as_mut()?;
-        state.retries.leave_lane(place, state.lines.get(place)?)
+        state.retries.leave_lane(place, state.queues.get(place)?)
     }
 
     fn take_state(&mut self) -> Option<Box<State>> {
         let state = self.state.take()?;
-        self.last_position = self.last_position.max(state.lines.last_position);
+        self.last_position = self.last_position.max(state.queues.last_position);
         Some(state)
     }
 }
 
 impl State {
     fn is_idle(&self) -> bool {
-        self.lines.total.count + self.own.count + self.due.len() == 0 && self.end.is_none()
+        self.queues.total.count + self.self_sends.count + self.due.len() == 0 && self.end.is_none()
     }
 
     fn lost(&self) -> Option<Report> {
-        let effects = self.lines.total.count;
+        let effects = self.queues.total.count;
         (effects > 0).then_some(Report::OutputLost { effects })
     }
 
-    /// Forgets a call or a monitor that the actor has taken back.
+    /// Removes a queued call or monitor that the actor has canceled, and any pending signal about
+    /// it.
     fn revoke(&mut self, now: Instant, number: u64) {
-        if let Some(place) = self.lines.place_of(number) {
-            self.lines.remove(now, place);
+        if let Some(place) = self.queues.place_of(number) {
+            self.queues.remove(now, place);
         }
         self.due.retain(|due| !matches!(due, Due::Signal(one) if one.number() == Some(number)));
     }
 
-    /// Ends the actor at once, and drops what waits.
+    /// Terminates the actor immediately, and drops its queued effects.
     fn overflow(&mut self) {
-        let effects = self.lines.total.count + self.own.count;
+        let effects = self.queues.total.count + self.self_sends.count;
         self.end = Some(ExitReason::SystemLimit);
         self.drop_all(Some(Report::OutputLimit { effects }));
     }
 
-    /// Keeps only the end.
+    /// Resets everything except the exit reason.
     fn drop_all(&mut self, report: Option<Report>) {
         *self = Self { end: self.end.take(), ..Self::default() };
         self.due.extend(report.map(Due::Report));
     }
 }
 
-const fn reaches(load: Load, max: Load) -> bool {
+const fn has_reached(load: Load, max: Load) -> bool {
     load.count >= max.count || load.bytes >= max.bytes
 }

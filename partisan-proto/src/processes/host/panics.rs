@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use crate::types::{ExitReason, Failure};
 
-/// Runs code of the application. Returns the text of its panic, if it panics and the driver catches
+/// Runs application code. Returns the text of its panic, if it panics and the driver catches
 /// panics.
 pub type Catch = fn(&mut dyn FnMut()) -> Result<(), String>;
 
@@ -22,7 +22,7 @@ pub fn catch_panic(code: &mut dyn FnMut()) -> Result<(), String> {
     outcome.map_err(|panic| panic_text(&*panic))
 }
 
-/// Runs code of the application outside a step, such as a `Drop`. `None` if it panics and
+/// Runs application code outside a step, such as a `Drop`. `None` if it panics and
 /// [`catch_panic`] catches that. For drivers.
 #[inline]
 #[cfg_attr(not(api_check), doc(hidden))]
@@ -33,7 +33,7 @@ pub fn caught<T>(code: impl FnOnce() -> T) -> Option<T> {
     Some(code())
 }
 
-/// Runs code of the application for a caller.
+/// Runs application code for a caller.
 ///
 /// # Errors
 /// The failure of the code, or [`Failure::Exited`] with the text of its panic.

@@ -1,4 +1,4 @@
-//! Limits the rate of the reports that every single call can cause.
+//! Rate-limits the reports that any single call can trigger.
 
 use crate::processes::report::Report;
 use crate::types::{Duration, Instant};
@@ -7,8 +7,8 @@ use crate::types::{Duration, Instant};
 const MAX_REPORTS: u8 = 10;
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// Decides which reports of a node are logged. It belongs to the node, because a limit per server would not
-/// bound the log of a million keyed servers.
+/// Decides which reports of a node are logged. It belongs to the node, because a limit per server
+/// would not bound the log of a million keyed servers.
 #[derive(Debug, Default)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct ReportLimit {
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_limited_in_each_window_and_hides_no_other_kind() {
+    fn reports_are_rate_limited_per_window_and_per_kind() {
         let mut limit = ReportLimit::default();
         let mut flood = |now, report: &Report| (0..50).filter(|_| limit.admit(now, report)).count();
         let incompatible = Report::IncompatibleCall { server: "Room", reason: "".into() };

@@ -1,21 +1,22 @@
-//! The order in which the waiting effects of one actor are tried again: the oldest first.
+//! Schedules the retries of an actor's blocked effects, oldest first.
 //!
-//! Of the messages that wait for one lane, only the oldest waits with the driver. So they leave in their
-//! order, also those for different destinations, and room in the lane wakes one of them.
+//! If several messages wait for one lane, the driver waits only on behalf of the oldest. So they
+//! are sent in order, even to different destinations, and new capacity on the lane wakes only one
+//! of them.
 
-use super::line::Place;
+use super::queue::Place;
 use crate::processes::Effect;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ChannelId, NodeId};
 
-/// The node, the channel and the key of a message.
+/// The node, the channel and the ordering key of a message.
 type Lane = (NodeId, ChannelId, Option<u64>);
 
 #[derive(Debug, Default)]
 pub(super) struct Retries {
-    /// The first effects of lines that may find room now, by position.
+    /// The queue heads that are ready for a retry, by position.
     woken: OrderedSet<(u64, Place)>,
-    /// The first messages of lines that wait for a lane, and whether the driver waits for each.
+    /// The queue heads that wait for a lane, and whether the driver is waiting on behalf of each.
     for_lane: OrderedMap<(Lane, u64), (Place, bool)>,
 }
 
@@ -33,14 +34,14 @@ impl Retries {
         self.woken.pop_first().map(|(_, place)| place)
     }
 
-    /// Whether a message before this position waits for the lane of an effect.
+    /// Whether a message older than `position` waits for the lane of this effect.
     pub(super) fn is_behind(&self, position: u64, effect: &Effect) -> bool {
         lane_of(effect)
             .is_some_and(|lane| self.for_lane.range((lane, 0)..(lane, position)).next().is_some())
     }
 
-    /// Keeps a message back if an older one waits for its lane.
-    pub(super) fn holds_back(&mut self, place: Place, effect: &Effect) -> bool {
+    /// Defers a message if an older one waits for the same lane. Returns whether it was deferred.
+    pub(super) fn defer_if_behind(&mut self, place: Place, effect: &Effect) -> bool {
         let is_behind = self.is_behind(place.position, effect);
         if is_behind {
             self.wait_for_lane(place, effect, false);
@@ -53,7 +54,7 @@ impl Retries {
         self.for_lane.extend(lane_of(effect).map(entry));
     }
 
-    /// This effect does not wait for its lane any more. Returns the next one to try.
+    /// Records that an effect no longer waits for its lane. Returns the next one to retry.
     pub(super) fn leave_lane(&mut self, place: Place, effect: &Effect) -> Option<Place> {
         let lane = lane_of(effect)?;
         self.for_lane.remove(&(lane, place.position))?;

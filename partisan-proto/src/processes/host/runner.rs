@@ -1,9 +1,10 @@
-//! The steps of one actor.
+//! Runs the steps of one actor.
 //!
-//! **Panics come back to the actor.** The driver catches them and the runner tells the actor, which
-//! decides. So `terminate` runs, a last reply goes out, and one event handler does not harm the others.
-//! The questions that a driver asks between steps, such as [`Actor::is_full`], are asked at the end of each
-//! step too, so their panics take the same way.
+//! **The actor handles its own panics.** The driver catches a panic, and the runner passes it to
+//! the actor, which decides whether to exit. So `terminate` runs, a final reply is sent, and one
+//! event handler cannot crash the others. The methods that a driver calls between steps, such as
+//! [`Actor::is_full`], are also called at the end of each step, so that their panics are handled in
+//! the same way.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -21,11 +22,11 @@ use crate::processes::{Actor, ActorContext, Effect, Input, MAX_PANICS, Offer};
 use crate::types::rtt::RttEstimator;
 use crate::types::{ExitReason, Instant, ProcessId, ProcessName, Serial, TraceParent};
 
-/// An actor, with the numbers of its calls and timers and with its [`Output`].
+/// An actor, with its [`Output`] and the counter that numbers its calls and timers.
 ///
-/// The driver keeps the mailbox. It calls [`Runner::start`], and then [`Runner::handle`] for each input
-/// that [`Runner::intake`] lets in. It passes the effects of each step to [`Runner::drop_if_ended`] and to
-/// the [`Dispatcher`](super::Dispatcher), before the next step.
+/// The driver owns the mailbox. It calls [`Runner::start`], and then [`Runner::handle`] for each
+/// input that [`Runner::intake`] allows. Before the next step, it passes the effects of each step
+/// to [`Runner::drop_if_ended`] and to the [`Dispatcher`](super::Dispatcher).
 #[derive(Debug)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub struct Runner<A: ?Sized = dyn Actor> {
@@ -38,14 +39,14 @@ pub struct Runner<A: ?Sized = dyn Actor> {
     takes_runs: bool,
     runs: Option<Arc<dyn RunMailboxes>>,
     is_keyed_server: bool,
-    /// What the actor said at the end of its last step.
+    /// This and the next two fields cache the actor's state at the end of its last step.
     is_waiting: bool,
     backlog: usize,
     running_handler: Option<u64>,
     pub(crate) callers: Callers,
 }
 
-/// Stands in for an actor that has ended.
+/// A placeholder for an actor that has exited.
 #[derive(Debug)]
 struct Ended;
 
@@ -70,15 +71,16 @@ pub struct Step<'a> {
 
 type Catcher<'a> = dyn Fn(&mut dyn FnMut()) -> Result<(), String> + 'a;
 
-/// Which inputs an actor takes now.
+/// Which inputs an actor accepts now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(not(api_check), doc(hidden))]
 pub enum Intake {
     /// All, in their order.
     All,
-    /// Only an [urgent signal](urgent_signal): the actor is full, or too much of its output waits.
+    /// Only an [urgent signal](urgent_signal), because the actor is full or its output is
+    /// congested.
     Urgent,
-    /// None: the actor has ended, and only its output is left.
+    /// None, because the actor has exited and only its output is still draining.
     Nothing,
 }
 
@@ -108,23 +110,23 @@ impl<A: Actor + ?Sized> Runner<A> {
         }
     }
 
-    /// Lets the actor skip the requests whose callers have gone, on a driver that keeps the tables of
-    /// calls itself.
+    /// Lets the actor skip abandoned requests, on a driver that owns the call tables.
     pub fn share_callers(&mut self, callers: Arc<dyn SharedCallers>) {
         self.callers.share(callers);
     }
 
-    /// Lets the forwarder of a topic pass on several publications at once. Other actors do not need it.
+    /// Lets the forwarder of a topic deliver publications in batches. Other actors do not need it.
     pub fn share_mailboxes(&mut self, mailboxes: impl FnOnce() -> Arc<dyn RunMailboxes>) {
         self.runs = self.takes_runs.then(mailboxes);
     }
 
-    /// Lets an observer follow the handlers of the actor's calls. It hears nothing of the library's servers.
+    /// Sets the observer of the actor's call handlers. Library servers are not observed.
     pub fn observe(&mut self, observer: Box<dyn HandlerObserver>) {
         self.callers.handlers.observer = Some(observer);
     }
 
-    /// Takes the trace context of the actor's call with this number. The driver asks when it makes the call.
+    /// Takes the trace context of the actor's call with this number, when the driver makes the
+    /// call.
     #[inline]
     pub fn take_trace(&mut self, number: u64) -> Option<TraceParent> {
         self.callers.handlers.take_planned(number)
@@ -135,7 +137,8 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.clock = clock;
     }
 
-    /// Lets the timeouts of the library's servers follow the round trip. Without it they suit a LAN.
+    /// Lets library servers adapt their timeouts to the round-trip time. Without it they assume a
+    /// LAN.
     pub fn set_rtt_estimator(&mut self, rtt: RttEstimator) {
         self.rtt = Some(rtt);
     }
@@ -152,7 +155,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.is_keyed_server
     }
 
-    /// Whether the actor [waits](Actor::is_waiting) since its last step.
+    /// Whether the actor was [waiting](Actor::is_waiting) at the end of its last step.
     #[must_use]
     pub const fn is_waiting(&self) -> bool {
         self.is_waiting
@@ -170,7 +173,8 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.running_handler
     }
 
-    /// Whether [`Runner::shut_down`] has left a handler running. The driver goes on with the usual steps.
+    /// Whether [`Runner::shut_down`] has left a handler running. The driver keeps running steps as
+    /// usual.
     #[must_use]
     pub const fn is_finishing(&self) -> bool {
         self.callers.is_finishing
@@ -188,24 +192,25 @@ impl<A: Actor + ?Sized> Runner<A> {
         self.me
     }
 
-    /// The effects that wait.
+    /// The actor's output queue.
     #[must_use]
     pub const fn output(&self) -> &Output {
         &self.output
     }
 
-    /// The effects that wait, to add and remove some.
+    /// Mutable access to the actor's output queue.
     pub const fn output_mut(&mut self) -> &mut Output {
         &mut self.output
     }
 
-    /// The supervisor of the processes that this actor spawns: itself, if it ends them when the node stops.
+    /// The supervisor of the processes that this actor spawns: the actor itself if it stops them at
+    /// shutdown, otherwise `None`.
     #[must_use]
     pub fn supervisor(&self) -> Option<Serial> {
         caught(|| self.actor.stops_its_children())?.then_some(self.me.serial)
     }
 
-    /// Which inputs the actor takes now.
+    /// Which inputs the actor accepts now.
     #[inline]
     #[must_use]
     pub fn intake(&self) -> Intake {
@@ -218,7 +223,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         }
     }
 
-    /// The position of the entry of a mailbox that the actor takes next.
+    /// The position of the mailbox entry that the actor handles next.
     pub fn next_position<'a>(
         &self,
         mailbox: impl IntoIterator<Item = Queued<'a>>,
@@ -246,16 +251,17 @@ impl<A: Actor + ?Sized> Runner<A> {
         });
     }
 
-    /// Whether the driver may call [`Runner::handle_run`] now. An actor that is full gets its urgent
-    /// signals one by one.
+    /// Whether the driver may call [`Runner::handle_run`] now. An actor that is full gets its
+    /// urgent signals one by one.
     #[inline]
     #[must_use]
     pub fn takes_run(&self) -> bool {
         self.takes_runs && self.output.is_idle() && !self.is_full()
     }
 
-    /// Lets an actor that [takes runs](Actor::takes_runs) handle inputs in one step, until it has an
-    /// effect or is full. An effect may revoke a later input, or end the actor.
+    /// Lets an actor that [accepts batches](Actor::takes_runs) handle a *run* of consecutive inputs
+    /// in one step. The run stops when the actor is full, or at its first effect, because an effect
+    /// may cancel a later input or terminate the actor.
     pub fn handle_run(&mut self, step: Step<'_>, mut next: impl FnMut() -> Option<Input>) {
         self.run(step, |actor, cx| {
             while cx.mark() == 0
@@ -269,15 +275,16 @@ impl<A: Actor + ?Sized> Runner<A> {
         });
     }
 
-    /// Lets an actor go on that [waits](Actor::is_waiting) for something outside its context.
+    /// Resumes an actor that [waits](Actor::is_waiting) for something outside its context.
     pub fn resume(&mut self, step: Step<'_>, task: &mut Context<'_>) {
         self.output.on_step(None);
         self.run(step, |actor, cx| actor.resume(cx, task));
     }
 
-    /// Ends an actor that does not trap exits, when its node stops. The actor finishes what is ready, such as
-    /// the confirmation of a stream, and its [running handler](Actor::running_handler). It ends once its output
-    /// has left. A second call ends it without waiting for that handler.
+    /// Gracefully stops an actor that does not trap exits, when its node shuts down. The actor
+    /// finishes work that is ready, such as the confirmation of a stream, and its [running
+    /// handler](Actor::running_handler). It exits once its output has drained. A second call stops
+    /// it without waiting for that handler.
     pub fn shut_down(&mut self, step: Step<'_>, task: &mut Context<'_>) {
         let Step { now, serials, effects, mailboxes, catch } = step;
         if self.is_waiting {
@@ -295,7 +302,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         caught(|| self.actor.is_full()).unwrap_or(false)
     }
 
-    /// Runs code in the name of the process, without catching its panics.
+    /// Runs code with the context of the process, without catching panics.
     pub(crate) fn with_context<R>(
         &mut self,
         step: Step<'_>,
@@ -312,8 +319,8 @@ impl<A: Actor + ?Sized> Runner<A> {
         result
     }
 
-    /// Calls the actor. If it panics, tells it of the panic, up to [`MAX_PANICS`] times if it panics
-    /// again.
+    /// Runs one step. If the actor panics, calls its `panicked` method, up to [`MAX_PANICS`] times
+    /// if that panics too.
     #[inline]
     fn run(&mut self, step: Step<'_>, code: impl FnOnce(&mut A, &mut ActorContext<'_>)) {
         self.callers.handlers.resume();
@@ -335,7 +342,7 @@ impl<A: Actor + ?Sized> Runner<A> {
         });
         if let Err(text) = outcome {
             cx.fail_handler("panic", &text);
-            tell_of_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
+            notify_panic(&mut cx, text, catch, &mut |cx, reason| actor.panicked(cx, reason));
             state = caught(|| (actor.is_waiting(), actor.backlog(), actor.running_handler()));
         }
         (self.is_waiting, self.backlog, self.running_handler) = state.unwrap_or_default();
@@ -347,8 +354,9 @@ impl<A: Actor + ?Sized> Runner<A> {
 }
 
 impl Runner {
-    /// Drops the actor if the effects of its last step end it, so that what it owns is free before others
-    /// learn of the end. A panic in its `Drop` becomes the reason of the end.
+    /// Drops the actor if the effects of its last step terminate it, so that its resources are
+    /// released before other processes learn of the exit. A panic in its `Drop` becomes the exit
+    /// reason.
     pub fn drop_if_ended(&mut self, effects: &mut [Effect], catch: Catch) {
         let Some(Effect::End(reason)) = effects.iter_mut().find(|it| matches!(it, Effect::End(_)))
         else {
@@ -370,7 +378,7 @@ impl Runner {
 }
 
 #[cold]
-fn tell_of_panic(
+fn notify_panic(
     cx: &mut ActorContext<'_>,
     mut text: String,
     catch: &Catcher<'_>,
@@ -386,7 +394,7 @@ fn tell_of_panic(
 }
 
 impl Effect {
-    /// The end of a process whose [`Effect::Register`] has failed with this error.
+    /// The effect that terminates a process whose [`Effect::Register`] has failed with this error.
     #[must_use]
     pub fn name_refused(error: &dyn fmt::Display) -> Self {
         Self::End(ExitReason::from_text(&error.to_string()))

@@ -7,48 +7,53 @@ use super::Directory;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, Serial};
 
-/// The default time in which processes must end when their node stops.
+/// The default grace period in which processes must exit when their node shuts down.
+#[doc(alias = "shutdown timeout")]
 pub const PROCESS_GRACE: Duration = Duration::from_secs(5);
 
-/// How long the servers of the library may take, unless the grace is shorter. Routers wait for their peers.
-const SERVICES_TIME: Duration = Duration::from_secs(5);
-/// How long the answers that wait for room may take.
+/// How long library servers may take to exit, unless the grace period is shorter. Keyed routers
+/// need this time to wait for their peers.
+const SERVICES_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the shutdown waits for queued requests and replies to be sent.
 pub(crate) const UNSENT_TIME: Duration = Duration::from_secs(1);
-/// How often the node checks whether the work in flight has finished. Polling keeps that cost out of handlers.
+/// How often the node checks whether the work in flight has finished. Polling keeps that cost out
+/// of handlers.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The graceful shutdown of the processes of a node.
 ///
-/// The driver gives the node [`Command::HandOver`](crate::Command::HandOver), and begins the stop when that is
-/// complete. It spawns no process from then on. So keyed servers end first, while all that they
-/// need still runs.
+/// The driver sends [`Command::HandOver`](crate::Command::HandOver) to the node, and starts the
+/// shutdown when the handover is complete. From then on it spawns no processes. So keyed servers
+/// exit first, while everything that they depend on is still running. The phases are:
 ///
-/// 1. The functions and handlers in flight finish, while the processes that they may call still run. They may be
-///    waiting for one of those to end, so the next phase begins after half of the grace, or 2.5 s at most. They
-///    are killed after the whole grace.
-/// 2. The node asks its processes to end. A supervisor ends its children itself, in reverse order.
-///    The servers of the library go on, so they renew leases and give back those of ended holders.
-///    A process that is left after the grace is killed.
-/// 3. The servers of the library end, within five seconds.
-/// 4. The answers and requests that wait for room leave, within a second.
-/// 5. The node says goodbye. A node that retires leaves its cluster right before.
+/// 1. The functions and handlers in flight finish, while the processes that they may call still
+///    run. They may be waiting for one of those to exit, so the next phase begins after half of
+///    the grace period, or 2.5 s at most. They are killed after the whole grace period.
+/// 2. The node asks its processes to exit. A supervisor stops its children itself, in reverse
+///    order. Library servers keep running, so they renew leases and release those of holders that
+///    have exited. A process that outlasts the grace period is killed.
+/// 3. The library servers exit, within five seconds.
+/// 4. Queued requests and replies are sent, within one second.
+/// 5. The node sends its goodbye. A node that retires leaves its cluster right before that.
 ///
-/// The driver reports each end of a process, calls [`Stop::observe`], and performs what [`Stop::poll`]
-/// returns.
+/// The driver reports each process exit, calls [`Stop::observe`], and performs the steps that
+/// [`Stop::poll`] returns.
 #[derive(Debug)]
+#[doc(alias = "graceful shutdown")]
 pub struct Stop {
     grace: Duration,
     began: Instant,
     until: Instant,
     phase: Phase,
-    /// The processes that must end in the present phase.
+    /// The processes that must exit in the current phase.
     running: OrderedSet<Serial>,
-    /// The supervisors, each with a child that nothing else asks to end.
+    /// Pairs of supervisor and child. The node leaves it to the supervisor to stop the child.
     children: OrderedSet<(Serial, Serial)>,
     services: OrderedSet<Serial>,
-    to_ask: VecDeque<Serial>,
-    /// The handlers that were running when the stop began, each with its process. The last one still runs.
-    /// `None` before the first [`Stop::observe`].
+    pending_exit_requests: VecDeque<Serial>,
+    /// The handlers that were running when the shutdown began, each with its process. Finished ones
+    /// are popped from the end, so the last entry is still running. `None` before the first
+    /// [`Stop::observe`].
     handlers: Option<Vec<(Serial, u64)>>,
     /// While functions or such handlers are in flight: when to check them again.
     next_poll: Option<Instant>,
@@ -62,48 +67,48 @@ enum Phase {
     Unsent,
 }
 
-/// What a process is, as far as its end depends on it.
+/// Determines when, and by whom, a process is asked to exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// A process that no supervisor of this node ends.
-    Free,
-    /// A child of this supervisor, which runs.
+    /// A process without a local supervisor.
+    Unsupervised,
+    /// A child of this running supervisor.
     ChildOf(Serial),
-    /// A server of the library (`is_service`).
+    /// A library server (`is_service`).
     Service,
 }
 
 /// What a driver must do next to stop its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopStep {
-    /// Ask a process to end. If it traps exits, it gets
-    /// [`Node::shutdown_signal`](crate::Node::shutdown_signal). If not, it
-    /// ends with `Shutdown` as soon as its running handler has finished and its output has left.
+    /// Ask a process to exit. If it traps exits, it gets
+    /// [`Node::shutdown_signal`](crate::Node::shutdown_signal). Otherwise it exits with `Shutdown`
+    /// once its running handler has finished and its output has drained.
     Ask(Serial),
-    /// End a process whose time is over, with `Killed`.
+    /// Kill a process whose grace period has expired, with the reason `Killed`.
     Kill(Serial),
     /// Give the node [`Command::Stop`](crate::Command::Stop).
     Goodbye,
 }
 
 impl Stop {
-    /// Begins a stop. The processes have `grace` to end.
+    /// Begins a shutdown in which processes have `grace` to exit.
     pub(super) fn new(now: Instant, grace: Duration) -> Self {
         Self {
             grace,
             began: now,
-            until: now + head_start(grace),
+            until: now + max_in_flight_wait(grace),
             phase: Phase::InFlight,
             running: OrderedSet::new(),
             children: OrderedSet::new(),
             services: OrderedSet::new(),
-            to_ask: VecDeque::new(),
+            pending_exit_requests: VecDeque::new(),
             handlers: None,
             next_poll: None,
         }
     }
 
-    /// Begins the stop of all processes of a directory.
+    /// Begins the shutdown of all processes in a directory.
     #[must_use]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn of_all<M: Clone>(now: Instant, grace: Duration, directory: &Directory<M>) -> Self {
@@ -120,21 +125,21 @@ impl Stop {
                 return;
             }
             Role::ChildOf(supervisor) => _ = self.children.insert((supervisor, process)),
-            Role::Free | Role::Service => self.to_ask.push_back(process),
+            Role::Unsupervised | Role::Service => self.pending_exit_requests.push_back(process),
         }
         self.running.insert(process);
     }
 
-    /// Notes the end of a process. The node asks the children that it has left behind.
+    /// Records the exit of a process. Any children that it leaves running are asked to exit.
     pub fn on_ended(&mut self, process: Serial) {
         self.running.remove(&process);
         self.services.remove(&process);
         let children = self.children.range((process, Serial(0))..=(process, Serial(u64::MAX)));
-        self.to_ask.extend(children.map(|(_, child)| *child));
+        self.pending_exit_requests.extend(children.map(|(_, child)| *child));
     }
 
-    /// Notes the work in flight: whether any function runs, and the
-    /// running handler of each process.
+    /// Records the work in flight: whether any function is running, and the running handler of each
+    /// process.
     pub fn observe(
         &mut self,
         now: Instant,
@@ -155,8 +160,9 @@ impl Stop {
         self.next_poll = (is_busy && now < deadline).then(|| deadline.min(now + POLL_INTERVAL));
     }
 
-    /// Whether this node may still call its own functions, as a process may do while it ends. Peers may not from
-    /// the beginning of the stop, or the functions would never finish under load.
+    /// Whether local callers may still call this node's functions, as a process may do while it
+    /// shuts down. Peers are refused from the start of the shutdown, because under load the
+    /// functions would otherwise never finish.
     #[must_use]
     pub const fn allows_local_functions(&self) -> bool {
         match self.phase {
@@ -175,7 +181,7 @@ impl Stop {
         }
     }
 
-    /// Returns the next step. The driver performs all that follows from it before it asks again.
+    /// Returns the next step. The driver must perform it completely before it polls again.
     /// `has_unsent` is [`Node::has_unsent_calls`](crate::Node::has_unsent_calls).
     pub fn poll(&mut self, now: Instant, has_unsent: bool) -> Option<StopStep> {
         let has_work = self.next_poll.is_some();
@@ -183,11 +189,12 @@ impl Stop {
             if has_work && now < self.until {
                 return None;
             }
-            // A long poll must not shorten the time that other processes have for their final writes.
+            // Restart the grace period, so that a slow handler, such as a long poll, does not
+            // shorten the time that other processes have for their final writes.
             self.phase = Phase::Processes;
             self.until = now + self.grace;
         }
-        while let Some(process) = self.to_ask.pop_front() {
+        while let Some(process) = self.pending_exit_requests.pop_front() {
             if self.running.contains(&process) {
                 return Some(StopStep::Ask(process));
             }
@@ -204,9 +211,11 @@ impl Stop {
         let (phase, time) = match self.phase {
             Phase::Processes if has_work => return None,
             Phase::InFlight | Phase::Processes => {
-                // The head start comes out of this phase, so it does not raise the bound on the whole stop.
-                let overrun = now.since(self.began + self.grace).min(head_start(self.grace));
-                (Phase::Services, SERVICES_TIME.min(self.grace).saturating_sub(overrun))
+                // Subtract the time spent waiting for work in flight, so that it does not extend
+                // the whole shutdown.
+                let overrun =
+                    now.since(self.began + self.grace).min(max_in_flight_wait(self.grace));
+                (Phase::Services, SERVICES_TIMEOUT.min(self.grace).saturating_sub(overrun))
             }
             Phase::Services => (Phase::Unsent, UNSENT_TIME),
             Phase::Unsent => return (is_late || !has_unsent).then_some(StopStep::Goodbye),
@@ -220,7 +229,7 @@ impl Stop {
     }
 }
 
-/// For how long the work in flight may delay the end of the other processes.
-fn head_start(grace: Duration) -> Duration {
-    grace.min(SERVICES_TIME) / 2
+/// How long the work in flight may delay the shutdown of the other processes.
+fn max_in_flight_wait(grace: Duration) -> Duration {
+    grace.min(SERVICES_TIMEOUT) / 2
 }

@@ -1,4 +1,4 @@
-//! The rules of the host, one by one.
+//! Unit tests of output queues, urgent signals, shutdown, panics and the directory.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -40,18 +40,18 @@ fn call(number: u64, server: ProcessId, timeout: Duration) -> Effect {
     Effect::Act(ProcessAct::Call { number, server, payload, timeout: Some(timeout), lane })
 }
 
-/// Whether the effect may be tried at once.
-fn passes(output: &mut Output, effect: Effect) -> bool {
+/// Whether the effect may be tried immediately.
+fn is_admitted(output: &mut Output, effect: Effect) -> bool {
     output.admit(|| NOW, effect, |_| None).is_some()
 }
 
-/// Performs an effect whose destination has no room.
+/// Performs an effect whose destination is at capacity.
 fn block(output: &mut Output, effect: Effect) -> Option<Send> {
     let effect = output.admit(|| NOW, effect, |_| None)?;
     output.on_blocked(NOW, effect, |name| (name == "me").then_some(Serial(1)))
 }
 
-/// Gives all destinations room. Returns the payloads that leave, and all else that is due.
+/// Unblocks all destinations. Returns the payloads that are sent, and the other [`Due`] items.
 fn drain(output: &mut Output) -> (Vec<Bytes>, Vec<Due>) {
     let mut sent = Vec::new();
     let mut rest = Vec::new();
@@ -72,10 +72,10 @@ fn drain(output: &mut Output) -> (Vec<Bytes>, Vec<Due>) {
 fn effects_wait_only_behind_those_for_the_same_destination() {
     let mut output = output();
     block(&mut output, send(process(2, 7), "a"));
-    assert!(!passes(&mut output, send(process(2, 7), "b")));
-    assert!(!passes(&mut output, Effect::Act(ProcessAct::Link(process(2, 7)))));
-    assert!(passes(&mut output, send(process(2, 8), "other process")));
-    assert!(passes(&mut output, send(process(3, 7), "other node")));
+    assert!(!is_admitted(&mut output, send(process(2, 7), "b")));
+    assert!(!is_admitted(&mut output, Effect::Act(ProcessAct::Link(process(2, 7)))));
+    assert!(is_admitted(&mut output, send(process(2, 8), "other process")));
+    assert!(is_admitted(&mut output, send(process(3, 7), "other node")));
     assert_eq!(drain(&mut output).0, ["a", "b"]);
     assert!(output.is_idle());
 }
@@ -86,19 +86,19 @@ fn a_name_and_an_identifier_on_a_peer_keep_their_order() {
     let named = || (NodeId::from_u64(2), name("server"));
     block(&mut output, send(named(), "a"));
     block(&mut output, send(named(), "b"));
-    assert!(!passes(&mut output, send(process(2, 7), "c")));
-    assert!(!passes(&mut output, send(named(), "d")));
+    assert!(!is_admitted(&mut output, send(process(2, 7), "c")));
+    assert!(!is_admitted(&mut output, send(named(), "d")));
     assert_eq!(drain(&mut output).0, ["a", "b", "c", "d"]);
 }
 
 #[test]
-fn a_call_that_waits_times_out_or_leaves_with_the_rest_of_its_time() {
+fn a_queued_call_times_out_or_is_sent_with_its_remaining_timeout() {
     let mut output = output();
     block(&mut output, send(process(2, 7), "a"));
     for (number, seconds) in [(1, 1), (2, 5), (3, 5)] {
-        assert!(!passes(&mut output, call(number, process(2, 7), SECOND * seconds)));
+        assert!(!is_admitted(&mut output, call(number, process(2, 7), SECOND * seconds)));
     }
-    assert!(passes(&mut output, Effect::Act(ProcessAct::Abandon { number: 2 })));
+    assert!(is_admitted(&mut output, Effect::Act(ProcessAct::Abandon { number: 2 })));
     assert_eq!(output.wake_at(), Some(NOW + SECOND));
 
     let now = NOW + SECOND;
@@ -115,11 +115,11 @@ fn a_call_that_waits_times_out_or_leaves_with_the_rest_of_its_time() {
 }
 
 #[test]
-fn an_actor_ends_after_its_output() {
+fn an_actor_exits_after_its_output_has_drained() {
     let mut output = output();
     block(&mut output, send(process(2, 7), "a"));
-    assert!(!passes(&mut output, Effect::End(ExitReason::Normal)));
-    assert!(!passes(&mut output, send(process(3, 7), "after the end")));
+    assert!(!is_admitted(&mut output, Effect::End(ExitReason::Normal)));
+    assert!(!is_admitted(&mut output, send(process(3, 7), "after the end")));
     assert_eq!(output.lost(), Some(Report::OutputLost { effects: 1 }));
     let (sent, rest) = drain(&mut output);
     assert_eq!(sent, ["a"]);
@@ -130,7 +130,7 @@ fn an_actor_ends_after_its_output() {
 fn the_output_of_a_crashed_actor_is_dropped_after_its_grace() {
     let mut output = output();
     block(&mut output, send(process(2, 7), "a"));
-    assert!(!passes(&mut output, Effect::End(ExitReason::panicked("a bug"))));
+    assert!(!is_admitted(&mut output, Effect::End(ExitReason::panicked("a bug"))));
     assert!(matches!((output.poll(NOW), output.poll(NOW)), (Some(Due::Head(_)), None)));
     let late = NOW + CRASH_GRACE;
     assert_eq!(output.wake_at(), Some(late));
@@ -140,7 +140,7 @@ fn the_output_of_a_crashed_actor_is_dropped_after_its_grace() {
 }
 
 #[test]
-fn the_output_of_a_server_of_the_library_is_bounded_over_all_destinations() {
+fn the_output_of_a_library_server_is_bounded_across_all_destinations() {
     let mut output = Output::new(process(1, 1), Some(&name(LEASE_SERVER)));
     let payload = Bytes::from(alloc::vec![0; 1 << 20]);
     for peer in 2..1_000 {
@@ -151,7 +151,7 @@ fn the_output_of_a_server_of_the_library_is_bounded_over_all_destinations() {
 }
 
 #[test]
-fn only_a_step_that_changes_what_others_see_needs_the_thread_of_the_node() {
+fn a_step_runs_on_the_node_thread_only_if_atomicity_requires_it() {
     let message = || send(process(1, 2), "");
     let call = || call(1, process(1, 2), SECOND);
     let timer = |after| {
@@ -169,7 +169,7 @@ fn only_a_step_that_changes_what_others_see_needs_the_thread_of_the_node() {
 }
 
 #[test]
-fn an_actor_pauses_and_then_ends_at_its_bounds() {
+fn an_actor_is_paused_and_then_terminated_at_its_output_limits() {
     for target in [Target::from(process(2, 7)), Target::from((NodeId::from_u64(1), name("me")))] {
         let mut output = output();
         let is_itself = target.node() == NodeId::from_u64(1);
@@ -190,7 +190,7 @@ fn an_actor_pauses_and_then_ends_at_its_bounds() {
 }
 
 #[test]
-fn a_server_of_the_library_drops_output_for_a_silent_peer_and_goes_on() {
+fn a_library_server_drops_output_for_a_stalled_peer_and_keeps_running() {
     let mut output = Output::new(process(1, 1), Some(&name(LEASE_SERVER)));
     let Effect::Send(long) = send(process(2, 7), "") else { unreachable!() };
     let long = Send { payload: alloc::vec![0; 1 << 20].into(), ..long };
@@ -198,15 +198,15 @@ fn a_server_of_the_library_drops_output_for_a_silent_peer_and_goes_on() {
         output.on_step(None);
         block(&mut output, Effect::Send(long.clone()));
     }
-    assert!(!passes(&mut output, call(1, process(2, 7), SECOND)));
-    assert!(!output.is_congested() && passes(&mut output, send(process(3, 7), "other peer")));
+    assert!(!is_admitted(&mut output, call(1, process(2, 7), SECOND)));
+    assert!(!output.is_congested() && is_admitted(&mut output, send(process(3, 7), "other peer")));
     let (sent, rest) = drain(&mut output);
     assert_eq!(sent.len(), 16);
-    let is_told = matches!(
+    let is_reported = matches!(
         rest[..],
         [Due::Report(Report::OutputFailed { .. }), Due::Signal(Signal::Answer { number: 1, .. })]
     );
-    assert!(is_told, "{rest:?}");
+    assert!(is_reported, "{rest:?}");
 }
 
 #[derive(Debug)]
@@ -221,7 +221,7 @@ impl Actor for Awaits {
 }
 
 #[test]
-fn the_news_of_an_end_passes_only_the_work_of_other_nodes() {
+fn a_down_signal_overtakes_only_messages_from_other_nodes_unless_awaited() {
     let target = process(2, 7).into();
     let reason = ExitReason::Normal;
     let down = Signal::Down { number: 1, target, reason, tag: 0 };
@@ -235,11 +235,11 @@ fn the_news_of_an_end_passes_only_the_work_of_other_nodes() {
 }
 
 #[test]
-fn a_stop_ends_free_processes_then_orphans_then_services() {
+fn shutdown_stops_unsupervised_processes_then_orphans_then_services() {
     let mut stop = Stop::new(NOW, SECOND * 5);
     let [service, supervisor, child, orphan] = [1, 2, 3, 4].map(Serial);
     stop.add(service, Role::Service);
-    stop.add(supervisor, Role::Free);
+    stop.add(supervisor, Role::Unsupervised);
     stop.add(child, Role::ChildOf(supervisor));
     stop.add(orphan, Role::ChildOf(supervisor));
     assert_eq!(stop.poll(NOW, false), Some(StopStep::Ask(supervisor)));
@@ -254,16 +254,16 @@ fn a_stop_ends_free_processes_then_orphans_then_services() {
     stop.on_ended(orphan);
     assert_eq!(stop.poll(late, false), Some(StopStep::Ask(service)));
     stop.on_ended(service);
-    assert_eq!(stop.poll(late, true), None, "answers wait for room");
+    assert_eq!(stop.poll(late, true), None, "replies are still queued");
     assert_eq!(stop.poll(late + SECOND, true), Some(StopStep::Goodbye));
 }
 
 #[test]
-fn a_hung_handler_neither_shortens_the_grace_of_others_nor_raises_the_bound_on_a_stop() {
+fn a_hung_handler_neither_shortens_other_grace_periods_nor_extends_the_shutdown() {
     let mut stop = Stop::new(NOW, SECOND * 5);
     let [hung, slow, service] = [1, 2, 3].map(Serial);
-    stop.add(hung, Role::Free);
-    stop.add(slow, Role::Free);
+    stop.add(hung, Role::Unsupervised);
+    stop.add(slow, Role::Unsupervised);
     stop.add(service, Role::Service);
     let mut now = NOW;
     let mut kills = Vec::new();
@@ -309,7 +309,7 @@ impl Actor for Panics {
 }
 
 #[test]
-fn an_actor_keeps_its_effects_through_panics_and_ends_after_too_many() {
+fn an_actor_keeps_its_effects_across_panics_and_exits_after_too_many() {
     for (panics, end) in [(MAX_PANICS, None), (MAX_PANICS + 1, Some("0 left"))] {
         let mut runner = Runner::new(Box::new(Panics(panics)), process(1, 1), None);
         let mut effects = Vec::new();
@@ -330,7 +330,7 @@ fn an_actor_keeps_its_effects_through_panics_and_ends_after_too_many() {
 }
 
 #[test]
-fn processes_and_mailboxes_share_one_set_of_names() {
+fn processes_and_mailboxes_share_one_namespace() {
     let mut directory = Directory::new(Incarnation(1));
     directory.open("mail", 'm').unwrap();
     directory.add(Serial(1), 'a', Some(&name("a")), None).unwrap();
@@ -350,7 +350,7 @@ fn processes_and_mailboxes_share_one_set_of_names() {
 }
 
 #[test]
-fn a_run_of_inputs_ends_with_an_effect_and_when_the_actor_is_full() {
+fn a_batch_of_inputs_stops_at_an_effect_or_when_the_actor_is_full() {
     /// Has an effect for the message "act", and is full after "fill".
     #[derive(Debug)]
     struct Taker(bool);

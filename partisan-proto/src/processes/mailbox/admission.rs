@@ -1,16 +1,20 @@
-//! The room in one mailbox, and how long a connection waits for it.
+//! The capacity of one mailbox, and how long a connection waits for a full one.
 
 use super::flow::Backpressure;
 use super::{Arrival, ENTRY_BYTES, Sender, SharedFlow};
 use crate::types::{Duration, Instant};
 
-/// How long a full mailbox holds up a connection before its receiver counts as paused.
+/// The stall timeout: how long a full mailbox blocks a connection before its receiver counts as
+/// paused.
+#[doc(alias = "stall timeout")]
 pub const PATIENCE: Duration = Duration::from_millis(100);
 
-/// A connection waits in vain at most once in this time, however many receivers have paused.
-const PATIENT_EVERY: Duration = Duration::from_secs(1);
+/// A connection waits out the stall timeout at most once per this interval, however many receivers
+/// have paused.
+const MIN_STALL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long after the start of a node senders wait for an inbox that the application has not opened.
+/// How long after the start of a node senders wait for an inbox that the application has not
+/// opened.
 pub const INBOX_GRACE: Duration = Duration::from_secs(60);
 
 /// An amount of messages. Calls count as messages; signals do not count.
@@ -40,7 +44,7 @@ pub struct Admission {
     max: Load,
     load: Load,
     state: State,
-    /// A connection has waited in vain, and there has been no room since.
+    /// A connection has timed out waiting for this mailbox, and it has been full ever since.
     is_paused: bool,
     dropped: u64,
     backpressure: Backpressure,
@@ -50,19 +54,19 @@ pub struct Admission {
 enum State {
     /// The mailbox has a receiver.
     Open,
-    /// The application may still open the inbox, so senders wait for room.
+    /// The application may still open the inbox, so senders get backpressure when it is full.
     Unopened,
-    /// The application has not opened the inbox in time. Messages that find no room are dropped.
+    /// The application has not opened the inbox in time. Messages are dropped while it is full.
     Abandoned,
-    /// As `Abandoned`, but nothing is dropped until the acknowledged messages are delivered.
+    /// Like `Abandoned`, but nothing is dropped until the acknowledged messages are delivered.
     Promised,
-    /// The receiver has ended.
+    /// The receiver has exited.
     Closed,
 }
 
 impl Admission {
-    /// For a mailbox that is full when it has `max` messages or `max` bytes. The message that
-    /// crosses the limit of bytes is still accepted, and an empty mailbox always has room.
+    /// Creates the state for a mailbox that is full at `max` messages or `max` bytes. The message
+    /// that crosses the byte limit is still accepted, and an empty mailbox is never full.
     #[must_use]
     pub fn new(max: Load) -> Self {
         Self {
@@ -81,7 +85,7 @@ impl Admission {
         Self { state: State::Unopened, ..Self::new(max) }
     }
 
-    /// What waits in the mailbox.
+    /// The messages that are queued in the mailbox.
     #[must_use]
     pub const fn load(&self) -> Load {
         self.load
@@ -93,7 +97,7 @@ impl Admission {
         self.dropped
     }
 
-    /// Whether the receiver has ended.
+    /// Whether the receiver has exited.
     #[must_use]
     pub const fn is_closed(&self) -> bool {
         matches!(self.state, State::Closed)
@@ -102,27 +106,30 @@ impl Admission {
     /// Whether the mailbox is below both of its limits.
     #[inline]
     #[must_use]
+    #[doc(alias = "has_capacity")]
     pub const fn has_room(&self) -> bool {
         self.load.messages < self.max.messages && self.load.bytes < self.max.bytes
     }
 
-    /// Whether the mailbox is still below both of its limits with this much more.
+    /// Whether the mailbox would still be below both of its limits after adding `more`.
     #[inline]
     #[must_use]
+    #[doc(alias = "has_capacity_for")]
     pub const fn has_room_for(&self, more: Load) -> bool {
         self.load.messages.saturating_add(more.messages) < self.max.messages
             && self.load.bytes.saturating_add(more.bytes) < self.max.bytes
     }
 
-    /// Whether a sender on this node may go on: there is room, or no receiver will ever make any.
+    /// Whether a local sender may proceed: the mailbox has capacity, or no receiver will ever drain
+    /// it.
     #[inline]
     #[must_use]
     pub const fn admits_local(&self) -> bool {
         self.has_room() || matches!(self.state, State::Abandoned | State::Closed)
     }
 
-    /// Whether a connection may go on with a frame for this mailbox. If the mailbox is full, this
-    /// may ask the sender to wait, and admit the frame beyond the limit.
+    /// Whether a connection may deliver a frame to this mailbox. If the mailbox is full, this may
+    /// ask the peer to pause, and admit the frame beyond the limit.
     #[inline]
     pub fn admits(
         &mut self,
@@ -133,14 +140,14 @@ impl Admission {
         if self.admits_local() {
             return true;
         }
-        let is_patient = matches!(arrival, Arrival::Plain(_)) && !self.is_paused;
+        let waits_for_receiver = matches!(arrival, Arrival::Plain(_)) && !self.is_paused;
         sender.session.is_some()
-            && !is_patient
-            && self.backpressure.hold(sender, arrival.receiver(), flow)
+            && !waits_for_receiver
+            && self.backpressure.pause(sender, arrival.receiver(), flow)
     }
 
     /// Counts a message with a payload of `bytes`, even beyond the limit. Returns `false` if the
-    /// driver must drop the message: the receiver has ended, or the inbox is full and abandoned.
+    /// driver must drop the message: the receiver has exited, or the inbox is full and abandoned.
     #[inline]
     pub fn add(&mut self, bytes: usize, flow: &mut impl SharedFlow) -> bool {
         match self.state {
@@ -163,8 +170,8 @@ impl Admission {
         self.set_load(Load { messages, bytes: self.load.bytes.saturating_sub(bytes) }, flow);
     }
 
-    /// The receiver has taken messages or put some back, and `load` waits now. If there is room, all
-    /// senders may go on.
+    /// Sets the load after the receiver has taken messages or put some back. If the mailbox now has
+    /// capacity, all paused senders resume.
     #[inline]
     pub fn set_load(&mut self, load: Load, flow: &mut impl SharedFlow) {
         self.load = load;
@@ -175,12 +182,13 @@ impl Admission {
         }
     }
 
-    /// If the mailbox is full, its receiver counts as paused until it makes room.
+    /// Marks the receiver of a full mailbox as paused, until the mailbox has capacity again.
     pub const fn pause(&mut self) {
         self.is_paused = !self.has_room();
     }
 
-    /// The receiver has ended. All senders go on, and the mailbox returns its part of the budget.
+    /// Handles the exit of the receiver: resumes all senders, and releases the mailbox's share of
+    /// the overflow budget.
     pub fn close(&mut self, flow: &mut impl SharedFlow) {
         self.state = State::Closed;
         self.backpressure.set_overflow(0, flow);
@@ -194,8 +202,8 @@ impl Admission {
         }
     }
 
-    /// [`INBOX_GRACE`] is over. If the application has not opened the inbox, no sender waits for it
-    /// any more, and messages that find it full are dropped.
+    /// Handles the expiry of [`INBOX_GRACE`]. If the application has not opened the inbox, it stops
+    /// applying backpressure, and drops messages while it is full.
     pub fn abandon(&mut self, flow: &mut impl SharedFlow) {
         if self.state == State::Unopened {
             self.state = State::Abandoned;
@@ -203,9 +211,10 @@ impl Admission {
         }
     }
 
-    /// Whether the node may acknowledge a message for this mailbox: the answer to
+    /// Whether the node may acknowledge a message for this mailbox. This is the result for
     /// [`Receivers::accepts`](crate::messaging::delivery::Receivers::accepts). After `true`, the
     /// mailbox drops no message until [`Admission::on_promises_kept`].
+    #[doc(alias = "reserve")]
     pub const fn promise(&mut self) -> bool {
         match self.state {
             State::Open | State::Unopened => true,
@@ -236,18 +245,22 @@ impl Admission {
     }
 }
 
-/// How long one connection waits for mailboxes that do not admit its next frame.
+/// The stall timer of one connection: how long it waits for mailboxes that do not admit its next
+/// frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[doc(alias = "stall timer")]
 pub struct Patience {
-    /// Until then the connection does not wait for a receiver to make room.
+    /// Until this time, the connection pauses a full mailbox immediately instead of waiting.
     exhausted_until: Instant,
 }
 
 impl Patience {
-    /// Begins a wait, and returns its deadline. The driver asks the mailbox again as soon as it has
-    /// room, or at the deadline after [`Patience::expire`]. With `None` it asks again at once.
+    /// Begins a wait, and returns its deadline. The driver calls [`Admission::admits`] again as
+    /// soon as the mailbox has capacity, or at the deadline after [`Patience::expire`]. If this
+    /// returns `None`, it does so immediately.
     pub fn begin(&self, now: Instant, mailbox: &mut Admission) -> Option<Instant> {
-        // A paused mailbox that refuses a frame has no other means than to hold up the connection.
+        // If a mailbox refuses a frame although it is paused, flow control is unavailable or its
+        // budget is used up, so the connection has to wait.
         if mailbox.is_paused || now >= self.exhausted_until {
             return Some(now + PATIENCE);
         }
@@ -255,9 +268,9 @@ impl Patience {
         None
     }
 
-    /// The deadline of a wait has come, and the receiver has made no room.
+    /// Handles a wait that has timed out with the mailbox still full.
     pub fn expire(&mut self, now: Instant, mailbox: &mut Admission) {
-        self.exhausted_until = now + PATIENT_EVERY;
+        self.exhausted_until = now + MIN_STALL_INTERVAL;
         mailbox.pause();
     }
 }

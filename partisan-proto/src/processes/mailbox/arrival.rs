@@ -4,21 +4,22 @@ use crate::interface::Routes;
 use crate::types::{Epoch, HandlerId, NodeId};
 use crate::wire::{Destination, Frame, ReceiverId};
 
-/// A frame that needs room at a receiver of this node.
+/// An incoming frame that needs capacity in a local mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival<'a> {
-    /// A plain message. A full mailbox asks its sender to wait only if the receiver has paused.
+    /// A plain message. A full mailbox pauses its sender only if the receiver has stalled.
     Plain(&'a Destination),
     /// A message that the node delivers later: acknowledged, monotonic or relayed. A full mailbox
-    /// asks its sender to wait at once.
+    /// pauses its sender immediately.
     Indirect(&'a Destination),
-    /// A broadcast, which needs room in each [`Subscription`](super::Subscription) to its handler.
+    /// A broadcast, which needs capacity in each [`Subscription`](super::Subscription) to its
+    /// handler.
     Broadcast(HandlerId),
 }
 
 impl<'a> Arrival<'a> {
-    /// Where a frame needs room on the node `me`. `None` for frames that never wait for a receiver.
-    /// Calls are among them: the caller learns from the answer that a mailbox is full.
+    /// Classifies a frame that arrives at the node `me`. `None` for frames that never wait for a
+    /// receiver. These include calls, because the caller gets an error if the mailbox is full.
     #[must_use]
     pub fn of(frame: &'a Frame, me: NodeId) -> Option<Self> {
         match frame {
@@ -45,12 +46,12 @@ impl<'a> Arrival<'a> {
     }
 }
 
-/// The peer whose connection brings a frame.
+/// The peer that has sent a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Sender {
     /// The peer.
     pub node: NodeId,
-    /// The session, if the peer supports flow control. A request to wait ends with its session.
+    /// The session, if the peer supports flow control. A pause lasts only as long as its session.
     pub session: Option<Epoch>,
 }
 

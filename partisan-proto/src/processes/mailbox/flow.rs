@@ -1,4 +1,5 @@
-//! What the mailboxes of a node share: the budget for overflow, and the way to the node.
+//! The flow control state that all mailboxes of a node share: the overflow budget, and the pending
+//! requests to pause or resume peers.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,34 +19,35 @@ pub const OVERFLOW_BYTES: usize = 256 << 20;
 /// messages use up the budget, too.
 pub const ENTRY_BYTES: usize = 64;
 
-/// The flow control of one node. It bounds what all mailboxes together hold beyond their own limits,
-/// and collects their requests to peers.
+/// The flow control of one node. It bounds what all mailboxes together hold beyond their own
+/// limits, and collects their requests to peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FlowControl {
-    overflow_max: usize,
+    max_overflow: usize,
     overflow: usize,
-    /// How many mailboxes hold each peer. The subscriptions to one handler are one receiver for the
-    /// peer, so it goes on only when all of them have room.
-    holders: OrderedMap<(NodeId, ReceiverId), usize>,
+    /// How many mailboxes have paused each peer, by receiver. The peer sees all subscriptions to
+    /// one handler as one receiver, so it resumes only when all of them have capacity.
+    pause_counts: OrderedMap<(NodeId, ReceiverId), usize>,
     requests: VecDeque<FlowRequest>,
 }
 
-/// A request to a peer to wait for a receiver, or to go on.
+/// A request to a peer to pause or resume sending to a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct FlowRequest {
     node: NodeId,
     receiver: ReceiverId,
-    holds: bool,
+    is_pause: bool,
 }
 
 impl FlowControl {
-    /// Mailboxes accept messages beyond their limits until these have `overflow_bytes` together.
+    /// Creates the state for a node whose mailboxes may exceed their limits by `overflow_bytes` in
+    /// total.
     #[must_use]
     pub const fn new(overflow_bytes: usize) -> Self {
         Self {
-            overflow_max: overflow_bytes,
+            max_overflow: overflow_bytes,
             overflow: 0,
-            holders: OrderedMap::new(),
+            pause_counts: OrderedMap::new(),
             requests: VecDeque::new(),
         }
     }
@@ -56,22 +58,24 @@ impl FlowControl {
         self.overflow
     }
 
-    /// The next [`Event::ReceiverFull`] or [`Event::ReceiverReady`]. The driver gives all of them to
-    /// the node, in this order.
+    /// The next [`Event::ReceiverFull`] or [`Event::ReceiverReady`]. The driver gives all of them
+    /// to the node, in this order.
     pub fn next_event(&mut self) -> Option<Event> {
-        let FlowRequest { node, receiver, holds } = self.requests.pop_front()?;
-        Some(match holds {
+        let FlowRequest { node, receiver, is_pause } = self.requests.pop_front()?;
+        Some(match is_pause {
             true => Event::ReceiverFull { node, receiver },
             false => Event::ReceiverReady { node, receiver },
         })
     }
 
-    /// One mailbox no longer holds this peer.
+    /// Removes one mailbox's pause of a peer, and resumes the peer if that was the last one.
     fn release(&mut self, node: NodeId, receiver: ReceiverId) {
-        match self.holders.remove(&(node, receiver)) {
-            Some(holders @ 2..) => _ = self.holders.insert((node, receiver), holders - 1),
+        match self.pause_counts.remove(&(node, receiver)) {
+            Some(pause_counts @ 2..) => {
+                _ = self.pause_counts.insert((node, receiver), pause_counts - 1)
+            }
             _ if Bug::NeverResumes.is_planted() => {}
-            _ => self.requests.push_back(FlowRequest { node, receiver, holds: false }),
+            _ => self.requests.push_back(FlowRequest { node, receiver, is_pause: false }),
         }
     }
 }
@@ -95,14 +99,14 @@ impl SharedFlow for FlowControl {
     }
 }
 
-/// The part of one mailbox in the flow control.
+/// The flow control state of one mailbox.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Backpressure {
     /// The share of the mailbox in the overflow of the node, in bytes.
     overflow: usize,
-    /// The senders that were asked to wait. A process may have several names, and so several
-    /// identifiers as a receiver.
-    held: Vec<(Sender, ReceiverId)>,
+    /// The senders that this mailbox has paused. A process may have several names, and therefore
+    /// several receiver IDs.
+    paused: Vec<(Sender, ReceiverId)>,
 }
 
 impl Backpressure {
@@ -114,35 +118,36 @@ impl Backpressure {
         }
     }
 
-    /// Asks a sender to wait, once in each session. Returns whether the budget has room for the
-    /// messages that are on their way.
-    pub(super) fn hold(
+    /// Asks a sender to pause, at most once per session. Returns whether the overflow budget can
+    /// absorb the messages that are still in flight.
+    pub(super) fn pause(
         &mut self,
         sender: Sender,
         receiver: ReceiverId,
         flow: &mut impl SharedFlow,
     ) -> bool {
         let node = sender.node;
-        let known = self.held.iter_mut().find(|held| (held.0.node, held.1) == (node, receiver));
+        let known =
+            self.paused.iter_mut().find(|paused| (paused.0.node, paused.1) == (node, receiver));
         let before = known.map(|(known, _)| mem::replace(known, sender));
         flow.with(|flow| {
             if before.is_none() {
-                self.held.push((sender, receiver));
-                *flow.holders.entry((node, receiver)).or_default() += 1;
+                self.paused.push((sender, receiver));
+                *flow.pause_counts.entry((node, receiver)).or_default() += 1;
             }
             if before != Some(sender) {
-                flow.requests.push_back(FlowRequest { node, receiver, holds: true });
+                flow.requests.push_back(FlowRequest { node, receiver, is_pause: true });
             }
-            flow.overflow < flow.overflow_max
+            flow.overflow < flow.max_overflow
         })
     }
 
-    /// Lets all senders go on.
+    /// Resumes all paused senders.
     #[inline]
     pub(super) fn resume(&mut self, flow: &mut impl SharedFlow) {
-        if !self.held.is_empty() {
-            let held = mem::take(&mut self.held).into_iter();
-            flow.with(|flow| held.for_each(|(sender, to)| flow.release(sender.node, to)));
+        if !self.paused.is_empty() {
+            let paused = mem::take(&mut self.paused).into_iter();
+            flow.with(|flow| paused.for_each(|(sender, to)| flow.release(sender.node, to)));
         }
     }
 }

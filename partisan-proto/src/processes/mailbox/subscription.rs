@@ -1,4 +1,4 @@
-//! The broadcasts that wait for one subscriber.
+//! The queue of broadcasts for one subscriber.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -28,22 +28,22 @@ pub enum Next {
 }
 
 impl Subscription {
-    /// A queue that drops its oldest messages when it is full. No sender waits for it.
+    /// A queue that drops its oldest messages when it is full. It applies no backpressure.
     #[must_use]
     pub fn lossy(max: Load) -> Self {
         Self { is_lossy: true, ..Self::lossless(max) }
     }
 
-    /// A queue that drops nothing. While it is full, neighbors are asked to send no more. The
-    /// broadcasts of the node itself do not wait, and are queued beyond the limit.
+    /// A queue that drops nothing. While it is full, it asks neighbors to pause. Local broadcasts
+    /// get no backpressure, and are queued beyond the limit.
     #[must_use]
     pub fn lossless(max: Load) -> Self {
         let admission = Admission::new(max);
         Self { admission, is_lossy: false, messages: VecDeque::new(), missed: 0 }
     }
 
-    /// Whether a connection may go on with a broadcast. If not, it waits until the subscriber has
-    /// taken one, and asks again.
+    /// Whether a connection may deliver a broadcast. If not, the connection waits until the
+    /// subscriber has taken one, and checks again.
     pub fn admits(
         &mut self,
         handler: HandlerId,
@@ -77,7 +77,7 @@ impl Subscription {
         self.messages.is_empty() && self.missed == 0
     }
 
-    /// Accepts no more messages. The subscriber can still take those that wait.
+    /// Stops accepting messages. The subscriber can still take the queued ones.
     pub fn close(&mut self, flow: &mut impl SharedFlow) {
         self.admission.close(flow);
     }

@@ -1,4 +1,4 @@
-//! The rules of admission, one by one.
+//! Unit tests of mailbox admission and flow control.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -50,7 +50,7 @@ fn a_mailbox_is_full_at_either_limit() {
 }
 
 #[test]
-fn plain_messages_pass_the_limit_only_while_the_receiver_pauses() {
+fn plain_messages_exceed_the_limit_only_while_the_receiver_is_paused() {
     let flow = &mut FlowControl::default();
     let mut mailbox = filled(Admission::new(TWO), flow);
     assert!(!mailbox.admits(PLAIN, peer(1, 1), flow));
@@ -66,7 +66,7 @@ fn plain_messages_pass_the_limit_only_while_the_receiver_pauses() {
 }
 
 #[test]
-fn each_peer_is_held_once_in_each_session() {
+fn each_peer_is_paused_once_per_session() {
     let flow = &mut FlowControl::default();
     let mut mailbox = filled(Admission::new(TWO), flow);
     for sender in [peer(1, 1), peer(2, 1), peer(1, 1), peer(1, 2)] {
@@ -78,7 +78,7 @@ fn each_peer_is_held_once_in_each_session() {
 }
 
 #[test]
-fn a_peer_without_flow_control_waits_for_room() {
+fn a_full_mailbox_blocks_a_peer_without_flow_control() {
     let flow = &mut FlowControl::default();
     let mut mailbox = filled(Admission::new(TWO), flow);
     mailbox.pause();
@@ -103,7 +103,7 @@ fn all_mailboxes_share_one_budget_and_empty_messages_use_it_up() {
 }
 
 #[test]
-fn a_closed_mailbox_takes_nothing_and_holds_up_no_sender() {
+fn a_closed_mailbox_drops_messages_and_blocks_no_sender() {
     let flow = &mut FlowControl::default();
     let mut mailbox = filled(Admission::new(TWO), flow);
     mailbox.close(flow);
@@ -115,7 +115,7 @@ fn a_closed_mailbox_takes_nothing_and_holds_up_no_sender() {
 }
 
 #[test]
-fn a_connection_waits_in_vain_once_a_second() {
+fn a_connection_waits_out_the_stall_timeout_at_most_once_per_second() {
     let flow = &mut FlowControl::default();
     let full = filled(Admission::new(TWO), flow);
     let mut first = full.clone();
@@ -175,7 +175,7 @@ fn broadcast(sequence: u64) -> Arc<BroadcastMessage> {
 }
 
 #[test]
-fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_told() {
+fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_notified() {
     let flow = &mut FlowControl::default();
     let mut slow = Subscription::lossy(TWO);
     (1..=5).for_each(|sequence| slow.push(broadcast(sequence), flow));
@@ -189,7 +189,7 @@ fn a_lossy_subscriber_misses_the_oldest_broadcasts_and_is_told() {
 }
 
 #[test]
-fn a_full_lossless_subscriber_holds_its_neighbors_at_once() {
+fn a_full_lossless_subscriber_pauses_its_neighbors_immediately() {
     let flow = &mut FlowControl::default();
     let mut slow = Subscription::lossless(TWO);
     (1..=3).for_each(|sequence| slow.push(broadcast(sequence), flow));
@@ -201,7 +201,7 @@ fn a_full_lossless_subscriber_holds_its_neighbors_at_once() {
 }
 
 #[test]
-fn a_neighbor_goes_on_when_all_subscribers_of_the_handler_have_room() {
+fn a_neighbor_resumes_when_all_subscribers_of_the_handler_have_capacity() {
     let flow = &mut FlowControl::default();
     let mut both = [TWO; 2].map(Subscription::lossless);
     for subscriber in &mut both {

@@ -11,9 +11,11 @@ use crate::types::{Duration, Instant};
 
 /// How long a failure or a slow handler stays listed.
 const WINDOW: Duration = Duration::from_secs(60);
-/// How many failing keys are tracked. A key that has more than one in this many failures is among them.
+/// How many failing keys are tracked. A key that causes more than 1/`MAX_TRACKED` of all failures
+/// is always among them.
 const MAX_TRACKED: usize = 32;
-/// The most characters of a key or an error. A key that is refused for its length can have any size.
+/// The maximum length of a key or an error, in characters. A key that was refused as too long can
+/// have any size.
 const MAX_TEXT: usize = 300;
 
 /// The calls of one node to one kind of keyed servers. [`Keyed::failed`] counts those that failed.
@@ -26,7 +28,8 @@ pub struct KeyedCalls {
     pub canceled: u64,
     /// The keys with the most failed calls, among those with a failure in the last minute.
     pub failing: Vec<FailingKey>,
-    /// The keys on this node whose handlers took longest in the last minute. Only the tokio driver times them.
+    /// The keys on this node whose handlers took longest in the last minute. Only the tokio driver
+    /// times them.
     pub slowest: Vec<SlowKey>,
 }
 
@@ -67,8 +70,8 @@ pub struct CallStats<E> {
 struct Tracked<E> {
     key: String,
     failed: u64,
-    /// The weight of the entry that this one has evicted, as in the Space-Saving algorithm. Without it, many
-    /// keys that fail once would evict a new hot key before its second failure.
+    /// The weight of the entry that this one has evicted, as in the Space-Saving algorithm. Without
+    /// it, many keys that fail once would evict a new hot key before its second failure.
     inherited: u64,
     error: E,
     last_failure: Instant,

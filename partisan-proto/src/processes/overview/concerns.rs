@@ -1,4 +1,4 @@
-//! What an overview shows to need the attention of an operator, in words.
+//! Derives human-readable alerts for operators from an overview.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -16,10 +16,11 @@ const STARTING: &str = "this voter gives no votes or no fencing numbers yet";
 
 impl<N: Display> Overview<N> {
     /// What needs attention, the most serious first: [warnings](Overview::warnings),
-    /// [problems](Overview::problems), voters that are missing or starting, keyed servers that cannot run, keys
-    /// that fail or are overloaded, topics with a [recent](Loss::is_recent) loss, and receivers that are
-    /// [behind](Mailbox::is_behind).
+    /// [problems](Overview::problems), voters that are missing or starting, keyed servers that
+    /// cannot run, keys that fail or are overloaded, topics with a [recent](Loss::is_recent) loss,
+    /// and receivers that are [behind](Mailbox::is_behind).
     #[must_use]
+    #[doc(alias = "alerts")]
     pub fn concerns(&self) -> Vec<String> {
         let losses = self.topics.iter().flat_map(|topics| &topics.losses);
         let losses = losses.filter(|loss| loss.is_recent()).map(loss);
@@ -83,7 +84,7 @@ fn behind(row: &Mailbox) -> String {
     format!("{} ({} waiting{full})", row.title(), row.messages)
 }
 
-/// `None` if there are no items.
+/// Formats `head` with the first [`MAX_NAMED`] items. `None` if there are no items.
 fn list(head: &str, mut items: impl Iterator<Item = String>) -> Option<String> {
     let named: Vec<String> = items.by_ref().take(MAX_NAMED).collect();
     let more = if items.next().is_some() { " and more" } else { "" };

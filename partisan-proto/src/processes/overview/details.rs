@@ -1,8 +1,9 @@
-//! What an overview has since 0.1.3.
+//! The overview fields that nodes of version 0.1.2 do not know, and their compatible encoding.
 //!
-//! Nodes of 0.1.2 refuse an overview with more bytes. So the newer fields take no bytes in the binary encoding
-//! of an [`Overview`], and follow it in the answer to [`FULL_OVERVIEW`]. A reader ignores the bytes behind
-//! those that it knows, so the next version can append more. Formats for people, such as JSON, have all fields.
+//! Nodes of 0.1.2 reject an overview with extra bytes. So these fields are omitted from the binary
+//! encoding of an [`Overview`], and are appended to it in the reply to [`FULL_OVERVIEW`]. A reader
+//! ignores trailing bytes that it does not know, so later versions can append more. Human-readable
+//! formats, such as JSON, include all fields.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,18 +15,17 @@ use super::{KeyedCalls, Overview};
 use crate::built_in::FULL_OVERVIEW;
 use crate::types::{Failure, write_whole};
 
-/// What has happened to the shards and servers of one kind on one node.
+/// Statistics of the shards and servers of one kind on one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyedDetails {
-    /// Whether the node is drained. Its role is that of a
-    /// client then.
+    /// Whether the node is drained. If so, its role is that of a client.
     pub is_drained: bool,
     /// The shards that wait to move to another node.
     pub moving: usize,
     /// The shards that the node has handed over since its start.
     pub moves: usize,
-    /// The attempts to get a shard that found no majority or no fencing number.
+    /// The attempts to acquire a shard that got no quorum or no fencing token.
     pub vote_waits: usize,
     /// The servers that crashed, failed to start or were killed.
     pub crashes: usize,
@@ -38,7 +38,7 @@ pub struct KeyedDetails {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShedCounts {
-    /// By a [stated limit](crate::processes::keyed::KeyedOptions::max_concurrency).
+    /// By a [configured limit](crate::processes::keyed::KeyedOptions::max_concurrency).
     pub stated: usize,
     /// By the automatic limit of a method.
     pub automatic: usize,
@@ -48,11 +48,11 @@ pub struct ShedCounts {
 
 /// The problems, and the details of each kind of keyed servers.
 type Details = (Vec<String>, Vec<Option<KeyedDetails>>);
-/// What follows since 0.1.4: the warnings, and the calls of each kind.
+/// The fields that nodes of 0.1.4 and later append: the warnings, and the calls of each kind.
 type Extension = (Vec<String>, Vec<Option<KeyedCalls>>);
 
 impl Overview {
-    /// Encodes the answer to the function with this name: [`OVERVIEW`](crate::built_in::OVERVIEW) or
+    /// Encodes the reply of the function with this name: [`OVERVIEW`](crate::built_in::OVERVIEW) or
     /// [`FULL_OVERVIEW`]; for drivers.
     ///
     /// # Errors
@@ -67,10 +67,10 @@ impl Overview {
         written.map_err(|_| Failure::AnswerTooLarge)
     }
 
-    /// Decodes the answer to either function.
+    /// Decodes the reply of either function.
     ///
     /// # Errors
-    /// The bytes are no overview.
+    /// If the bytes are not a valid overview.
     pub fn read(answer: &[u8]) -> Result<Self, postcard::Error> {
         let (mut overview, rest) = postcard::take_from_bytes::<Self>(answer)?;
         if rest.is_empty() {

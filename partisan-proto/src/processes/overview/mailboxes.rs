@@ -1,4 +1,4 @@
-//! What waits in the mailboxes of a node.
+//! The queue lengths of a node's mailboxes.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,10 +10,10 @@ use crate::processes::host::Directory;
 use crate::processes::mailbox::{Admission, Load};
 use crate::types::ProcessId;
 
-/// The most characters of a label. The rest is cut off.
+/// The maximum length of a label, in characters. Longer ones are truncated.
 const MAX_LABEL: usize = 300;
 /// A receiver with this many messages [is behind](Mailbox::is_behind).
-const BEHIND: usize = 100;
+const BEHIND_THRESHOLD: usize = 100;
 
 /// The mailboxes of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,10 +53,10 @@ pub struct Mailbox {
     pub name: Option<String>,
     /// The [label](crate::processes::Actor::label) of the process, or else `inbox` or `mailbox`.
     pub label: String,
-    /// The messages and requests that wait, including those that the receiver has taken and not
+    /// The queued messages and requests, including those that the receiver has dequeued but not yet
     /// handled.
     pub messages: usize,
-    /// Whether it has reached a limit. Its senders wait, and its callers fail.
+    /// Whether the mailbox is at a limit. If so, its senders get backpressure and calls to it fail.
     pub is_full: bool,
 }
 
@@ -72,8 +72,8 @@ pub enum Receiver<'a> {
 }
 
 impl Mailboxes {
-    /// Counts a mailbox; for drivers. `taken` is the number of inputs that the receiver has taken from
-    /// it and not handled.
+    /// Counts a mailbox; for drivers. `taken` is the number of inputs that the receiver has taken
+    /// from it and not handled.
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn add<M: Clone>(
         &mut self,
@@ -119,7 +119,8 @@ impl Mailbox {
 
     /// Whether the mailbox is full, or has at least 100 messages.
     #[must_use]
+    #[doc(alias = "is_lagging")]
     pub const fn is_behind(&self) -> bool {
-        self.is_full || self.messages >= BEHIND
+        self.is_full || self.messages >= BEHIND_THRESHOLD
     }
 }

@@ -1,21 +1,22 @@
-//! What the application does on one node: mailboxes, groups, topics, leases and keyed servers.
+//! A snapshot of one node's mailboxes, groups, topics, leases and keyed servers, for operators.
 //!
-//! An [`Overview`] is a snapshot for operators. It holds sums, and lists of at most [`MAX_ROWS`]
-//! entries, so its size does not follow the number of processes, topics or keys. Metrics, `ctl` and
-//! the live page of `partisan-tokio` are made from it. A driver with one thread gets it from
-//! [`ProcessHost::overview`](crate::process_host::ProcessHost::overview). Other nodes ask for it with
-//! [`FULL_OVERVIEW`](crate::built_in::FULL_OVERVIEW), so its encoding is a part of the wire format.
+//! An [`Overview`] holds totals, and lists of at most [`MAX_ROWS`] entries, so its size does not
+//! grow with the number of processes, topics or keys. The metrics, `ctl` and the live page of
+//! `partisan-tokio` are built from it. A single-threaded driver gets it from
+//! [`ProcessHost::overview`](crate::process_host::ProcessHost::overview). Other nodes request it
+//! with [`FULL_OVERVIEW`](crate::built_in::FULL_OVERVIEW), so its encoding is part of the wire
+//! format.
 //!
-//! **Servers are read, not called.** The driver reads each server of the library between two of its
-//! steps ([`Actor::inspect`]). A call would wait in the mailbox of the server
-//! that is behind, and that is when an operator asks. So an overview also starts no server. The price:
-//! a driver with threads keeps these servers behind locks, and a server waits for one pass over its
-//! groups or topics.
+//! **Servers are inspected, not called.** The driver reads the state of each library server between
+//! two of its steps ([`Actor::inspect`]). A call would be stuck in the mailbox of an overloaded
+//! server, just when an operator needs the overview. Inspection also never starts a server. In
+//! return, a multi-threaded driver must keep these servers behind locks, and a server is blocked
+//! for one pass over its groups or topics.
 //!
-//! **The lists are found when they are asked for**, by one pass over all mailboxes. Keeping them up to
-//! date would cost time for each message.
+//! **The lists are computed on demand**, in one pass over all mailboxes, because maintaining them
+//! would add a cost to each message.
 //!
-//! Names and labels are the application's text. Escape them for the place that shows them.
+//! Names and labels come from the application. Escape them before you display them.
 
 mod calls;
 mod concerns;
@@ -40,18 +41,18 @@ use serde::{Deserialize, Serialize};
 use super::Actor;
 use crate::types::{Instant, NodeId};
 
-/// The most entries in a list of mailboxes, groups or topics.
+/// The maximum number of entries in a list of mailboxes, groups or topics.
 pub const MAX_ROWS: usize = 10;
-/// The most kinds of keyed servers in an overview.
+/// The maximum number of kinds of keyed servers in an overview.
 pub const MAX_KINDS: usize = 32;
 
-/// What the application does on one node. See the [module](self).
+/// A snapshot of one node's processes and services. See the [module](self).
 ///
 /// `N` stands for a node: its identifier, or its name after [`Overview::with_names`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Overview<N = NodeId> {
-    /// What waits in mailboxes.
+    /// The queue lengths of the mailboxes.
     pub mailboxes: Mailboxes,
     /// `None` if the node runs no group server.
     pub groups: Option<Groups>,
@@ -61,16 +62,17 @@ pub struct Overview<N = NodeId> {
     pub leases: Option<Leases<N>>,
     /// The first [`MAX_KINDS`] kinds of keyed servers, by name.
     pub keyed: Vec<Keyed<N>>,
-    /// Why the node can get no lease or no fencing number, in words. Nodes of 0.1.2 name none.
+    /// Human-readable reasons why the node cannot get leases or fencing tokens. Always empty for
+    /// nodes of 0.1.2.
     #[serde(default, with = "details")]
     pub problems: Vec<String>,
-    /// Mistakes in the settings that leave the node unprotected, in words.
+    /// Human-readable descriptions of configuration mistakes that leave the node unprotected.
     #[serde(default, with = "details")]
     pub warnings: Vec<String>,
 }
 
 impl Overview {
-    /// Adds what a server of the library tells; for drivers.
+    /// Adds the state of a library server; for drivers.
     pub fn add_server(&mut self, now: Instant, server: &dyn Actor) {
         server.inspect(now, self);
         self.keyed.sort_by(|a, b| a.kind.cmp(&b.kind));
@@ -103,8 +105,9 @@ impl Default for Overview {
     }
 }
 
-/// Adds a row to a list that holds the [`MAX_ROWS`] of the highest rank, the highest first. Among
-/// equals the earlier one wins. `create` is called only for a row that enters the list.
+/// Inserts a row into a top-[`MAX_ROWS`] list that is sorted by descending rank. Ties go to the
+/// earlier row. `of` gives the rank of a row, and `create` is called only if the new row enters the
+/// list.
 fn rank<T, R: Ord>(rows: &mut Vec<T>, of: impl Fn(&T) -> R, new: &R, create: impl FnOnce() -> T) {
     if rows.get(MAX_ROWS - 1).is_none_or(|last| of(last) < *new) {
         rows.truncate(MAX_ROWS - 1);

@@ -1,4 +1,4 @@
-//! What the servers of the library tell about themselves.
+//! The parts of an overview that the library services provide.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,7 +11,8 @@ use super::{KeyedCalls, KeyedDetails, rank};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, NodeId};
 
-/// The most topics whose losses a server remembers. The one with the oldest loss gives way.
+/// The maximum number of topics whose losses a server tracks. The one with the oldest loss is
+/// evicted.
 const MAX_LOSSES: usize = 256;
 /// How long a loss is [recent](Loss::is_recent).
 const RECENT: Duration = Duration::from_secs(60);
@@ -50,7 +51,7 @@ pub struct Topics {
     pub missed: u64,
     /// How often subscribers on this node may have missed an unknown number of publications.
     pub gaps: u64,
-    /// The subscriptions and publications that wait in the server.
+    /// The subscriptions and publications that are queued in the server.
     pub waiting: usize,
     /// The topics with the most subscribers on this node.
     pub largest: Vec<Topic>,
@@ -74,9 +75,9 @@ pub struct Topic {
 pub struct Loss {
     /// The name of the topic.
     pub name: String,
-    /// As [`Topics::missed`]. The count begins anew after 256 other topics have had a loss.
+    /// Like [`Topics::missed`]. The count restarts after 256 other topics have had a loss.
     pub missed: u64,
-    /// As [`Topics::gaps`].
+    /// Like [`Topics::gaps`].
     pub gaps: u64,
     /// The time since the last loss.
     pub age: Duration,
@@ -97,9 +98,10 @@ pub(crate) struct Losses {
 pub struct Leases<N = NodeId> {
     /// All voters.
     pub voters: Vec<Voter<N>>,
-    /// Whether this node is a voter that does not vote yet, or lacks its highest fencing number.
+    /// Whether this node is a voter that does not vote yet, or has not yet recovered its highest
+    /// fencing token.
     pub is_starting: bool,
-    /// The leases that processes of this node hold, including those of shards.
+    /// The leases that local processes hold, including those of shards.
     pub held: usize,
     /// The requests for leases that wait for votes.
     pub waiting: usize,
@@ -128,7 +130,7 @@ pub struct Keyed<N = NodeId> {
     pub shards: Vec<u8>,
     /// The keys that have their server on this node.
     pub servers: usize,
-    /// The calls that the router of this node has taken and not answered.
+    /// The calls that this node's router has received and not yet replied to.
     pub waiting: usize,
     /// The calls of this node that have failed since its start.
     pub failed: u64,
@@ -161,7 +163,8 @@ pub struct Router<N = NodeId> {
 pub enum Role {
     /// The node takes shards.
     Host,
-    /// The node would take shards, but no majority of the voters answers it.
+    /// The node would host shards, but cannot reach a quorum of the voters.
+    #[doc(alias = "no quorum")]
     CutOff,
     /// The node only calls, or is drained.
     Client,
@@ -170,7 +173,7 @@ pub enum Role {
 }
 
 impl Groups {
-    /// Finds the largest of all groups. Each has its name, its members and its nodes.
+    /// Selects the largest groups. Each item is a name, a member count and a node count.
     pub(crate) fn new<'a>(
         counts: GroupCounts,
         groups: impl Iterator<Item = (&'a str, usize, usize)>,
@@ -185,7 +188,7 @@ impl Groups {
 }
 
 impl Topics {
-    /// Finds the largest of the topics of this node. Each has its name and its subscribers.
+    /// Selects the largest local topics. Each item is a name and a subscriber count.
     pub(crate) fn new<'a>(
         counts: TopicCounts,
         published: u64,
@@ -255,8 +258,8 @@ impl<N> Leases<N> {
         self.voters.iter().filter(|voter| voter.is_connected).count()
     }
 
-    /// Whether more than half of the voters are connected. Without that, the node gets no lease, and
-    /// loses those that it has.
+    /// Whether more than half of the voters are connected. Without that, the node gets no lease,
+    /// and loses those that it has.
     #[must_use]
     pub fn has_majority(&self) -> bool {
         2 * self.connected() > self.voters.len()

@@ -1,4 +1,4 @@
-//! The rules of lists, losses and concerns.
+//! Tests of top-N lists, loss counts, concerns and the encoding.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -58,7 +58,7 @@ fn add(all: &mut Mailboxes, serial: u64, label: &str, bytes: usize, taken: usize
 }
 
 /// An overview with one of everything, and with a problem in each part.
-fn troubled() -> Overview {
+fn unhealthy_overview() -> Overview {
     let mut overview = Overview::default();
     let mut losses = Losses::default();
     add(&mut overview.mailboxes, 7, "room", 1_000, 2);
@@ -72,7 +72,7 @@ fn troubled() -> Overview {
 }
 
 #[test]
-fn a_list_keeps_the_largest_and_the_earlier_of_equals() {
+fn a_top_list_keeps_the_largest_rows_and_breaks_ties_by_arrival() {
     let names: Vec<String> = (0..1_000).map(|number| number.to_string()).collect();
     let all = names.iter().zip(0..).map(|(name, number)| (name.as_str(), number % 250, 1));
     let largest = Groups::new(GroupCounts::default(), all).largest;
@@ -92,7 +92,7 @@ fn a_full_mailbox_comes_before_one_with_more_messages() {
 }
 
 #[test]
-fn a_recent_loss_comes_before_a_greater_one_and_the_sums_outlast_the_table() {
+fn recent_losses_rank_first_and_totals_survive_eviction() {
     let mut losses = Losses::default();
     losses.note(Instant::ZERO, "old", 1_000, 0);
     losses.note(Instant::ZERO, "none", 0, 0);
@@ -127,7 +127,7 @@ fn kinds_are_sorted_and_bounded() {
 
 #[test]
 fn concerns_name_what_is_wrong_and_nothing_else() {
-    let mut overview = troubled().with_names(|node| format!("n{}", node.as_u64()));
+    let mut overview = unhealthy_overview().with_names(|node| format!("n{}", node.as_u64()));
     let expected = [
         "no majority, so no leases: 1 of 3 voters connected; missing: n2, n3",
         "rooms: this node takes no shards until a majority of the voters answers",
@@ -151,7 +151,7 @@ fn concerns_name_what_is_wrong_and_nothing_else() {
 /// Nodes send each other overviews, so these bytes never change.
 #[test]
 fn an_overview_keeps_its_encoding() {
-    let bytes = write_whole(&troubled()).unwrap();
+    let bytes = write_whole(&unhealthy_overview()).unwrap();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let parts = [
         "0000000000000000010103e80701010102070102703704726f6f6d0301",
@@ -161,13 +161,13 @@ fn an_overview_keeps_its_encoding() {
         "0105726f6f6d73010203c8040506020101800102008001",
     ];
     assert_eq!(hex, parts.concat());
-    assert_eq!(read_whole::<Overview>(&bytes), Ok(troubled()));
+    assert_eq!(read_whole::<Overview>(&bytes), Ok(unhealthy_overview()));
 }
 
 #[test]
-fn details_follow_only_for_a_node_that_asks_for_them() {
-    let old = troubled();
-    let mut new = troubled();
+fn details_are_appended_only_to_the_full_overview() {
+    let old = unhealthy_overview();
+    let mut new = unhealthy_overview();
     new.problems.push("p".into());
     new.keyed[0].details = Some(KeyedDetails {
         is_drained: true,
@@ -197,7 +197,7 @@ fn details_follow_only_for_a_node_that_asks_for_them() {
 
 #[test]
 fn warnings_and_calls_keep_their_encoding() {
-    let mut overview = troubled();
+    let mut overview = unhealthy_overview();
     let mut stats = CallStats::default();
     stats.on_successes(7);
     stats.on_cancel();

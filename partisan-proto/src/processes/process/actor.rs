@@ -31,9 +31,9 @@ use crate::wire::{Destination, ProcessAt};
 /// context, and returns. It has no clock, no thread and no way to block, so the same actor runs
 /// under tokio, in the simulator and in a loop of your own.
 ///
-/// The driver keeps the actor's mailbox and hands it one input after the other. After each input it
-/// performs the [`Effect`]s in order. Those for a slow receiver wait, and the actor goes on: see
-/// `Output`.
+/// The driver owns the actor's mailbox and passes it one input at a time. After each input it
+/// performs the [`Effect`]s in order. Effects for a slow receiver are queued while the actor keeps
+/// running: see `Output`.
 pub trait Actor: fmt::Debug + core::marker::Send {
     /// Called once, before the first input.
     fn start(&mut self, cx: &mut ActorContext<'_>) {
@@ -43,65 +43,68 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     /// Handles an input.
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input);
 
-    /// Whether the actor waits for something that it did not ask the context for. A driver that can
-    /// tell when that is ready calls [`Actor::resume`]; others may ignore it.
+    /// Whether the actor waits for something outside its context, such as a future. A driver that
+    /// supports wakers then calls [`Actor::resume`]; others may ignore this.
     fn is_waiting(&self) -> bool {
         false
     }
 
-    /// Called while the actor waits ([`Actor::is_waiting`]), at first and whenever the waker of `task`
-    /// was called.
+    /// Polls the actor while it [waits](Actor::is_waiting): once at first, and then each time the
+    /// waker of `task` is woken.
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         _ = (cx, task);
     }
 
-    /// Whether [`Actor::resume`] may have something to do. If not, the actor has registered the waker of
-    /// `task`, and the driver can skip that step.
+    /// Whether [`Actor::resume`] may have something to do. If not, the actor has registered the
+    /// waker of `task`, and the driver can skip that step.
     #[doc(hidden)]
     fn needs_resume(&self, task: &Context<'_>) -> bool {
         _ = task;
         true
     }
 
-    /// Whether the driver may let the actor handle a run of inputs in one step. That is cheaper, but
-    /// [`ActorContext::now`] stands still meanwhile. The answer must not change.
+    /// Whether the driver may pass the actor a *run* (a batch of consecutive inputs) in one step.
+    /// That is cheaper, but [`ActorContext::now`] does not advance during a run. The result must
+    /// not change.
+    #[doc(alias = "batching")]
     fn takes_runs(&self) -> bool {
         false
     }
 
-    /// The way around this actor's mailbox, if it forwards a topic. The driver asks once, before the start.
+    /// For the forwarder of a topic: a fast path that bypasses its mailbox. The driver calls this
+    /// once, before the start.
     #[doc(hidden)]
     fn direct_delivery(&self) -> Option<Arc<dyn DirectDelivery>> {
         None
     }
 
-    /// Whether the actor cannot take messages and requests now. They wait in the mailbox, and so do
-    /// their senders. The actor still gets urgent signals.
+    /// Whether the actor cannot accept messages and requests now. They stay in the mailbox, which
+    /// applies backpressure to their senders. The actor still gets urgent signals.
     fn is_full(&self) -> bool {
         false
     }
 
-    /// Whether the actor cannot go on without the signal that has this number.
+    /// Whether the actor cannot make progress without the signal that has this number.
     fn awaits(&self, number: u64) -> bool {
         _ = number;
         false
     }
 
-    /// The number of the handler that has begun and not finished, if a handler can span several steps. Each
-    /// handler has another number. A graceful shutdown lets it finish.
+    /// The number of the handler that is in progress, for actors whose handlers can span several
+    /// steps. Each handler has a different number. A graceful shutdown lets it finish.
     fn running_handler(&self) -> Option<u64> {
         None
     }
 
-    /// Whether the actor ends the processes that it has spawned before it ends itself, as a
-    /// supervisor does. A node that stops leaves those processes to it.
+    /// Whether the actor stops the processes that it has spawned before it exits, as a supervisor
+    /// does. If so, a node that shuts down leaves those processes to the actor.
     fn stops_its_children(&self) -> bool {
         false
     }
 
-    /// Whether the actor is a [keyed server](crate::processes::keyed). A driver that lets code call a key without
-    /// the context marks the calls from the steps of such an actor with
-    /// `nested_request`. The answer must not change.
+    /// Whether the actor is a [keyed server](crate::processes::keyed). If a driver lets code call a
+    /// key without the context, it marks the calls that such an actor makes with `nested_request`.
+    /// The result must not change.
     fn is_keyed_server(&self) -> bool {
         false
     }
@@ -112,21 +115,20 @@ pub trait Actor: fmt::Debug + core::marker::Send {
         core::any::type_name::<Self>().into()
     }
 
-    /// The number of inputs that the actor has taken and put aside. Operators see them as a part of
-    /// its mailbox.
+    /// The number of inputs that the actor has received and buffered internally. Operators see them
+    /// as part of its mailbox.
     fn backlog(&self) -> usize {
         0
     }
 
-    /// Lets a server of the library add its facts to an
-    /// overview. Drivers ask no other actor.
+    /// Lets a library server add its state to an overview. Drivers call this for no other actor.
     fn inspect(&self, now: Instant, overview: &mut Overview) {
         _ = (now, overview);
     }
 
-    /// Called after one of these methods panicked, this one included; `reason` is
-    /// [`ExitReason::Panicked`]. The effects that it left before the panic are performed. By
-    /// default the actor ends. An actor that can repair its state may continue. The driver ends an
+    /// Called after one of these methods has panicked, including this one; `reason` is
+    /// [`ExitReason::Panicked`]. The effects from before the panic are still performed. By default
+    /// the actor exits, but one that can repair its state may continue. The driver terminates an
     /// actor that panics [`MAX_PANICS`] times for one input.
     fn panicked(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         cx.end(reason);
@@ -139,8 +141,8 @@ pub trait Actor: fmt::Debug + core::marker::Send {
     }
 }
 
-/// How many panics one input may cause before the driver ends the actor. All but the first happen
-/// in [`Actor::panicked`].
+/// How many panics one input may cause before the driver terminates the actor. All but the first
+/// happen in [`Actor::panicked`].
 pub const MAX_PANICS: usize = 100;
 
 /// What an [`Actor`] receives.
@@ -155,13 +157,13 @@ pub enum Input {
         /// The content.
         payload: Bytes,
     },
-    /// A request. Answer it with [`ActorContext::reply`], now or later; any other process may
-    /// answer it instead. An actor gets no request whose caller has gone: see
+    /// A request. Reply with [`ActorContext::reply`], now or later; any other process may reply
+    /// instead. By default, requests whose callers have stopped waiting are skipped: see
     /// [`ActorContext::carry_out_late_requests`].
     Request {
-        /// The receiver of the answer.
+        /// The address for the reply.
         reply_to: ReplyTo,
-        /// The question.
+        /// The content of the request.
         payload: Bytes,
     },
     /// Anything that is not a message: see [`Signal`].
@@ -200,9 +202,9 @@ pub enum Effect {
         /// Its name, link and monitor, and whether it traps exits.
         options: SpawnOptions,
     },
-    /// Log and count this for the operators.
+    /// Log and count this report for the operators.
     Report(Box<Report>),
-    /// End the process, and ignore all effects after this one.
+    /// Terminate the process, and ignore all effects after this one.
     End(ExitReason),
 }
 
@@ -218,11 +220,11 @@ pub struct ActorContext<'a> {
     pub(crate) callers: Option<&'a mut Callers>,
     pub(crate) clock: Option<&'a TimeOfDay>,
     pub(crate) rtt: Option<&'a RttEstimator>,
-    /// When the caller of the request that is being handled gives up.
+    /// When the caller of the current request times out.
     pub(crate) deadline: Option<Instant>,
     /// The class of the call for which this step has begun an async handler.
     pub(crate) call_class: Option<CallClass>,
-    /// The requests that this step has dropped without an answer.
+    /// The requests that this step has dropped without a reply.
     pub(crate) skipped: Vec<ReplyTo>,
 }
 
@@ -267,11 +269,12 @@ impl<'a> ActorContext<'a> {
         }
     }
 
-    /// Gives the context the mailboxes of its node; for drivers. `mailboxes` adds a message to one
-    /// at once, or returns `false` if that is full. For a process that has ended it returns `true`.
+    /// Gives the context direct access to local mailboxes; for drivers. `mailboxes` enqueues a
+    /// message immediately, or returns `false` if the mailbox is full. For a process that has
+    /// exited it returns `true`.
     ///
-    /// Groups and topics notice in this way that a process does not read. Without it their messages
-    /// are an [`Effect::Send`], and seem to come from the receiver's own node.
+    /// This is how groups and topics detect a slow consumer. Without it, their messages become an
+    /// [`Effect::Send`], and appear to come from the receiver's own node.
     #[inline]
     #[must_use]
     #[cfg_attr(not(api_check), doc(hidden))]
@@ -311,7 +314,7 @@ impl<'a> ActorContext<'a> {
         self.send_on(target, Lane::default(), payload);
     }
 
-    /// As [`ActorContext::send`], on a lane of your choice.
+    /// Like [`ActorContext::send`], on a lane of your choice.
     pub fn send_on(&mut self, target: &Target, lane: Lane, payload: Bytes) {
         let Lane { channel, key } = lane;
         let to = target.node();
@@ -325,7 +328,7 @@ impl<'a> ActorContext<'a> {
         self.effects.push(Effect::Send(send));
     }
 
-    /// Sends a message, by way of other nodes where necessary.
+    /// Sends a message, relayed through other nodes if necessary.
     pub(crate) fn relay(&mut self, target: &Target, payload: Bytes) {
         let to = target.node();
         let destination = Destination::of(target);
@@ -335,7 +338,7 @@ impl<'a> ActorContext<'a> {
         self.send_with(Send { to, channel, key, destination, relay, payload });
     }
 
-    /// Puts a message into a mailbox of this node at once, ahead of the effects of this step.
+    /// Puts a message into a mailbox of this node immediately, ahead of the effects of this step.
     /// Returns `false` if the mailbox is full.
     #[inline]
     pub(crate) fn offer(&mut self, offer: Offer) -> bool {
@@ -352,18 +355,18 @@ impl<'a> ActorContext<'a> {
         self.effects.push(Effect::Broadcast(broadcast));
     }
 
-    /// Monitors a process (`monitor/2`). [`Signal::Down`] comes exactly once, with the number that
-    /// this method returns.
+    /// Monitors a process (`monitor/2`). [`Signal::Down`] arrives exactly once, with the number
+    /// that this method returns.
     pub fn monitor(&mut self, target: impl Into<Target>) -> u64 {
         self.monitor_on(target, Lane::default())
     }
 
-    /// As [`ActorContext::monitor`]. The signal keeps its order with the messages on this lane.
+    /// Like [`ActorContext::monitor`]. The signal keeps its order with the messages on this lane.
     pub fn monitor_on(&mut self, target: impl Into<Target>, lane: Lane) -> u64 {
         self.monitor_with(target, MonitorOptions { lane, ..MonitorOptions::default() }).number
     }
 
-    /// As [`ActorContext::monitor`], with options (`monitor/3`). The number of the result is that
+    /// Like [`ActorContext::monitor`], with options (`monitor/3`). The number of the result is that
     /// of the monitor. The result works as an alias only if the options ask for one.
     pub fn monitor_with(&mut self, target: impl Into<Target>, options: MonitorOptions) -> Alias {
         let MonitorOptions { lane, tag, alias } = options;
@@ -381,22 +384,22 @@ impl<'a> ActorContext<'a> {
         Alias { process: self.me, number }
     }
 
-    /// Ends an alias: messages to it are dropped from now on (`unalias/1`). An alias of another
-    /// process, or one that has ended, has no effect.
+    /// Removes an alias, so that later messages to it are dropped (`unalias/1`). Does nothing for
+    /// an alias of another process, or one that was already removed.
     pub fn unalias(&mut self, alias: Alias) {
         if alias.process == self.me {
             self.act(ProcessAct::Unalias { number: alias.number });
         }
     }
 
-    /// Monitors a node (`monitor_node/2`). [`Signal::NodeLost`] comes exactly once.
+    /// Monitors a node (`monitor_node/2`). [`Signal::NodeLost`] arrives exactly once.
     pub fn monitor_node(&mut self, node: NodeId) -> u64 {
         let number = self.number();
         self.act(ProcessAct::MonitorNode { number, node });
         number
     }
 
-    /// Ends a monitor. No signal about it comes after this (`demonitor/2` with `flush`).
+    /// Cancels a monitor. No signal about it arrives after this (`demonitor/2` with `flush`).
     pub fn demonitor(&mut self, number: u64) {
         self.act(ProcessAct::Demonitor { number });
     }
@@ -406,19 +409,19 @@ impl<'a> ActorContext<'a> {
         self.act(ProcessAct::MonitorNodes(filter));
     }
 
-    /// Ends a subscription to nodes.
+    /// Cancels a subscription to nodes.
     pub fn demonitor_nodes(&mut self, filter: NodeFilter) {
         self.act(ProcessAct::DemonitorNodes(filter));
     }
 
-    /// Subscribes to the broadcasts of a handler. They come as messages from their senders. A
-    /// broadcast that finds the mailbox full is lost. If the node does not have the handler, or the
-    /// application stores its broadcasts, this process ends with a reason that says so.
+    /// Subscribes to the broadcasts of a handler. They arrive as messages from their senders, and
+    /// are dropped while the mailbox is full. If the node does not have the handler, or the
+    /// application stores its broadcasts, this process exits with a reason that says so.
     pub fn subscribe(&mut self, handler: HandlerId) {
         self.act(ProcessAct::Subscribe(handler));
     }
 
-    /// Ends a subscription to broadcasts.
+    /// Cancels a subscription to broadcasts.
     pub fn unsubscribe(&mut self, handler: HandlerId) {
         self.act(ProcessAct::Unsubscribe(handler));
     }
@@ -437,7 +440,7 @@ impl<'a> ActorContext<'a> {
         self.act(ProcessAct::Link(other));
     }
 
-    /// Ends a link (`unlink/1`).
+    /// Removes a link (`unlink/1`).
     pub fn unlink(&mut self, other: ProcessId) {
         self.act(ProcessAct::Unlink(other));
     }
@@ -452,13 +455,13 @@ impl<'a> ActorContext<'a> {
         self.act(ProcessAct::TrapExit(on));
     }
 
-    /// Calls a process or a function. [`Signal::Answer`] comes exactly once, with the number that
+    /// Calls a process or a function. [`Signal::Answer`] arrives exactly once, with the number that
     /// this method returns (`send_request`).
     pub fn call(&mut self, server: Server, payload: Bytes, timeout: Option<Duration>) -> u64 {
         self.call_on(server, payload, timeout, Lane::default())
     }
 
-    /// As [`ActorContext::call`], on a lane of your choice.
+    /// Like [`ActorContext::call`], on a lane of your choice.
     pub fn call_on(
         &mut self,
         server: Server,
@@ -472,12 +475,13 @@ impl<'a> ActorContext<'a> {
         number
     }
 
-    /// Gives up a call. No answer to it comes after this.
+    /// Cancels a call. No reply to it arrives after this.
+    #[doc(alias = "cancel")]
     pub fn abandon(&mut self, number: u64) {
         self.act(ProcessAct::Abandon { number });
     }
 
-    /// Answers a request (`gen:reply/2`).
+    /// Replies to a request (`gen:reply/2`).
     #[inline]
     pub fn reply(&mut self, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
         self.act(ProcessAct::Reply { reply_to, result });
@@ -499,21 +503,21 @@ impl<'a> ActorContext<'a> {
         number
     }
 
-    /// As [`ActorContext::send_after`], at a time of the clock that [`ActorContext::now`] reads. A
-    /// time in the past means now (`send_after/4` with `abs`).
+    /// Like [`ActorContext::send_after`], at a time of the clock that [`ActorContext::now`] reads.
+    /// A time in the past means now (`send_after/4` with `abs`).
     pub fn send_at(&mut self, at: Instant, target: impl Into<Target>, payload: Bytes) -> u64 {
         let number = self.number();
         self.act(ProcessAct::SendAt { number, at, target: target.into(), payload });
         number
     }
 
-    /// Cancels a message that is to be sent later (`cancel_timer/1`). It does not come after this,
-    /// unless it is already on its way to another process.
+    /// Cancels a delayed message (`cancel_timer/1`). It does not arrive after this, unless it is
+    /// already in flight to another process.
     pub fn cancel_timer(&mut self, number: u64) {
         self.act(ProcessAct::CancelTimer { number });
     }
 
-    /// Registers this process under a name (`register/2`). The process ends if the name is taken.
+    /// Registers this process under a name (`register/2`). The process exits if the name is taken.
     pub fn register(&mut self, name: ProcessName) {
         self.effects.push(Effect::Register(name));
     }
@@ -523,20 +527,20 @@ impl<'a> ActorContext<'a> {
         self.spawn_with(actor, SpawnOptions::default())
     }
 
-    /// As [`ActorContext::spawn`], and links the new process to this one from its start
+    /// Like [`ActorContext::spawn`], and links the new process to this one from its start
     /// (`spawn_link/1`).
     pub fn spawn_link(&mut self, actor: Box<dyn Actor>) -> ProcessId {
         let options = SpawnOptions { link: Some(self.me.serial), ..SpawnOptions::default() };
         self.spawn_with(actor, options)
     }
 
-    /// As [`ActorContext::spawn`], and monitors the new process from its start. Returns the number
-    /// of the monitor, too (`spawn_monitor/1`).
+    /// Like [`ActorContext::spawn`], and monitors the new process from its start. Returns the
+    /// number of the monitor, too (`spawn_monitor/1`).
     pub fn spawn_monitor(&mut self, actor: Box<dyn Actor>) -> (ProcessId, u64) {
         self.spawn_monitor_with(actor, SpawnOptions::default())
     }
 
-    /// As [`ActorContext::spawn_monitor`], with more options. `options.monitor` is ignored.
+    /// Like [`ActorContext::spawn_monitor`], with more options. `options.monitor` is ignored.
     pub fn spawn_monitor_with(
         &mut self,
         actor: Box<dyn Actor>,
@@ -547,7 +551,7 @@ impl<'a> ActorContext<'a> {
         (self.spawn_with(actor, SpawnOptions { monitor, ..options }), number)
     }
 
-    /// As [`ActorContext::spawn`], with options.
+    /// Like [`ActorContext::spawn`], with options.
     pub fn spawn_with(&mut self, actor: Box<dyn Actor>, options: SpawnOptions) -> ProcessId {
         let serial = (self.serials)();
         self.effects.push(Effect::Spawn { serial, actor, options });
@@ -559,7 +563,8 @@ impl<'a> ActorContext<'a> {
         self.effects.push(Effect::Report(Box::new(report)));
     }
 
-    /// Returns the number of effects so far, for [`ActorContext::revoked`].
+    /// Returns a checkpoint (a *mark*) in the list of effects, for methods such as
+    /// [`ActorContext::revoked`].
     pub(crate) fn mark(&self) -> usize {
         self.effects.len()
     }
@@ -569,12 +574,13 @@ impl<'a> ActorContext<'a> {
         &mut self.effects[mark..]
     }
 
-    /// Takes back the effects since a mark.
+    /// Discards the effects since a mark.
     pub(crate) fn drop_effects_since(&mut self, mark: usize) {
         self.effects.truncate(mark);
     }
 
-    /// Returns the numbers that were revoked since a mark: no input about them may be handled.
+    /// Returns the numbers of the calls, monitors and timers that were canceled since a mark. No
+    /// input about them may be handled.
     pub(crate) fn revoked(&self, mark: usize) -> impl Iterator<Item = u64> {
         let since = self.effects.iter().skip(mark);
         since.filter_map(|effect| match effect {
@@ -583,7 +589,8 @@ impl<'a> ActorContext<'a> {
         })
     }
 
-    /// Ends this process (`exit/1`).
+    /// Terminates this process (`exit/1`).
+    #[doc(alias = "terminate")]
     pub fn end(&mut self, reason: ExitReason) {
         self.effects.push(Effect::End(reason));
     }

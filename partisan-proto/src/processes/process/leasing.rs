@@ -1,11 +1,13 @@
-//! What the node itself does for leases: it kills holders in time, and carries the messages of the lease
-//! server on the membership connections.
+//! The node's part in leases: it kills holders before their leases expire, and carries the lease
+//! server's messages on the membership connections.
 //!
-//! The deadline of a holder stands here, so the kill needs no queue and no other process. It happens
-//! even if the lease server is suspended.
+//! The node stores each holder's deadline, so the kill depends on no queue and no other process. It
+//! happens even if the lease server is suspended.
 //!
-//! The lease server gives an [`Order`] as a timer for the reserved name [`ORDERS`], because every driver
-//! passes timers to the node, in order. The timer fires when the order is carried out.
+//! The lease server sends commands ([`Order`]) to the node, and receives its input in batches
+//! ([`Mail`]). A command is encoded as a timer for the reserved name [`ORDERS`], because every
+//! driver passes timers to the node in FIFO order. The timer fires when the command has been
+//! executed.
 
 mod holders;
 
@@ -29,33 +31,34 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, FEATURE_FENCES, FEATURE_LEASE_OPTIONS, LeaseMessage};
 
-/// The reserved name to which orders are addressed.
+/// The reserved name to which each [`Order`] is addressed.
 const ORDERS: &str = "partisan.leases";
-/// How many bytes of messages may wait for the lease server. Further questions get an empty answer.
-const MAX_WAITING: usize = 16 << 20;
-/// The time that a node has to join its voters, where the application chooses the neighbors.
-const JOIN_TIME: Duration = Duration::from_secs(30);
+/// The maximum bytes of messages queued for the lease server. Further requests get an empty reply.
+const MAX_QUEUED_BYTES: usize = 16 << 20;
+/// If the application chooses the neighbors, how long a node may take to connect to its voters
+/// before it warns.
+const VOTER_JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a lease server asks of its node.
+/// A command from the lease server to its node.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// Answer with [`Mail`] as soon as there is any.
+    /// Reply with [`Mail`] as soon as there is any.
     Receive,
     /// Send a message to the lease server of a peer.
     Send(NodeId, LeaseMessage),
-    /// Kill these holders at this time, instead of at the time that was set for these leases before.
+    /// Kill these holders at this time. Replaces the earlier deadlines of these leases.
     KillAt(Instant, Vec<(Serial, ProcessName)>),
-    /// The process has given back this lease.
+    /// The process has released this lease.
     Release(Serial, ProcessName),
     /// Kill the holder of this lease now.
     Kill(Serial, ProcessName, LeaseLoss),
-    /// The condition of the server has changed.
+    /// The state of the lease server has changed.
     Condition(Condition),
-    /// Remember these addresses for sessions on demand. Any server of the library may give this order.
+    /// Cache these addresses for sessions on demand. Any library server may send this command.
     Addresses(Vec<(Instance, Arc<NodeSpec>)>),
 }
 
-/// What the readiness and the health of a node depend on.
+/// The state of the lease server that determines the readiness and health of its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Condition {
     /// The time from which this node votes, if its votes may count.
@@ -65,25 +68,25 @@ pub(crate) struct Condition {
     pub(crate) voters: Vec<NodeId>,
 }
 
-/// The answer to [`Order::Receive`].
+/// A batch of input for the lease server: the reply to [`Order::Receive`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mail {
-    /// The peers whose sessions have begun or ended since the last mail.
+    /// The peers whose sessions have opened or closed since the last batch.
     pub(crate) routes: Vec<(NodeId, VoterRoute)>,
-    /// The name of this node, in the first mail.
+    /// The name of this node. Only the first batch has it.
     pub(crate) name: Option<NodeName>,
     pub(crate) messages: Vec<(NodeId, LeaseMessage)>,
 }
 
-/// What the lease server of a peer takes. Each kind of peer takes what those before it take.
+/// The protocol level that a peer's lease server supports. Each level includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum VoterRoute {
     Unreachable,
     /// One call for each lease, on the default channel.
     Calls,
-    /// Questions about votes, with [`Order::Send`].
+    /// Vote requests, sent with [`Order::Send`].
     Messages,
-    /// Questions about fencing numbers.
+    /// Requests for fencing tokens.
     Fences,
     /// Introductions, and options with previous voters.
     Introductions,
@@ -104,9 +107,9 @@ pub(super) struct Leasing {
 struct Server {
     process: Serial,
     condition: Condition,
-    /// The sessions that the server knows of. `None` before its first mail.
+    /// The sessions that were last reported to the server. `None` before its first [`Mail`].
     sessions: Option<Vec<(Instance, Epoch)>>,
-    /// The number of the [`Order::Receive`] that waits for mail.
+    /// The timer number of the pending [`Order::Receive`].
     receiving: Option<u64>,
     has_new_routes: bool,
     messages: Vec<(NodeId, LeaseMessage)>,
@@ -114,29 +117,29 @@ struct Server {
 }
 
 impl Order {
-    /// Gives the order to the node. Returns the number of its timer.
+    /// Sends the command to the node. Returns the number of its timer.
     pub(crate) fn give(&self, cx: &mut ActorContext<'_>) -> u64 {
         let name = ProcessName::new(ORDERS).expect("the constant name is valid");
         let payload = write_whole(self).expect("orders always serialize");
         cx.send_after(Duration::ZERO, (cx.me().node, name), payload)
     }
 
-    /// Whether a timer for this target is an order to the node `me`.
+    /// Whether a timer for this target encodes a command to the node `me`.
     pub(crate) fn is_target(target: &Target, me: NodeId) -> bool {
         matches!(target, Target::Name(node, name) if *node == me && name.as_str() == ORDERS)
     }
 }
 
 impl ActorContext<'_> {
-    /// Tells the node where other nodes listen, so that sessions on demand need not ask the cluster. Returns
-    /// the number of a timer, which fires at once.
+    /// Gives the node the addresses of other nodes, so that sessions on demand need no address
+    /// lookup. Returns the number of a timer that fires immediately.
     pub(crate) fn note_addresses(&mut self, all: Vec<(Instance, Arc<NodeSpec>)>) -> u64 {
         Order::Addresses(all).give(self)
     }
 }
 
 impl Leasing {
-    /// Returns how many leases the processes of this node hold.
+    /// Returns how many leases the local processes hold.
     pub(super) fn len(&self) -> usize {
         self.deadlines.len()
     }
@@ -148,7 +151,8 @@ impl Leasing {
         }
     }
 
-    /// Forgets a process that has ended. No holder outlives the server that renews its lease.
+    /// Removes the leases of a process that has exited. If it was the lease server, all holders are
+    /// killed, because nothing would renew their leases.
     pub(super) fn forget(&mut self, cx: &mut Context<'_>, process: Serial) {
         if self.server.take_if(|server| server.process == process).is_some() {
             self.deadlines.values_mut().for_each(|at| *at = cx.now);
@@ -165,7 +169,8 @@ impl Leasing {
 
     /// The names of the leases of a process.
     fn names_of(&self, process: Serial) -> impl Iterator<Item = &ProcessName> {
-        // No name sorts first, so the leases of the process lie on both sides of any name.
+        // There is no smallest name to start the range at, so scan in both directions from an
+        // arbitrary name.
         let middle = (process, ProcessName::new(ORDERS).expect("the constant name is valid"));
         let is_own =
             move |((holder, _), _): &(&(Serial, ProcessName), &Instant)| *holder == process;
@@ -182,7 +187,7 @@ impl Leasing {
         }
     }
 
-    /// A session began or ended, or an injected partition did.
+    /// Handles the start or end of a session or of an injected partition.
     pub(super) fn on_routes_changed(&mut self, cx: &mut Context<'_>) {
         if let Some(server) = &mut self.server {
             server.has_new_routes = true;
@@ -204,12 +209,12 @@ impl Leasing {
             } else if cx.config.manager.has_partial_view() {
                 self.warn(cx);
             } else if !cx.config.manager.is_full_mesh() {
-                cx.set_timer(Timer::WantSessions, JOIN_TIME);
+                cx.set_timer(Timer::WantSessions, VOTER_JOIN_TIMEOUT);
             }
         }
     }
 
-    /// Says once that the node needs sessions on demand.
+    /// Warns once that the node needs sessions on demand.
     pub(super) fn warn(&mut self, cx: &mut Context<'_>) {
         if !mem::replace(&mut self.has_warned, true) {
             cx.notify(Notification::NeedsOnDemand);
@@ -217,14 +222,14 @@ impl Leasing {
     }
 
     fn on_message(&mut self, cx: &mut Context<'_>, from: NodeId, message: LeaseMessage) {
-        match self.server.as_mut().filter(|server| server.bytes < MAX_WAITING) {
+        match self.server.as_mut().filter(|server| server.bytes < MAX_QUEUED_BYTES) {
             Some(server) => {
                 server.bytes += size_of::<(NodeId, LeaseMessage)>() + message.content.len();
                 server.messages.push((from, message));
                 server.deliver(cx);
             }
             None if message.is_answer => {}
-            None => self.send(cx, from, empty_answer(message.round)),
+            None => self.send(cx, from, empty_reply(message.round)),
         }
     }
 
@@ -232,13 +237,13 @@ impl Leasing {
         if route(cx, to) >= VoterRoute::Messages {
             cx.send_in_session(to, ControlMessage::Lease(Box::new(message)));
         } else if !message.is_answer {
-            self.on_message(cx, to, empty_answer(message.round));
+            self.on_message(cx, to, empty_reply(message.round));
         }
     }
 }
 
 impl Server {
-    /// Gives the server its mail, if there is any and the server waits for it.
+    /// Delivers the pending [`Mail`], if there is any and the server has requested it.
     fn deliver(&mut self, cx: &mut Context<'_>) {
         let Some(number) = self.receiving else { return };
         let mut mail = Mail { messages: mem::take(&mut self.messages), ..Mail::default() };
@@ -254,7 +259,7 @@ impl Server {
         cx.act(Action::Signal { process: self.process, signal: Signal::Timer { number, payload } });
     }
 
-    /// The routes to the peers whose sessions have begun or ended since the last call.
+    /// The routes to the peers whose sessions have opened or closed since the last call.
     fn take_new_routes(&mut self, cx: &Context<'_>) -> Vec<(NodeId, VoterRoute)> {
         let peers =
             cx.routes.sessions().filter(|peer| !cx.routes.is_partitioned(peer.instance.node));
@@ -273,22 +278,22 @@ impl Server {
 }
 
 impl Processes {
-    /// Warns if the node has joined, and a voter is not among its members.
+    /// Warns if the node has joined a cluster, but a voter is not among its members.
     pub(crate) fn find_voters(&mut self, cx: &mut Context<'_>) {
-        let is_stranger = |voter: &NodeId| {
+        let is_unknown = |voter: &NodeId| {
             *voter != cx.me.instance.node
                 && matches!(cx.routes.reachable(*voter), Err(CommandError::UnknownNode(_)))
         };
-        if self.voters().iter().any(is_stranger) {
+        if self.voters().iter().any(is_unknown) {
             let has_joined = cx.routes.peers().next().is_some();
             match has_joined {
                 true => self.leasing.warn(cx),
-                false => cx.set_timer(Timer::WantSessions, JOIN_TIME),
+                false => cx.set_timer(Timer::WantSessions, VOTER_JOIN_TIMEOUT),
             }
         }
     }
 
-    /// Carries out an [`Order`].
+    /// Executes an [`Order`].
     pub(super) fn on_lease_order(
         &mut self,
         cx: &mut Context<'_>,
@@ -341,7 +346,7 @@ impl Processes {
             messages: Vec::new(),
             bytes: 0,
         });
-        // A second server gets no mail, and so keeps asking with calls.
+        // A second lease server gets no `Mail`, so it keeps using calls to reach the voters.
         if server.process == owner {
             server.receiving = Some(number);
             server.deliver(cx);
@@ -415,6 +420,6 @@ fn route(cx: &Context<'_>, voter: NodeId) -> VoterRoute {
     }
 }
 
-const fn empty_answer(round: u64) -> LeaseMessage {
+const fn empty_reply(round: u64) -> LeaseMessage {
     LeaseMessage { round, is_answer: true, content: Bounded::new() }
 }

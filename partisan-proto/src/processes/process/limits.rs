@@ -1,5 +1,5 @@
-//! Names the setting behind an [`ExitReason::SystemLimit`]. The reason itself is on the wire, and has no room
-//! for it.
+//! Reports which setting has caused an [`ExitReason::SystemLimit`]. The exit reason cannot carry
+//! that, because its wire format is fixed.
 
 use crate::interface::{Context, Notification};
 use crate::types::{Duration, ExitReason, Instant};

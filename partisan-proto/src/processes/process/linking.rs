@@ -7,7 +7,7 @@ use crate::types::{ExitReason, ProcessId, Serial};
 use crate::wire::{ProcessAt, ProcessMessage, TargetAt};
 
 impl Processes {
-    /// Links a process of this node to another. If that fails, returns the exit signal that the
+    /// Links a local process to another. If that fails, returns the exit signal that the
     /// process then receives: its sender and its reason.
     pub(super) fn link(
         &mut self,
@@ -40,12 +40,13 @@ impl Processes {
         None
     }
 
-    /// Handles the request of a peer's process to link itself to a process of this node.
-    pub(super) fn linked(&mut self, cx: &mut Context<'_>, other: ProcessId, to: ProcessAt) {
+    /// Handles the request of a peer's process to link itself to a local process.
+    pub(super) fn on_link(&mut self, cx: &mut Context<'_>, other: ProcessId, to: ProcessAt) {
         let at = TargetAt::Process(to);
         let refused = match self.resolve(&at) {
             None => ExitReason::NoProcess,
-            // The peer sent this before it saw the unlinking of this node. Both ends stay unlinked.
+            // Race: the peer sent this `Link` before it received our `Unlink`. Both ends stay
+            // unlinked.
             Some(serial) if self.links.is_unlinking(serial, other) => return,
             Some(serial) if self.links.add(serial, other, cx.config.processes.max_links) => return,
             Some(_) => self.limits.on_reached(cx, Limit::Links),
@@ -59,7 +60,7 @@ impl Processes {
         self.signal(cx, other.node, Lane::default(), refusal);
     }
 
-    /// Ends a link of a process of this node. The process gets no exit signal of that link from now
+    /// Removes a link of a local process. The process gets no exit signal of that link from now
     /// on.
     pub(super) fn unlink(&mut self, cx: &mut Context<'_>, serial: Serial, other: ProcessId) {
         let me = self.id(cx, serial);

@@ -7,15 +7,15 @@ use crate::types::{Incarnation, NodeId, ProcessId, Serial};
 
 /// The links of this node's processes, to each other and to processes of peers.
 ///
-/// One end can unlink while the other links, and both must end in the same state. So this node
-/// follows Erlang: after it has unlinked a pair, it ignores what the peer says about that pair
-/// until the peer has confirmed the unlinking.
+/// One end can unlink while the other links, and both must reach the same state. As in Erlang,
+/// after a node has sent an `Unlink` for a pair, it ignores the peer's signals about that pair
+/// until the peer has acknowledged the `Unlink`.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Links {
     /// One entry for each end on this node, so two for a link between local processes.
     pairs: OrderedSet<(Serial, ProcessId)>,
     by_other: OrderedSet<(ProcessId, Serial)>,
-    /// How many unlinkings of each pair the peer has not confirmed yet.
+    /// How many `Unlink` messages for each pair the peer has not acknowledged yet.
     unlinking: OrderedMap<(Serial, ProcessId), u32>,
     counts: OrderedMap<NodeId, usize>,
 }
@@ -51,12 +51,12 @@ impl Links {
         true
     }
 
-    /// Notes that the peer was told of an unlinking.
+    /// Records that an `Unlink` was sent to the peer.
     pub(super) fn unlink_sent(&mut self, local: Serial, other: ProcessId) {
         *self.unlinking.entry((local, other)).or_default() += 1;
     }
 
-    /// Notes that the peer confirmed an unlinking.
+    /// Records that the peer has acknowledged an `Unlink`.
     pub(super) fn unlinked(&mut self, local: Serial, other: ProcessId) {
         if let Some(count) = self.unlinking.get_mut(&(local, other)) {
             *count -= 1;
@@ -66,7 +66,8 @@ impl Links {
         }
     }
 
-    /// Whether to ignore what the peer says about this pair, because an unlinking is not confirmed.
+    /// Whether an `Unlink` is unacknowledged, so that the peer's signals about this pair must be
+    /// ignored.
     pub(super) fn is_unlinking(&self, local: Serial, other: ProcessId) -> bool {
         self.unlinking.contains_key(&(local, other))
     }
@@ -86,8 +87,7 @@ impl Links {
         others
     }
 
-    /// Removes all links to a node whose session ended, with the unlinkings that it did not
-    /// confirm.
+    /// Removes all links to a node whose session has closed, and its unacknowledged unlinks.
     pub(super) fn take_node(&mut self, node: NodeId) -> Vec<(Serial, ProcessId)> {
         self.unlinking.retain(|(_, other), _| other.node != node);
         let range = (ProcessId { node, ..FIRST }, Serial(0))..;
@@ -100,7 +100,7 @@ impl Links {
         pairs
     }
 
-    /// Whether a link with a process of a node exists, or its unlinking is not confirmed.
+    /// Whether there is a link to a process on a node, or an unacknowledged unlink.
     pub(super) fn has_node(&self, node: NodeId) -> bool {
         self.counts.contains_key(&node)
             || self.unlinking.keys().any(|(_, other)| other.node == node)

@@ -16,7 +16,7 @@ impl Listeners {
         self.0.remove(&(handler, process));
     }
 
-    /// Removes all subscriptions of a process that ended.
+    /// Removes all subscriptions of a process that has exited.
     pub(super) fn forget(&mut self, process: Serial) {
         self.0.retain(|(_, other)| *other != process);
     }

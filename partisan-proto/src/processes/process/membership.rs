@@ -1,7 +1,8 @@
 //! The processes that wait for a change of the membership.
 //!
-//! A process is told once for each time that it asks, and all that it missed is one change. A
-//! subscription would fill the mailbox of a slow process with lists of all members.
+//! This works like a long poll: a process gets one notification per request, and any changes that
+//! it has missed are coalesced. A subscription would instead fill the mailbox of a slow process
+//! with member lists.
 
 use alloc::sync::Arc;
 
@@ -24,7 +25,7 @@ impl Membership {
         self.waiting.remove(&id);
     }
 
-    /// Removes all entries of a process that ended.
+    /// Removes all entries of a process that has exited.
     pub(super) fn forget_all(&mut self, owner: Serial) {
         self.waiting.retain(|id| id.owner != owner);
     }
@@ -59,7 +60,7 @@ impl Processes {
     }
 
     /// Handles a change of the members: notifies the processes that wait for it.
-    pub(super) fn members_changed(&mut self, cx: &mut Context<'_>, transport: &impl Transport) {
+    pub(super) fn on_members_changed(&mut self, cx: &mut Context<'_>, transport: &impl Transport) {
         self.membership.version += 1;
         let waiting = core::mem::take(&mut self.membership.waiting);
         if waiting.is_empty() {

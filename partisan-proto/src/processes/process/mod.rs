@@ -1,4 +1,4 @@
-//! The processes of a node as its core knows them: names, monitors, links, timers and exit signals.
+//! The core's view of a node's processes: names, monitors, links, timers and exit signals.
 
 mod actor;
 mod leasing;
@@ -33,7 +33,7 @@ use self::membership::Membership;
 use self::order::SignalOrder;
 use self::subscriptions::Subscriptions;
 pub(crate) use self::timers::Late;
-use self::timers::SendLater;
+use self::timers::ProcessTimers;
 use self::watchers::{DownNotice, Watcher, Watchers};
 use self::watches::{Watched, Watches};
 use crate::interface::declaration::{Declaration, is_internal_timer};
@@ -61,7 +61,7 @@ pub(crate) struct Processes {
     subscriptions: Subscriptions,
     listeners: Listeners,
     membership: Membership,
-    timers: SendLater,
+    timers: ProcessTimers,
     order: SignalOrder,
     leasing: Leasing,
     limits: LimitReports,
@@ -74,7 +74,8 @@ struct Process {
     /// The numbers of the aliases that end with the monitor of the same number.
     aliases: OrderedSet<u64>,
     trap_exit: bool,
-    /// Whether a server of the library has spawned it with a monitor, such as a forwarder or a shard.
+    /// Whether this is a *helper*: a process that a library server has spawned with a monitor, such
+    /// as a forwarder or a shard.
     is_helper: bool,
 }
 
@@ -90,14 +91,14 @@ impl Processes {
             subscriptions: Subscriptions::default(),
             listeners: Listeners::default(),
             membership: Membership::default(),
-            timers: SendLater::default(),
+            timers: ProcessTimers::default(),
             order: SignalOrder::default(),
             leasing: Leasing::default(),
             limits: LimitReports::default(),
         }
     }
 
-    /// Returns the identifier of a process of this node.
+    /// Returns the identifier of a local process.
     fn id(&self, cx: &Context<'_>, serial: Serial) -> ProcessId {
         ProcessId { node: cx.me.instance.node, birth: self.incarnation, serial }
     }
@@ -106,7 +107,7 @@ impl Processes {
         ProcessAt { birth: self.incarnation, serial }
     }
 
-    /// Returns the running process that a target on this node means.
+    /// Resolves a local target to a running process.
     fn resolve(&self, target: &TargetAt) -> Option<Serial> {
         let serial = match target {
             TargetAt::Process(ProcessAt { birth, serial }) => {
@@ -117,7 +118,7 @@ impl Processes {
         serial.filter(|serial| self.table.contains_key(serial))
     }
 
-    /// Returns the running process that answers a request, if the request is for a process.
+    /// Resolves the address of a request to a running process. `None` for a function.
     pub(crate) fn find(&self, server: &ServerAt) -> Option<Serial> {
         match server {
             ServerAt::Process(at) => self.resolve(&TargetAt::Process(*at)),
@@ -175,7 +176,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Handles something that a process did or wants.
+    /// Handles an operation that a process has requested, or its exit.
     pub(crate) fn act(
         &mut self,
         cx: &mut Context<'_>,
@@ -219,7 +220,8 @@ impl Processes {
             ProcessAct::Unsubscribe(handler) => self.listeners.remove(handler, serial),
             ProcessAct::Link(other) => {
                 if let Some((process, reason)) = self.link(cx, serial, other) {
-                    self.exit_signal(cx, transport, serial, process, reason, true);
+                    let linked = true;
+                    self.exit_signal(cx, transport, serial, process, reason, linked);
                 }
             }
             ProcessAct::Unlink(other) => self.unlink(cx, serial, other),
@@ -271,7 +273,7 @@ impl Processes {
         }
     }
 
-    /// Ends a process from outside.
+    /// Kills a process: tells the driver to terminate it, and handles its exit.
     pub(crate) fn kill(
         &mut self,
         cx: &mut Context<'_>,
@@ -294,8 +296,8 @@ impl Processes {
         self.kill(cx, transport, serial, reason);
     }
 
-    /// Ends a process with its names, monitors, links and timers, and notifies its watchers. Linked
-    /// processes that end because of it are handled in the same loop.
+    /// Handles the exit of a process: removes its names, monitors, links and timers, and notifies
+    /// its watchers. Linked processes that exit as a result are handled in the same loop.
     fn end(
         &mut self,
         cx: &mut Context<'_>,
@@ -319,14 +321,15 @@ impl Processes {
             }
             let from = self.id(cx, serial);
             for (watcher, lane) in self.watchers.take_target(serial) {
-                self.tell_down(cx, transport, watcher, lane, reason.clone());
+                self.send_down(cx, transport, watcher, lane, reason.clone());
             }
+            let linked = true;
             for other in self.links.take_all(serial) {
                 if other.node != cx.me.instance.node {
                     let to = ProcessAt { birth: other.birth, serial: other.serial };
-                    self.send_exit(cx, other.node, serial, TargetAt::Process(to), &reason, true);
+                    self.send_exit(cx, other.node, serial, TargetAt::Process(to), &reason, linked);
                 } else if self.links.remove(other.serial, from)
-                    && let Some(reason) = self.take_exit(cx, other.serial, from, &reason, true)
+                    && let Some(reason) = self.take_exit(cx, other.serial, from, &reason, linked)
                 {
                     ending.push_back((other.serial, reason));
                 }
@@ -335,8 +338,8 @@ impl Processes {
         }
     }
 
-    /// Gives a process an exit signal. Returns the reason if the process ends because of it. The
-    /// caller must then end it.
+    /// Delivers an exit signal; `linked` says whether a link caused it. Returns the exit reason if
+    /// the signal terminates the process. The caller must then call `end`.
     fn take_exit(
         &mut self,
         cx: &mut Context<'_>,
@@ -401,12 +404,13 @@ impl Processes {
         reason: ExitReason,
     ) {
         let (node, to) = split(target);
+        let linked = false;
         if node != cx.me.instance.node {
-            return self.send_exit(cx, node, from, to, &reason, false);
+            return self.send_exit(cx, node, from, to, &reason, linked);
         }
         if let Some(serial) = self.resolve(&to) {
             let from = self.id(cx, from);
-            self.exit_signal(cx, transport, serial, from, reason, false);
+            self.exit_signal(cx, transport, serial, from, reason, linked);
         }
     }
 
@@ -431,7 +435,8 @@ impl Processes {
         message: ProcessMessage,
     ) {
         let peer = from.node;
-        let theirs = |at: ProcessAt| ProcessId { node: peer, birth: at.birth, serial: at.serial };
+        let remote_id =
+            |at: ProcessAt| ProcessId { node: peer, birth: at.birth, serial: at.serial };
         match message {
             ProcessMessage::Monitor { monitor, target, channel, key } => {
                 // A channel that this node does not know becomes the default channel, as for
@@ -445,32 +450,35 @@ impl Processes {
             ProcessMessage::Demonitor { monitor } | ProcessMessage::DownSeen { monitor } => {
                 self.watchers.remove((peer, monitor));
             }
-            ProcessMessage::Down { monitor, reason } => self.down(cx, peer, monitor, reason),
-            ProcessMessage::Link { from, to } => self.linked(cx, theirs(from), to),
+            ProcessMessage::Down { monitor, reason } => self.on_down(cx, peer, monitor, reason),
+            ProcessMessage::Link { from, to } => self.on_link(cx, remote_id(from), to),
             ProcessMessage::Unlink { from, to } => {
                 if to.birth == self.incarnation {
-                    self.links.remove(to.serial, theirs(from));
+                    self.links.remove(to.serial, remote_id(from));
                 }
-                // Behind the exit signals that this node sent before.
+                // The acknowledgment uses the lane of links, so that it cannot overtake earlier
+                // exit signals.
                 let answer = ProcessMessage::Unlinked { from: to, to: from };
                 self.signal(cx, peer, Lane::default(), answer);
             }
-            ProcessMessage::Unlinked { from, to } => self.links.unlinked(to.serial, theirs(from)),
+            ProcessMessage::Unlinked { from, to } => {
+                self.links.unlinked(to.serial, remote_id(from))
+            }
             ProcessMessage::Exit { from, to, reason, linked } => {
                 let Some(serial) = self.resolve(&to) else { return };
                 let stale = linked
-                    && (self.links.is_unlinking(serial, theirs(from))
-                        || !self.links.remove(serial, theirs(from)));
+                    && (self.links.is_unlinking(serial, remote_id(from))
+                        || !self.links.remove(serial, remote_id(from)));
                 if !stale {
-                    self.exit_signal(cx, transport, serial, theirs(from), reason, linked);
+                    self.exit_signal(cx, transport, serial, remote_id(from), reason, linked);
                 }
             }
             ProcessMessage::Abandon { .. } => {}
-            about_order => self.receive_about_order(cx, peer, &about_order),
+            ordering_message => self.on_ordering_message(cx, peer, &ordering_message),
         }
     }
 
-    /// Handles a notice that came on a lane, and confirms it.
+    /// Handles a `Down` that arrived on a lane, and acknowledges it.
     pub(crate) fn receive_on_lane(
         &mut self,
         cx: &mut Context<'_>,
@@ -479,11 +487,11 @@ impl Processes {
         reason: ExitReason,
     ) {
         send(cx, from.node, ProcessMessage::DownSeen { monitor });
-        self.down(cx, from.node, monitor, reason);
+        self.on_down(cx, from.node, monitor, reason);
     }
 
-    /// Handles a timer that is due. Returns the message to send, unless its receiver is the owner:
-    /// the owner gets it here.
+    /// Fires a timer. If its target is its owner, delivers a timer signal. Otherwise returns the
+    /// message to send.
     pub(crate) fn fire(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<Late> {
         let late = self.timers.take(timer)?;
         let Late { target, payload } = late;
@@ -540,7 +548,7 @@ impl Processes {
         registered.map(|(name, serial)| (name, *serial))
     }
 
-    /// Counts the processes and all that belongs to them.
+    /// Counts the processes and their resources.
     pub(crate) fn counts(&self) -> ProcessCounts {
         ProcessCounts {
             processes: self.table.len(),
@@ -569,7 +577,7 @@ impl Processes {
     }
 }
 
-/// The number of processes of a node, and of all that belongs to them.
+/// The number of a node's processes, and of their resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ProcessCounts {
@@ -579,16 +587,16 @@ pub struct ProcessCounts {
     pub names: usize,
     /// Monitors that this node's processes have set.
     pub monitors: usize,
-    /// Monitors on this node's processes, and notices of ends that the watcher has not confirmed.
+    /// Monitors on this node's processes, and `Down` signals that the watcher has not acknowledged.
     pub watchers: usize,
-    /// Ends of links on this node, and unlinkings that the peer has not confirmed.
+    /// Link endpoints on this node, and unlinks that the peer has not acknowledged.
     pub links: usize,
     /// Subscriptions to nodes and broadcasts, and processes that wait for a change of the
     /// membership.
     pub subscriptions: usize,
     /// Timers that are set.
     pub timers: usize,
-    /// Leases that processes of this node hold.
+    /// Leases that local processes hold.
     pub leases: usize,
 }
 

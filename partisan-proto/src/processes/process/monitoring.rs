@@ -1,7 +1,7 @@
-//! Monitors, from either side.
+//! Sets, cancels and fires monitors, on both the watcher's and the target's node.
 //!
-//! A watcher numbers its own monitors, so setting one costs no round trip. All that depends on a
-//! monitor lives as long as the session, on both sides.
+//! The watcher assigns the monitor's ID, so setting one costs no round trip. On both nodes, the
+//! state of a monitor lasts no longer than the session.
 
 use super::limits::Limit;
 use super::{DownNotice, Process, Processes, Watched, Watcher, send, split};
@@ -13,7 +13,7 @@ use crate::wire::{Frame, ProcessMessage, TargetAt};
 use alloc::boxed::Box;
 
 impl Processes {
-    /// Sets a monitor of a process of this node.
+    /// Sets a monitor of a local process.
     pub(super) fn monitor(
         &mut self,
         cx: &mut Context<'_>,
@@ -39,11 +39,12 @@ impl Processes {
             (!self.signal(cx, node, lane, message)).then_some(ExitReason::NoConnection)
         };
         if let Some(reason) = refused {
-            self.down(cx, node, monitor, reason);
+            self.on_down(cx, node, monitor, reason);
         }
     }
 
-    /// Adds a monitor on a process of this node. If it ends at once, returns the reason.
+    /// Adds a monitor on a local process. Returns the `Down` reason if the monitor fires
+    /// immediately.
     pub(super) fn watch(
         &mut self,
         cx: &mut Context<'_>,
@@ -54,7 +55,8 @@ impl Processes {
         let Some(target) = self.resolve(target) else {
             return Some(ExitReason::NoProcess);
         };
-        // Each keyed server monitors its shard.
+        // Monitors on helpers are exempt from the limit too, because each keyed server monitors its
+        // shard.
         let is_exempt = watcher.0 == cx.me.instance.node
             && (self.is_of_library(watcher.1.owner) || self.is_helper(target));
         let limit = (!is_exempt).then_some(cx.config.processes.max_monitors);
@@ -62,8 +64,8 @@ impl Processes {
         (!added).then(|| self.limits.on_reached(cx, Limit::Monitors))
     }
 
-    /// Whether a process is a server of the library, or its helper. These have limits of their own. Their
-    /// monitors and timers take no room from the application, nor the other way round.
+    /// Whether a process is a library server or one of its helpers. These have their own limits, so
+    /// their monitors and timers do not compete with those of the application.
     pub(crate) fn is_of_library(&self, serial: Serial) -> bool {
         self.is_helper(serial) || self.is_library_server(serial)
     }
@@ -77,7 +79,7 @@ impl Processes {
         self.table.get(&serial).is_some_and(|process| process.is_helper)
     }
 
-    /// Sets a monitor of a process of this node on a node.
+    /// Makes a local process monitor a node.
     pub(super) fn monitor_node(
         &mut self,
         cx: &mut Context<'_>,
@@ -89,8 +91,7 @@ impl Processes {
         if !self.watches.add(monitor, Watched::Node(node)) {
             return;
         }
-        // A node always counts as connected with itself, so a monitor on this node stays without
-        // effect.
+        // A node always counts as connected to itself, so a monitor on the local node never fires.
         if node == cx.me.instance.node {
             return;
         }
@@ -103,12 +104,12 @@ impl Processes {
         }
     }
 
-    /// Ends a monitor, as its owner asked.
+    /// Cancels a monitor at its owner's request.
     pub(super) fn demonitor(&mut self, cx: &mut Context<'_>, monitor: MonitorId) {
         if let Some(watched) = self.watches.take(monitor) {
             self.stop_watching(cx, monitor, &watched);
         }
-        self.monitor_ended(cx, monitor);
+        self.on_monitor_ended(cx, monitor);
     }
 
     /// Tells the target's node to drop a monitor.
@@ -127,8 +128,8 @@ impl Processes {
         }
     }
 
-    /// Notifies a watcher that its target ended.
-    pub(super) fn tell_down(
+    /// Notifies a watcher that its target has exited.
+    pub(super) fn send_down(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
@@ -137,7 +138,7 @@ impl Processes {
         reason: ExitReason,
     ) {
         if node == cx.me.instance.node {
-            return self.down(cx, node, monitor, reason);
+            return self.on_down(cx, node, monitor, reason);
         }
         let message = ProcessMessage::Down { monitor, reason };
         match transport.transmit(cx, node, lane, Frame::Signal(Box::new(message.clone()))) {
@@ -153,13 +154,14 @@ impl Processes {
                 let ProcessMessage::Down { reason, .. } = message else { return };
                 self.watchers.keep((node, monitor), DownNotice { reason, lane, sent: None });
             }
-            // There is no such lane, or it is closed: no earlier message there can be overtaken.
+            // The lane does not exist or is closed, so there is no earlier message to overtake. Use
+            // the membership channel.
             Err(_) => _ = send(cx, node, message),
         }
     }
 
-    /// Ends a monitor of this node, because `node` says that its target ended.
-    pub(super) fn down(
+    /// Fires a local monitor, because `node` reports that its target has exited.
+    pub(super) fn on_down(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -167,7 +169,7 @@ impl Processes {
         reason: ExitReason,
     ) {
         if let Some((target, tag)) = self.watches.take_at(monitor, node) {
-            self.monitor_ended(cx, monitor);
+            self.on_monitor_ended(cx, monitor);
             let signal = Signal::Down { number: monitor.number, target, reason, tag };
             cx.act(Action::Signal { process: monitor.owner, signal });
         }

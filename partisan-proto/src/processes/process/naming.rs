@@ -41,7 +41,7 @@ impl Processes {
         Ok(())
     }
 
-    /// Creates an alias. Returns `false` if the node has as many names as it may have.
+    /// Creates an alias. Returns `false` if the node has reached `max_names`.
     pub(super) fn alias(&mut self, cx: &Context<'_>, alias: MonitorId, until: AliasUntil) -> bool {
         let MonitorId { owner, number } = alias;
         let name = Alias { process: self.id(cx, owner), number }.name();
@@ -72,7 +72,7 @@ impl Processes {
     }
 
     /// Removes the alias that was to last as long as this monitor.
-    pub(super) fn monitor_ended(&mut self, cx: &Context<'_>, monitor: MonitorId) {
+    pub(super) fn on_monitor_ended(&mut self, cx: &Context<'_>, monitor: MonitorId) {
         let owner = self.table.get(&monitor.owner);
         if owner.is_some_and(|owner| owner.aliases.contains(&monitor.number)) {
             self.unalias(cx, monitor);

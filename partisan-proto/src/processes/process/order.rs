@@ -1,4 +1,4 @@
-//! Signals to processes of peers, in order with the messages of a lane.
+//! Delivers signals to remote processes exactly once, in FIFO order with the messages of a lane.
 //!
 //! ```text
 //! sender                                      receiver
@@ -8,20 +8,21 @@
 //! | Repeat, Exit, .. Settle --------------->   on the membership channel, while the lane is closed
 //! | <----------------------------- Settled
 //!
-//! | Series, Repeat, Exit, .. -------------->   on the new lane, if it opens before that answer
+//! | Series, Repeat, Exit, .. -------------->   on the new lane, if it opens before `Settled`
 //! ```
 //!
-//! A signal must take effect after the messages that its process sent before, and before those that it
-//! sends afterwards. So it travels with them. A lane can close while the session goes on. So this node
-//! keeps each signal until the peer has handled it. If the lane closes first, the signal makes a detour
-//! over the membership channel, and so do those that follow before the lane is open again. Messages wait
-//! for no answer. So the new lane also carries the signals that may still be on their detour, before any
-//! message.
+//! A signal must take effect after the messages that its process sent before it, and before those
+//! that it sends afterwards, so it travels on the same lane. A lane can close while the session
+//! stays open, so the sender keeps each signal until the peer acknowledges it. If the lane closes
+//! first, the signal is retransmitted on the membership channel (a *detour*), as are later signals
+//! until the lane reopens. Messages do not wait for the detour to be acknowledged, so the new lane
+//! first repeats the signals that may still be on it.
 //!
-//! The peer handles each signal once: each is one of a series, and the peer counts how many of a series it
-//! has handled.
+//! The receiver drops duplicates. Each signal has a sequence number (its *place*) within a
+//! *series*, and the receiver tracks the highest number that it has handled in each series.
 //!
-//! Peers without [`FEATURE_ORDER`](crate::wire::FEATURE_ORDER) get all signals on the membership channel.
+//! Peers without [`FEATURE_ORDER`](crate::wire::FEATURE_ORDER) get all signals on the membership
+//! channel.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -33,25 +34,26 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, Instance, NodeId};
 use crate::wire::{Frame, ProcessMessage};
 
-/// The receiver confirms this many signals at a time.
-const CONFIRM_EVERY: u64 = 32;
+/// The receiver sends one cumulative acknowledgment for this many signals.
+const ACK_EVERY: u64 = 32;
 
-/// The signals that travel between this node and its peers, on lanes.
+/// The sequencing and retransmission state of the signals exchanged with peers.
 #[derive(Debug, Default, Hash)]
 pub(super) struct SignalOrder {
     /// The series that this node sends. Each connection to a peer has its own.
     sent: OrderedMap<(NodeId, ConnectionId), Series>,
-    /// The signals to each peer that were sent on the membership channel, until the peer has handled them.
+    /// The signals to each peer that were sent on the membership channel, until the peer has
+    /// handled them.
     detours: OrderedMap<NodeId, Detour>,
     /// The series that arrives on each connection, and how many of its signals have arrived there.
     received: OrderedMap<(NodeId, ConnectionId), (u64, u64)>,
     /// How many signals of each series this node has handled.
     handled: OrderedMap<(NodeId, u64), u64>,
-    /// No peer repeats a signal of a series before this one.
+    /// For each peer, the oldest series from which it may still retransmit a signal.
     oldest: OrderedMap<NodeId, u64>,
-    /// The series of the next signal from a peer, and its place there, if the peer has named them. The
-    /// connection is `None` for the membership channel.
-    named: OrderedMap<(NodeId, Option<ConnectionId>), (u64, u64)>,
+    /// The series and sequence number of a peer's next signal, if a `Repeat` has announced them.
+    /// The connection is `None` for the membership channel.
+    announced: OrderedMap<(NodeId, Option<ConnectionId>), (u64, u64)>,
     /// The last number that was given to a series or to a `Settle`.
     last: u64,
 }
@@ -59,15 +61,15 @@ pub(super) struct SignalOrder {
 #[derive(Debug)]
 struct Series {
     number: u64,
-    /// How many signals the peer has confirmed.
-    confirmed: u64,
-    unconfirmed: VecDeque<ProcessMessage>,
+    /// How many signals the peer has acknowledged.
+    acked: u64,
+    unacked: VecDeque<ProcessMessage>,
 }
 
 /// The signals that were sent to a peer on the membership channel.
 #[derive(Debug)]
 struct Detour {
-    /// The series of the signals that were sent on no lane before, and their number.
+    /// The series for signals that were never sent on a lane, and its last sequence number.
     series: (u64, u64),
     signals: VecDeque<Detoured>,
 }
@@ -90,7 +92,7 @@ impl Hash for Detour {
 
 impl Hash for Series {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.number, self.confirmed, self.unconfirmed.len()).hash(state);
+        (self.number, self.acked, self.unacked.len()).hash(state);
     }
 }
 
@@ -116,17 +118,18 @@ impl SignalOrder {
             cx.send_on(lane, Frame::Signal(Box::new(repeat)));
             cx.send_on(lane, Frame::Signal(Box::new(message.clone())));
         }
-        let series = Series { number, confirmed: 0, unconfirmed: VecDeque::new() };
+        let series = Series { number, acked: 0, unacked: VecDeque::new() };
         self.sent.insert((node, lane), series);
     }
 
-    /// Notes that a peer begins a series on a connection.
+    /// Records that a peer begins a series on a connection, and drops the state of obsolete series.
     fn expect_series(&mut self, node: NodeId, connection: ConnectionId, number: u64, oldest: u64) {
         let before = self.received.insert((node, connection), (number, 0));
         let known = self.oldest.entry(node).or_default();
         *known = oldest.max(*known);
         let Self { received, handled, .. } = self;
-        // An older connection may still bring signals that were repeated meanwhile.
+        // Keep a series while its connection is open, because that connection may still deliver
+        // originals of signals that were retransmitted.
         let arrives =
             |series| received.iter().any(|((other, _), (of, _))| *other == node && *of == series);
         handled.retain(|(other, series), _| {
@@ -135,18 +138,18 @@ impl SignalOrder {
         });
     }
 
-    /// Forgets a peer whose session ended.
+    /// Removes the state of a peer whose session has closed.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.sent.retain(|(other, _), _| *other != node);
         self.received.retain(|(other, _), _| *other != node);
         self.handled.retain(|(other, _), _| *other != node);
-        self.named.retain(|(other, _), _| *other != node);
+        self.announced.retain(|(other, _), _| *other != node);
         self.detours.remove(&node);
         self.oldest.remove(&node);
     }
 
-    /// Notes that this node handles the signal at this place of a series. Returns `false` if it did so
-    /// before.
+    /// Records that this node handles the signal with this sequence number. Returns `false` if it
+    /// is a duplicate.
     fn begin(&mut self, node: NodeId, series: u64, place: u64) -> bool {
         let handled = self.handled.entry((node, series)).or_default();
         let new = place > *handled;
@@ -154,23 +157,25 @@ impl SignalOrder {
         new
     }
 
-    /// Whether this node has not handled the next signal from a peer yet, if the peer has named its place.
-    fn is_named_new(&mut self, node: NodeId, lane: Option<ConnectionId>) -> Option<bool> {
-        let (series, place) = self.named.remove(&(node, lane))?;
-        // The peer knows that older ones are handled. They may come late, on a slow lane.
+    /// Whether a peer's next signal is new rather than a duplicate. `None` if no `Repeat` has
+    /// announced it.
+    fn is_announced_new(&mut self, node: NodeId, lane: Option<ConnectionId>) -> Option<bool> {
+        let (series, place) = self.announced.remove(&(node, lane))?;
+        // Signals of older series are already handled, but their copies may arrive late on a slow
+        // lane.
         let is_old = self.oldest.get(&node).is_some_and(|oldest| series < *oldest);
         Some(!is_old && self.begin(node, series, place))
     }
 
-    /// Whether to handle the next signal of a peer on the membership channel.
+    /// Whether a peer's next signal on the membership channel is new rather than a duplicate.
     pub(super) fn is_new(&mut self, node: NodeId) -> bool {
-        self.is_named_new(node, None).unwrap_or(true)
+        self.is_announced_new(node, None).unwrap_or(true)
     }
 }
 
 impl Processes {
-    /// Sends a signal to a peer, in order with the messages of this lane. Returns whether there is a
-    /// session with the peer, or the signal waits for one.
+    /// Sends a signal to a peer, in order with the messages of this lane. Returns whether there is
+    /// a session with the peer, or the signal waits for one.
     pub(crate) fn signal(
         &mut self,
         cx: &mut Context<'_>,
@@ -178,7 +183,8 @@ impl Processes {
         Lane { channel, key }: Lane,
         message: ProcessMessage,
     ) -> bool {
-        // All other signals concern a monitor or a link, which has a session or waits for one.
+        // Only these signals open a session. All others concern an existing monitor or link, which
+        // already has a session or is waiting for one.
         let opens_session = matches!(
             message,
             ProcessMessage::Monitor { .. }
@@ -192,27 +198,28 @@ impl Processes {
         if !cx.routes.orders_signals(node) {
             return send(cx, node, message);
         }
-        // Messages without a key have no order if there are several lanes. Signals always have one, since
-        // they take the same lane.
+        // Messages without an ordering key are unordered across lanes. Signals must stay ordered,
+        // so they default to key 0.
         let Some(lane) = cx.routes.keyed_lane(node, channel, key.unwrap_or(0)) else {
             let settle = self.order.next();
-            return self.send_around(cx, node, (None, message), settle)
+            return self.send_detour(cx, node, (None, message), settle)
                 && send(cx, node, ProcessMessage::Settle { number: settle });
         };
         if !self.order.sent.contains_key(&(node, lane)) {
             self.order.begin_series(cx, node, lane);
         }
         if let Some(series) = self.order.sent.get_mut(&(node, lane)) {
-            series.unconfirmed.push_back(message.clone());
+            series.unacked.push_back(message.clone());
         }
         cx.send_on(lane, Frame::Signal(Box::new(message)));
         true
     }
 
-    /// Sends a signal on the membership channel, since its lane is closed. `sent` is its series and its
-    /// place there, if it was sent before. The caller sends the [`ProcessMessage::Settle`] with this
-    /// number. Returns whether there is a session with the peer.
-    fn send_around(
+    /// Sends a signal on the membership channel, because its lane is closed. For a retransmission,
+    /// `sent` is its series and sequence number. The caller must then send a
+    /// [`ProcessMessage::Settle`] with the number `settle`. Returns whether there is a session with
+    /// the peer.
+    fn send_detour(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -235,9 +242,9 @@ impl Processes {
         send(cx, node, ProcessMessage::Repeat { series, place }) && send(cx, node, message)
     }
 
-    /// A lane to a peer has opened. Messages may follow at once, so the signals that may still be on their
-    /// detour go first.
-    pub(super) fn lane_opened(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    /// Handles a newly opened lane to a peer. Messages may follow immediately, so it first repeats
+    /// the signals that may still be on their detour.
+    pub(super) fn on_lane_opened(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if !self.order.detours.contains_key(&node) {
             return;
         }
@@ -249,26 +256,26 @@ impl Processes {
         }
     }
 
-    /// Repeats the signals that may have been lost with a connection.
-    pub(super) fn repeat_signals(
+    /// Retransmits the unacknowledged signals of a connection that has closed.
+    pub(super) fn retransmit_signals(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         connection: ConnectionId,
     ) {
         self.order.received.remove(&(node, connection));
-        self.order.named.remove(&(node, Some(connection)));
+        self.order.announced.remove(&(node, Some(connection)));
         let Some(lost) = self.order.sent.remove(&(node, connection)) else { return };
-        if lost.unconfirmed.is_empty() {
+        if lost.unacked.is_empty() {
             return;
         }
         let settle = self.order.next();
-        for (place, message) in (lost.confirmed + 1..).zip(lost.unconfirmed) {
-            self.send_around(cx, node, (Some((lost.number, place)), message), settle);
+        for (place, message) in (lost.acked + 1..).zip(lost.unacked) {
+            self.send_detour(cx, node, (Some((lost.number, place)), message), settle);
         }
         send(cx, node, ProcessMessage::Settle { number: settle });
         // The lane that replaces this one may be open already.
-        self.lane_opened(cx, node);
+        self.on_lane_opened(cx, node);
     }
 
     /// Handles a signal that arrived on a lane.
@@ -285,12 +292,12 @@ impl Processes {
                 return self.order.expect_series(node, connection, number, oldest);
             }
             ProcessMessage::Repeat { series, place } => {
-                self.order.named.insert((node, Some(connection)), (series, place));
+                self.order.announced.insert((node, Some(connection)), (series, place));
                 return;
             }
             _ => {}
         }
-        if let Some(is_new) = self.order.is_named_new(node, Some(connection)) {
+        if let Some(is_new) = self.order.is_announced_new(node, Some(connection)) {
             if !is_new {
                 return;
             }
@@ -298,7 +305,7 @@ impl Processes {
             *place += 1;
             let series = *series;
             let place = *place;
-            if place % CONFIRM_EVERY == 0 {
+            if place % ACK_EVERY == 0 {
                 send(cx, node, ProcessMessage::Handled { series, place });
             }
             if !self.order.begin(node, series, place) {
@@ -308,8 +315,8 @@ impl Processes {
         self.handle(cx, transport, from, message);
     }
 
-    /// Handles the messages that keep signals in order.
-    pub(super) fn receive_about_order(
+    /// Handles the control messages of the signal ordering protocol.
+    pub(super) fn on_ordering_message(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -317,16 +324,16 @@ impl Processes {
     ) {
         match *message {
             ProcessMessage::Repeat { series, place } => {
-                self.order.named.insert((node, None), (series, place));
+                self.order.announced.insert((node, None), (series, place));
             }
             ProcessMessage::Handled { series, place } => {
                 let mut sent = self.order.sent.iter_mut();
                 let found = sent.find(|((to, _), sent)| *to == node && sent.number == series);
                 if let Some((_, sent)) = found {
-                    let confirmed = place.saturating_sub(sent.confirmed) as usize;
-                    let confirmed = confirmed.min(sent.unconfirmed.len());
-                    sent.unconfirmed.drain(..confirmed);
-                    sent.confirmed += confirmed as u64;
+                    let acked = place.saturating_sub(sent.acked) as usize;
+                    let acked = acked.min(sent.unacked.len());
+                    sent.unacked.drain(..acked);
+                    sent.acked += acked as u64;
                 }
             }
             ProcessMessage::Settle { number } => {

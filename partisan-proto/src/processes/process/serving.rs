@@ -1,21 +1,24 @@
-//! What an actor knows about its callers during a step.
+//! Deadlines and load shedding for the requests that an actor handles.
 
 use super::{ActorContext, Input};
 use crate::processes::call::{Callers, ServerKind, Take, Turn};
 use crate::types::{Duration, Failure, ReplyTo, TraceParent};
 
 impl<'a> ActorContext<'a> {
-    /// Returns how long the caller of the request that is being handled still waits. A handler can
-    /// pass this on as the timeout of its own calls.
+    /// Returns the time until the caller of the current request times out. A handler can use this
+    /// as the timeout of its own calls.
     ///
-    /// `None` for other inputs, for a call without a timeout, and for a caller on a node before 0.1.3.
+    /// `None` for other inputs, for a call without a timeout, and for a caller on a node before
+    /// 0.1.3.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.since(self.now()))
     }
 
-    /// Lets this process begin every request from now on, as in Erlang, even if the caller has gone.
-    /// The process then refuses no request for its delay, so its queue outlasts an overload.
+    /// Makes this process handle every request from now on, as in Erlang, even if the caller has
+    /// stopped waiting. This also disables load shedding, so its queue may stay long after an
+    /// overload.
+    #[doc(alias = "disable load shedding")]
     pub const fn carry_out_late_requests(&mut self) {
         if let Some(callers) = &mut self.callers {
             callers.serving.begins_all = true;
@@ -33,8 +36,8 @@ impl<'a> ActorContext<'a> {
         self
     }
 
-    /// Says that this actor calls [`ActorContext::take_request`] itself, once for each request. The first
-    /// kind stays.
+    /// Declares that this actor calls [`ActorContext::take_request`] itself, once for each request.
+    /// If this is called again, the first `kind` is kept.
     pub(crate) fn defer_requests(&mut self, kind: ServerKind) {
         if let Some(callers) = self.callers.as_mut().filter(|callers| !callers.is_deferring) {
             (callers.is_deferring, callers.serving.kind) = (true, kind);
@@ -46,7 +49,7 @@ impl<'a> ActorContext<'a> {
         self.callers.as_ref().is_some_and(|callers| callers.is_finishing)
     }
 
-    /// Whether the actor gets this input.
+    /// Whether to pass this input to the actor. `false` for a request that is skipped or shed.
     #[inline]
     pub(crate) fn admits(&mut self, input: &Input) -> bool {
         self.deadline = None;
@@ -60,7 +63,8 @@ impl<'a> ActorContext<'a> {
         }
     }
 
-    /// Whether the actor begins a request now. If not, the request needs no answer.
+    /// Dequeues a request, and returns whether the actor should handle it. If not, the actor need
+    /// not reply.
     #[inline]
     pub(crate) fn take_request(&mut self, request: ReplyTo, take: Take) -> bool {
         let (turn, trace) = self.turn(&request, take);
@@ -78,29 +82,30 @@ impl<'a> ActorContext<'a> {
         false
     }
 
-    /// Puts a request back, so that it is skipped if its caller goes before the actor takes it again.
+    /// Requeues a request, so that it is skipped if its caller stops waiting before the actor takes
+    /// it again.
     pub(crate) fn postpone_request(&mut self, request: ReplyTo) {
         self.turn(&request, Take::Postponed);
     }
 
-    /// Fails a request that the actor has not taken.
+    /// Fails a request that the actor has not yet dequeued.
     pub(crate) fn refuse_request(&mut self, request: ReplyTo, failure: Failure) {
         self.turn(&request, Take::Exempt);
         self.reply(request, Err(failure));
     }
 
-    /// As [`ActorContext::time_left`], for any request that this process has received. Zero if its call
-    /// has ended.
+    /// Like [`ActorContext::time_left`], for any request that this process has received. Zero if
+    /// its call has ended.
     pub(crate) fn time_left_of(&self, request: &ReplyTo) -> Option<Duration> {
         self.callers.as_ref()?.time_left(self.now(), request)
     }
 
-    /// Whether the caller of a request that this process has received is known to have gone.
+    /// Whether the caller of a received request is known to have stopped waiting.
     pub(crate) fn has_gone(&self, request: &ReplyTo) -> bool {
         self.time_left_of(request) == Some(Duration::ZERO)
     }
 
-    /// Whether the driver tells when a caller has gone.
+    /// Whether the driver reports when a caller has stopped waiting.
     pub(crate) fn knows_callers(&self) -> bool {
         self.callers.as_ref().is_some_and(|callers| callers.are_known())
     }

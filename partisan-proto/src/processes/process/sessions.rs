@@ -1,10 +1,10 @@
-//! What processes learn when sessions begin and end.
+//! Updates monitors, links and node subscriptions when sessions and lanes open and close.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::limits::Limit;
-use super::subscriptions::is_about;
+use super::subscriptions::matches_node;
 use super::{Processes, Watched, send};
 use crate::config::ManagerConfig;
 use crate::interface::{Action, Change, Context, NodeFilter, ReachNews, Signal, Transport};
@@ -22,28 +22,28 @@ impl Processes {
             self.leasing.on_routes_changed(cx);
         }
         match change {
-            Change::PeerUp { instance, spec, .. } => self.node_up(cx, *instance, spec),
+            Change::PeerUp { instance, spec, .. } => self.on_node_up(cx, *instance, spec),
             Change::PeerDown { instance, spec, reason, .. } => {
                 self.end_watches(cx, transport, instance.node, Some(*reason));
                 self.tell_subscribers(cx, *instance, spec, *reason);
             }
             Change::LaneClosed { node, connection } => {
                 for (watcher, notice) in self.watchers.take_sent(*node, *connection) {
-                    // The order is lost, but so are the messages that were sent before it on that
-                    // lane.
+                    // Retransmit on the membership channel. The `Down` loses its order with the
+                    // lane's earlier messages, but those were lost with the lane anyway.
                     let message =
                         ProcessMessage::Down { monitor: watcher.1, reason: notice.reason };
                     send(cx, *node, message);
                 }
-                self.repeat_signals(cx, *node, *connection);
+                self.retransmit_signals(cx, *node, *connection);
             }
-            Change::LaneOpened { node } => self.lane_opened(cx, *node),
-            Change::MembersChanged => self.members_changed(cx, transport),
+            Change::LaneOpened { node } => self.on_lane_opened(cx, *node),
+            Change::MembersChanged => self.on_members_changed(cx, transport),
             _ => {}
         }
     }
 
-    /// Sends the notices for this node that waited for room on a lane.
+    /// Sends the `Down` signals for a peer that were waiting for a congested lane.
     pub(crate) fn drained(
         &mut self,
         cx: &mut Context<'_>,
@@ -51,12 +51,12 @@ impl Processes {
         node: NodeId,
     ) {
         for (watcher, notice) in self.watchers.take_waiting(node) {
-            self.tell_down(cx, transport, watcher, notice.lane, notice.reason);
+            self.send_down(cx, transport, watcher, notice.lane, notice.reason);
         }
     }
 
-    fn node_up(&mut self, cx: &mut Context<'_>, instance: Instance, spec: &Arc<NodeSpec>) {
-        if is_fellow_server(cx, spec) {
+    fn on_node_up(&mut self, cx: &mut Context<'_>, instance: Instance, spec: &Arc<NodeSpec>) {
+        if are_both_star_servers(cx, spec) {
             self.tell_services(cx, ReachNews::StarServer(instance.node));
         }
         for process in self.subscriptions.up(instance, spec) {
@@ -70,14 +70,16 @@ impl Processes {
         self.leasing.on_routes_changed(cx);
     }
 
-    /// A session on demand has ended by agreement. The monitors and links that exist wait for the next one.
+    /// Handles the graceful close of an idle session on demand. Existing monitors and links wait
+    /// for the next session.
     pub(crate) fn on_idle_end(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.order.forget(node);
         self.watchers.forget(node);
         self.leasing.on_routes_changed(cx);
     }
 
-    /// Ends the monitors and links that have waited in vain for a session on demand.
+    /// Ends the monitors and links that were waiting for a session on demand that could not be
+    /// opened.
     pub(crate) fn on_unreachable(
         &mut self,
         cx: &mut Context<'_>,
@@ -92,10 +94,10 @@ impl Processes {
         self.tell_services(cx, ReachNews::Lost(node));
     }
 
-    /// Sends news to each server of the library that monitors nodes.
-    pub(crate) fn tell_services(&self, cx: &mut Context<'_>, news: ReachNews) {
+    /// Sends a reachability update to each library server that monitors all nodes.
+    pub(crate) fn tell_services(&self, cx: &mut Context<'_>, update: ReachNews) {
         for process in self.subscriptions.to_all().filter(|it| self.is_of_library(*it)) {
-            cx.act(Action::Signal { process, signal: Signal::Reach(news) });
+            cx.act(Action::Signal { process, signal: Signal::Reach(update) });
         }
     }
 
@@ -107,7 +109,7 @@ impl Processes {
             || self.voters().contains(&node)
     }
 
-    /// Handles the end of a session. Monitors of the peer's processes end first, then monitors of
+    /// Handles a closed session. Monitors of the peer's processes fire first, then monitors of
     /// the peer, then links. The caller notifies subscribers last.
     fn end_watches(
         &mut self,
@@ -122,19 +124,20 @@ impl Processes {
             let MonitorId { owner: process, number } = monitor;
             let signal = match watched {
                 Watched::Process { target, tag, .. } => {
-                    self.monitor_ended(cx, monitor);
+                    self.on_monitor_ended(cx, monitor);
                     Signal::Down { number, target, reason: ExitReason::NoConnection, tag }
                 }
                 Watched::Node(node) => Signal::NodeLost { number, node, reason },
             };
             cx.act(Action::Signal { process, signal });
         }
+        let linked = true;
         for (local, other) in self.links.take_node(node) {
-            self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, true);
+            self.exit_signal(cx, transport, local, other, ExitReason::NoConnection, linked);
         }
     }
 
-    /// Tells the subscribers that a session has left the overlay.
+    /// Sends `NodeDown` to the subscribers, because a peer is no longer a neighbor.
     pub(crate) fn tell_subscribers(
         &mut self,
         cx: &mut Context<'_>,
@@ -167,26 +170,27 @@ impl Processes {
             self.leasing.warn(cx);
         }
         let is_on_demand = cx.config.on_demand.enabled && !manager.is_full_mesh();
-        let do_change = manager.has_partial_view() && *manager != ManagerConfig::Custom;
-        for (holds, news) in [
-            (do_change, ReachNews::NeighborsChange),
+        let has_changing_neighbors =
+            manager.has_partial_view() && *manager != ManagerConfig::Custom;
+        for (applies, update) in [
+            (has_changing_neighbors, ReachNews::NeighborsChange),
             (is_on_demand, ReachNews::OnDemand),
             (!manager.is_full_mesh(), ReachNews::NoMesh),
             (is_star_server(cx, &cx.me.spec), ReachNews::StarServer(cx.me.instance.node)),
         ] {
-            if holds && self.is_of_library(serial) {
-                cx.act(Action::Signal { process: serial, signal: Signal::Reach(news) });
+            if applies && self.is_of_library(serial) {
+                cx.act(Action::Signal { process: serial, signal: Signal::Reach(update) });
             }
         }
         let peers: Vec<Instance> = cx.routes.peers().map(|routes| routes.instance).collect();
         for instance in peers {
             let Some(spec) = transport.spec(instance.node) else { continue };
-            if is_fellow_server(cx, &spec) && self.is_of_library(serial) {
+            if are_both_star_servers(cx, &spec) && self.is_of_library(serial) {
                 let signal = Signal::Reach(ReachNews::StarServer(instance.node));
                 cx.act(Action::Signal { process: serial, signal });
             }
-            let about = is_about(filter.tag.as_ref(), &spec);
-            if about && self.subscriptions.know(serial, instance) && filter.present {
+            let is_match = matches_node(filter.tag.as_ref(), &spec);
+            if is_match && self.subscriptions.mark_known(serial, instance) && filter.present {
                 let signal = Signal::NodeUp { instance, spec };
                 cx.act(Action::Signal { process: serial, signal });
             }
@@ -199,6 +203,6 @@ fn is_star_server(cx: &Context<'_>, spec: &NodeSpec) -> bool {
     spec.tags().contains(&star.server_tag)
 }
 
-fn is_fellow_server(cx: &Context<'_>, spec: &NodeSpec) -> bool {
+fn are_both_star_servers(cx: &Context<'_>, spec: &NodeSpec) -> bool {
     is_star_server(cx, &cx.me.spec) && is_star_server(cx, spec)
 }

@@ -10,8 +10,8 @@ use crate::types::{Instance, NodeSpec, Serial, Tag};
 #[derive(Debug, Default, Hash)]
 pub(super) struct Subscriptions {
     by_owner: OrderedSet<(Serial, Option<Tag>)>,
-    /// The sessions that each subscriber knows of. It gets a `NodeDown` only for these, and no
-    /// `NodeUp` for them.
+    /// The sessions that each subscriber already regards as up. It gets a `NodeDown` only for
+    /// these, and no further `NodeUp`.
     known: OrderedSet<(Serial, Instance)>,
 }
 
@@ -37,7 +37,7 @@ impl Subscriptions {
         }
     }
 
-    /// Removes all subscriptions of a process that ended.
+    /// Removes all subscriptions of a process that has exited.
     pub(super) fn forget(&mut self, owner: Serial) {
         let gone: Vec<_> = self.of(owner).cloned().collect();
         for key in gone {
@@ -50,32 +50,32 @@ impl Subscriptions {
         self.by_owner.range((owner, None)..).take_while(move |(other, _)| *other == owner)
     }
 
-    /// Notes that a subscriber knows of a session. Returns whether that is new.
-    pub(super) fn know(&mut self, owner: Serial, instance: Instance) -> bool {
+    /// Records that a subscriber regards a session as up. Returns whether that is new.
+    pub(super) fn mark_known(&mut self, owner: Serial, instance: Instance) -> bool {
         self.known.insert((owner, instance))
     }
 
     /// Handles a `PeerUp`, which a manager can cause again during a session. Returns the
     /// subscribers to notify: those that do not know of the session yet.
     pub(super) fn up(&mut self, instance: Instance, spec: &NodeSpec) -> Vec<Serial> {
-        let mut about = self.about(spec);
-        about.retain(|owner| self.known.insert((*owner, instance)));
-        about
+        let mut matching_owners = self.matching_owners(spec);
+        matching_owners.retain(|owner| self.known.insert((*owner, instance)));
+        matching_owners
     }
 
     /// Handles the end of a session. Returns the subscribers to notify: those that know of it.
     pub(super) fn down(&mut self, instance: Instance, spec: &NodeSpec) -> Vec<Serial> {
-        let mut about = self.about(spec);
-        about.retain(|owner| self.known.contains(&(*owner, instance)));
-        about.dedup();
+        let mut matching_owners = self.matching_owners(spec);
+        matching_owners.retain(|owner| self.known.contains(&(*owner, instance)));
+        matching_owners.dedup();
         self.known.retain(|(_, known)| *known != instance);
-        about
+        matching_owners
     }
 
     /// Returns the owners of the subscriptions that match a node.
-    fn about(&self, spec: &NodeSpec) -> Vec<Serial> {
-        let theirs = self.by_owner.iter().filter(|(_, tag)| is_about(tag.as_ref(), spec));
-        theirs.map(|(owner, _)| *owner).collect()
+    fn matching_owners(&self, spec: &NodeSpec) -> Vec<Serial> {
+        let matching = self.by_owner.iter().filter(|(_, tag)| matches_node(tag.as_ref(), spec));
+        matching.map(|(owner, _)| *owner).collect()
     }
 
     /// The owners of the subscriptions to all nodes.
@@ -89,6 +89,6 @@ impl Subscriptions {
 }
 
 /// Whether a subscription matches a node: one for this tag, or one for all nodes (`None`).
-pub(super) fn is_about(tag: Option<&Tag>, spec: &NodeSpec) -> bool {
+pub(super) fn matches_node(tag: Option<&Tag>, spec: &NodeSpec) -> bool {
     tag.is_none_or(|tag| spec.tags().contains(tag))
 }

@@ -1,4 +1,4 @@
-//! The time of day, which a driver lends to its actors.
+//! The wall clock that a driver provides to its actors.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -7,13 +7,14 @@ use core::panic::RefUnwindSafe;
 use crate::processes::ActorContext;
 use crate::types::{Duration, Instant};
 
-/// Tells actors the time of day; for drivers. By default it counts from 1970 at [`Instant::ZERO`].
+/// The wall clock of actors; for drivers. By default, [`Instant::ZERO`] is the Unix epoch.
 ///
-/// It is read only when an actor asks, so a step costs no reading of a clock.
+/// The clock is read only when an actor asks for it, so other steps do not pay for that.
 #[derive(Clone, Default)]
+#[doc(alias = "wall clock")]
 pub struct TimeOfDay(Option<Arc<Read>>);
 
-/// Takes the time of the present step.
+/// Maps the time of the current step to the time since the Unix epoch.
 type Read = dyn Fn(Instant) -> Duration + Send + Sync + RefUnwindSafe;
 
 impl TimeOfDay {
@@ -23,7 +24,8 @@ impl TimeOfDay {
         Self(Some(Arc::new(move |_| read())))
     }
 
-    /// Is `since_1970` at the time `start` of the driver, and goes on with that time.
+    /// A clock that shows `since_1970` at the driver's time `start`, and advances with the driver's
+    /// time.
     #[must_use]
     pub fn counted_from(start: Instant, since_1970: Duration) -> Self {
         Self(Some(Arc::new(move |now: Instant| since_1970.saturating_add(now.since(start)))))
@@ -37,8 +39,9 @@ impl TimeOfDay {
 }
 
 impl ActorContext<'_> {
-    /// Returns the time of day on this machine, as the time since 1970. It is virtual in the simulators.
-    /// It may jump and differs between machines, so measure spans with [`ActorContext::now`].
+    /// Returns this machine's wall-clock time, as the time since 1970. It is virtual in the
+    /// simulators. It may jump and differs between machines, so measure durations with
+    /// [`ActorContext::now`].
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
         self.clock.unwrap_or(&TimeOfDay(None)).at(self.now())

@@ -17,15 +17,15 @@ pub(crate) struct Late {
 
 /// The timers of all processes.
 #[derive(Debug, Default, Hash)]
-pub(super) struct SendLater {
+pub(super) struct ProcessTimers {
     /// The message of each timer, and whether the timer counts toward the limit.
     waiting: OrderedMap<TimerId, (Late, bool)>,
     counted: usize,
 }
 
-impl SendLater {
-    /// Sets a timer. Returns `false` if `limit` timers are set already. One without a limit is not
-    /// counted. A timer of the same number is left as it is.
+impl ProcessTimers {
+    /// Sets a timer. Returns `false` if `limit` timers are already set. With `limit` of `None`, the
+    /// timer does not count toward the limit. An existing timer with the same ID is left unchanged.
     pub(super) fn set(
         &mut self,
         cx: &mut Context<'_>,
@@ -61,7 +61,7 @@ impl SendLater {
         Some(due.since(cx.now))
     }
 
-    /// Cancels the timers of a process that ended.
+    /// Cancels the timers of a process that has exited.
     pub(super) fn forget(&mut self, cx: &mut Context<'_>, owner: Serial) {
         let of_owner: alloc::vec::Vec<TimerId> = self.of(owner).collect();
         for timer in of_owner {

@@ -1,9 +1,9 @@
-//! The monitors on processes of this node: the targets' side.
+//! The monitors on local processes: the targets' side.
 //!
-//! When a target ends, each remote watcher gets a notice on the lane that it chose, in order with
-//! the messages there. A lane can close while the session goes on. So this node keeps the notice
-//! until the watcher confirms it, and sends it again on the membership channel if the lane closes
-//! first. While a lane is full, its notices wait.
+//! When a target exits, each remote watcher gets a `Down` notice on the lane that it chose, in
+//! order with the messages there. A lane can close while the session stays open, so this node keeps
+//! the notice until the watcher acknowledges it, and retransmits it on the membership channel if
+//! the lane closes first. While a lane is congested, its notices are queued.
 
 use alloc::vec::Vec;
 
@@ -20,24 +20,25 @@ pub(super) struct Watchers {
     /// The target, the lane of the notice, and whether the monitor counts toward the limit.
     monitors: OrderedMap<Watcher, (Serial, Lane, bool)>,
     by_target: OrderedSet<(Serial, Watcher)>,
-    /// The notices that the watcher has not confirmed: sent on a lane, or waiting for room there.
-    unconfirmed: OrderedMap<Watcher, DownNotice>,
+    /// The notices that the watcher has not acknowledged, whether sent or still queued.
+    unacked: OrderedMap<Watcher, DownNotice>,
     /// The number of monitors and unconfirmed notices of each node.
     counts: OrderedMap<NodeId, usize>,
 }
 
-/// A notice that a watched process ended.
+/// A notice that a monitored process has exited.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct DownNotice {
     pub(super) reason: ExitReason,
     pub(super) lane: Lane,
-    /// The connection that it was sent on; `None` while it waits for room.
+    /// The connection that it was sent on; `None` while the lane is congested.
     pub(super) sent: Option<ConnectionId>,
 }
 
 impl Watchers {
-    /// Adds a monitor. Returns `false` if its node has `limit` monitors already. A monitor that
-    /// exists is left as it is, and counts as added. One without a limit is not counted.
+    /// Adds a monitor. Returns `false` if the watcher's node already has `limit` monitors. An
+    /// existing monitor is left unchanged, and counts as added. With `limit` of `None`, the monitor
+    /// does not count toward the limit.
     pub(super) fn add(
         &mut self,
         watcher: Watcher,
@@ -45,7 +46,7 @@ impl Watchers {
         lane: Lane,
         limit: Option<usize>,
     ) -> bool {
-        if self.monitors.contains_key(&watcher) || self.unconfirmed.contains_key(&watcher) {
+        if self.monitors.contains_key(&watcher) || self.unacked.contains_key(&watcher) {
             return true;
         }
         if let Some(limit) = limit {
@@ -60,7 +61,7 @@ impl Watchers {
         true
     }
 
-    /// Whether a peer watches a process, or has yet to confirm the notice of its end.
+    /// Whether a peer monitors a local process, or has yet to acknowledge a `Down` notice.
     pub(super) fn has_node(&self, node: NodeId) -> bool {
         self.counts.contains_key(&node)
     }
@@ -74,7 +75,7 @@ impl Watchers {
         }
     }
 
-    /// Removes a monitor that its watcher ended, or a notice that its watcher confirmed.
+    /// Removes a monitor that its watcher has canceled, or a notice that it has acknowledged.
     pub(super) fn remove(&mut self, watcher: Watcher) {
         if let Some((target, _, is_counted)) = self.monitors.remove(&watcher) {
             self.by_target.remove(&(target, watcher));
@@ -82,12 +83,12 @@ impl Watchers {
                 self.uncount(watcher.0);
             }
         }
-        if self.unconfirmed.remove(&watcher).is_some() {
+        if self.unacked.remove(&watcher).is_some() {
             self.uncount(watcher.0);
         }
     }
 
-    /// Ends all monitors on a process that ended. Returns the watchers to notify.
+    /// Removes all monitors on a process that has exited. Returns the watchers to notify.
     pub(super) fn take_target(&mut self, target: Serial) -> Vec<(Watcher, Lane)> {
         let first = MonitorId { owner: Serial(0), number: 0 };
         let range = (target, (NodeId::from_u64(0), first))..;
@@ -106,9 +107,9 @@ impl Watchers {
         taken
     }
 
-    /// Keeps a notice until the watcher confirms it.
+    /// Stores a notice until the watcher acknowledges it.
     pub(super) fn keep(&mut self, watcher: Watcher, notice: DownNotice) {
-        if self.unconfirmed.insert(watcher, notice).is_none() {
+        if self.unacked.insert(watcher, notice).is_none() {
             *self.counts.entry(watcher.0).or_default() += 1;
         }
     }
@@ -122,7 +123,7 @@ impl Watchers {
         self.take_notices(node, |notice| notice.sent == Some(by))
     }
 
-    /// Removes the notices to a node that wait for room.
+    /// Removes the notices to a node that were not sent because their lane was congested.
     pub(super) fn take_waiting(&mut self, node: NodeId) -> Vec<(Watcher, DownNotice)> {
         self.take_notices(node, |notice| notice.sent.is_none())
     }
@@ -132,12 +133,12 @@ impl Watchers {
         node: NodeId,
         which: impl Fn(&DownNotice) -> bool,
     ) -> Vec<(Watcher, DownNotice)> {
-        let of_node = self.unconfirmed.range(of(node));
+        let of_node = self.unacked.range(of(node));
         let found = of_node.filter(|(_, notice)| which(notice)).map(|(watcher, _)| *watcher);
         let found: Vec<Watcher> = found.collect();
         let mut taken = Vec::with_capacity(found.len());
         for watcher in found {
-            if let Some(notice) = self.unconfirmed.remove(&watcher) {
+            if let Some(notice) = self.unacked.remove(&watcher) {
                 self.uncount(node);
                 taken.push((watcher, notice));
             }
@@ -148,7 +149,7 @@ impl Watchers {
     /// Removes all monitors and notices of a node.
     pub(super) fn forget(&mut self, node: NodeId) {
         let monitors = self.monitors.range(of(node)).map(|(watcher, _)| *watcher);
-        let notices = self.unconfirmed.range(of(node)).map(|(watcher, _)| *watcher);
+        let notices = self.unacked.range(of(node)).map(|(watcher, _)| *watcher);
         let gone: Vec<Watcher> = monitors.chain(notices).collect();
         gone.into_iter().for_each(|watcher| self.remove(watcher));
     }
@@ -161,7 +162,7 @@ impl Watchers {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.monitors.len() + self.unconfirmed.len()
+        self.monitors.len() + self.unacked.len()
     }
 }
 

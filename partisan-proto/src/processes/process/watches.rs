@@ -1,4 +1,4 @@
-//! The monitors that processes of this node have set: the watchers' side.
+//! The monitors that local processes have set: the watchers' side.
 
 use alloc::vec::Vec;
 
@@ -48,14 +48,14 @@ impl Watches {
         true
     }
 
-    /// Ends a monitor.
+    /// Removes a monitor.
     pub(super) fn take(&mut self, monitor: MonitorId) -> Option<Watched> {
         let watched = self.monitors.remove(&monitor)?;
         self.by_node.remove(&(watched.node(), monitor));
         Some(watched)
     }
 
-    /// Ends a monitor if it watches a process of `node`.
+    /// Removes a monitor if it watches a process of `node`.
     pub(super) fn take_at(&mut self, monitor: MonitorId, node: NodeId) -> Option<(Target, u64)> {
         match self.monitors.get(&monitor) {
             Some(Watched::Process { target, tag, .. }) if target.node() == node => {
@@ -67,13 +67,13 @@ impl Watches {
         }
     }
 
-    /// Ends all monitors of a process.
+    /// Removes all monitors of a process.
     pub(super) fn take_owned(&mut self, owner: Serial) -> Vec<(MonitorId, Watched)> {
         let owned: Vec<MonitorId> = self.of(owner).map(|(monitor, _)| monitor).collect();
         owned.into_iter().filter_map(|monitor| Some((monitor, self.take(monitor)?))).collect()
     }
 
-    /// Ends all monitors of a node and of its processes. Those of processes come first.
+    /// Removes all monitors of a node and of its processes. Those of processes come first.
     pub(super) fn take_node(&mut self, node: NodeId) -> Vec<(MonitorId, Watched)> {
         let first = MonitorId { owner: Serial(0), number: 0 };
         let last = MonitorId { owner: Serial(u64::MAX), number: u64::MAX };

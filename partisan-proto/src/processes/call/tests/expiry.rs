@@ -1,15 +1,15 @@
-//! Callers of released nodes, which name no timeouts, and the pace of a connection in a `Node`.
+//! Tests of expiry: callers on older nodes that send no timeouts, and pacing in a `Node`.
 
 use super::super::queue::ServerQueue;
 use super::super::wait::{Limit, Wait};
 use super::*;
-use crate::processes::call::counters::Tally;
+use crate::processes::call::counters::AtomicCounters;
 use crate::types::RequestId;
 
 #[test]
-fn the_withdrawals_of_a_released_caller_tell_its_timeout() {
+fn the_timeout_of_an_older_node_is_inferred_from_its_withdrawals() {
     let mut queue = ServerQueue::default();
-    let tally = Tally::default();
+    let counters = AtomicCounters::default();
     let at = Instant::from_millis;
     let arrived = |millis| Wait::new(Some(at(millis)), Limit::Unknown);
     let request = |number| {
@@ -17,9 +17,9 @@ fn the_withdrawals_of_a_released_caller_tell_its_timeout() {
         ReplyTo { node: NodeId::from_u64(1), birth: Incarnation(1), request }
     };
     let take = |queue: &mut ServerQueue, number, mut wait: Option<Wait>, now| {
-        queue.take((&request(number), wait.as_mut()), Serving::default(), &tally, || at(now))
+        queue.take((&request(number), wait.as_mut()), Serving::default(), &counters, || at(now))
     };
-    // A call that is canceled at once is skipped, and is no sign of an overload.
+    // A call that is canceled early is skipped, and does not indicate overload.
     queue.on_end(request(1), &arrived(900), Some(at(910)));
     assert_eq!(take(&mut queue, 1, None, 920), Turn::Skip);
     assert_eq!(take(&mut queue, 2, Some(arrived(0)), 920), Turn::Begin(None));
@@ -33,7 +33,7 @@ fn the_withdrawals_of_a_released_caller_tell_its_timeout() {
 }
 
 #[test]
-fn an_answer_that_waits_for_room_is_dropped_when_its_caller_gives_up() {
+fn a_queued_reply_is_dropped_when_its_caller_times_out() {
     let mut net = cluster(2);
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
@@ -48,7 +48,7 @@ fn an_answer_that_waits_for_room_is_dropped_when_its_caller_gives_up() {
 }
 
 #[test]
-fn after_a_call_has_expired_on_a_lane_only_a_window_is_in_flight() {
+fn a_lane_is_paced_after_a_call_times_out_in_its_backlog() {
     let mut net = cluster(2);
     let server = process(pid(1, 2));
     let lane = Lane::default();
@@ -67,5 +67,5 @@ fn after_a_call_has_expired_on_a_lane_only_a_window_is_in_flight() {
     net.settle();
     let numbers = served(&mut net, 1).into_iter().map(|it| it.reply_to.request.number);
     assert_eq!(numbers.collect::<Vec<_>>(), Vec::from_iter(2..12));
-    assert_eq!(net.node(0).counters().calls.late, 0, "the answers to probes are no late answers");
+    assert_eq!(net.node(0).counters().calls.late, 0, "probe replies do not count as late");
 }

@@ -45,15 +45,15 @@ fn reply(net: &mut Net, index: usize, reply_to: ReplyTo, text: &str) {
     act(net, index, 1, ProcessAct::Reply { reply_to, result: Ok(bytes(text)) });
 }
 
-/// Takes the requests that a node was to serve since the last call of this function.
+/// Takes the requests that a node has received since this function was last called.
 fn served(net: &mut Net, index: usize) -> Vec<Request> {
     take_of(&mut net.served, index)
 }
 
 /// Takes the outcomes that process 1 of a node received since the last call of this function.
 fn answers(net: &mut Net, index: usize) -> Vec<(u64, Result<Bytes, CallError>)> {
-    let told = crate::processes::tests::signals(net, index, 1).into_iter();
-    let outcomes = told.map(|signal| match signal {
+    let signals = crate::processes::tests::signals(net, index, 1).into_iter();
+    let outcomes = signals.map(|signal| match signal {
         Signal::Answer { number, result } => (number, result),
         other => panic!("{other:?}"),
     });
@@ -65,7 +65,7 @@ fn failed(failure: Failure) -> Result<Bytes, CallError> {
 }
 
 #[test]
-fn a_call_takes_one_request_and_one_answer() {
+fn a_call_takes_one_request_and_one_reply() {
     let mut net = cluster(2);
     let server = process(pid(1, 2));
     let before = net.frames;
@@ -84,7 +84,7 @@ fn a_call_takes_one_request_and_one_answer() {
 }
 
 #[test]
-fn a_process_calls_another_of_its_node() {
+fn a_process_can_call_a_local_process() {
     let mut net = cluster(1);
     call(&mut net, 0, 1, process(pid(0, 2)));
     let request = served(&mut net, 0).pop().unwrap();
@@ -122,7 +122,7 @@ fn a_call_to_a_missing_process_or_node_fails() {
 }
 
 #[test]
-fn the_end_of_a_server_fails_its_calls_with_the_reason() {
+fn a_server_exit_fails_its_calls_with_the_exit_reason() {
     let mut net = cluster(2);
     for index in [0, 1] {
         call(&mut net, 0, index as u64, process(pid(index, 2)));
@@ -146,7 +146,7 @@ fn a_call_that_times_out_is_withdrawn() {
     net.run_for(Duration::from_millis(1));
     assert_eq!(answers(&mut net, 0), [(1, Err(CallError::Timeout))]);
     assert_clean(&net);
-    // The answer to the first call arrives late. It must not count for the second.
+    // The reply to the first call is late. It must not complete the second call.
     call(&mut net, 0, 2, process(pid(1, 2)));
     reply(&mut net, 1, request.reply_to, "late");
     net.settle();
@@ -160,7 +160,7 @@ fn a_call_that_times_out_is_withdrawn() {
 }
 
 #[test]
-fn an_answer_that_arrives_before_the_timeout_fires_counts() {
+fn a_reply_that_arrives_before_the_timer_fires_completes_the_call() {
     let mut net = cluster(2);
     let server = process(pid(1, 2));
     call_with(&mut net, 0, 1, server.clone(), Some(Duration::ZERO), Lane::default());
@@ -177,7 +177,7 @@ fn an_answer_that_arrives_before_the_timeout_fires_counts() {
 }
 
 #[test]
-fn a_call_that_is_given_up_has_no_outcome() {
+fn a_canceled_call_has_no_outcome() {
     let mut net = cluster(2);
     for index in [0, 1] {
         call(&mut net, 0, 1, process(pid(index, 2)));
@@ -194,7 +194,7 @@ fn a_call_that_is_given_up_has_no_outcome() {
 }
 
 #[test]
-fn the_end_of_a_caller_withdraws_its_calls() {
+fn a_caller_exit_withdraws_its_calls() {
     let mut net = cluster(2);
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
@@ -205,9 +205,9 @@ fn the_end_of_a_caller_withdraws_its_calls() {
 }
 
 #[test]
-fn the_loss_of_the_connection_ends_the_call() {
+fn a_call_fails_when_its_connection_is_lost() {
     // Closes the whole session, or only the lane that the first request used.
-    for lane_alone in [false, true] {
+    for only_lane in [false, true] {
         let mut net = cluster(2);
         let server = process(pid(1, 2));
         call(&mut net, 0, 1, server.clone());
@@ -217,26 +217,26 @@ fn the_loss_of_the_connection_ends_the_call() {
         let requests = served(&mut net, 1);
         let plain = net.node(0).routes().lane(net.id(1), Lane::default().channel, None, 0, |_| 0);
         let plain = (0, plain.unwrap());
-        net.lose(|a, b| !lane_alone || a == plain || b == plain);
+        net.lose(|a, b| !only_lane || a == plain || b == plain);
         net.settle();
         let lost = |number| (number, Err(CallError::NoConnection));
-        match lane_alone {
+        match only_lane {
             true => assert_eq!(answers(&mut net, 0), [lost(1)]),
             false => assert_eq!(answers(&mut net, 0), [lost(1), lost(2)]),
         }
-        // Only the call whose lane is still open gets its answer.
+        // Only the call whose lane is still open gets its reply.
         for request in requests {
             reply(&mut net, 1, request.reply_to, "x");
         }
         net.settle();
-        let expected = if lane_alone { vec![(2, Ok(bytes("x")))] } else { vec![] };
+        let expected = if only_lane { vec![(2, Ok(bytes("x")))] } else { vec![] };
         assert_eq!(answers(&mut net, 0), expected);
         assert_clean(&net);
     }
 }
 
 #[test]
-fn any_node_may_answer_and_the_first_answer_counts() {
+fn any_node_may_reply_and_the_first_reply_wins() {
     let mut net = cluster(3);
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
@@ -265,7 +265,7 @@ fn requests_on_one_lane_arrive_in_order() {
 }
 
 #[test]
-fn a_function_returns_an_answer_or_any_failure() {
+fn a_function_returns_a_reply_or_any_failure() {
     let mut net = cluster(2);
     let thrown = match ExitReason::other(b"no").unwrap() {
         ExitReason::Other(bytes) => bytes,
@@ -294,18 +294,18 @@ fn a_function_returns_an_answer_or_any_failure() {
 }
 
 #[test]
-fn a_request_or_answer_that_is_too_long_fails_the_call() {
+fn an_oversized_request_or_reply_fails_the_call() {
     let mut net = cluster(2);
     let server = process(pid(1, 2));
     call(&mut net, 0, 1, server.clone());
     net.settle();
     let request = served(&mut net, 1).pop().unwrap();
-    let most = net.node(1).routes().peer(net.id(0)).unwrap().max_frame as usize;
-    let result = Ok(vec![0; most].into());
+    let max_frame = net.node(1).routes().peer(net.id(0)).unwrap().max_frame as usize;
+    let result = Ok(vec![0; max_frame].into());
     act(&mut net, 1, 1, ProcessAct::Reply { reply_to: request.reply_to, result });
     net.settle();
     assert_eq!(answers(&mut net, 0), [(1, failed(Failure::AnswerTooLarge))]);
-    let payload = vec![0; most].into();
+    let payload = vec![0; max_frame].into();
     let timeout = None;
     let lane = Lane::default();
     act(&mut net, 0, 1, ProcessAct::Call { number: 2, server, payload, timeout, lane });
@@ -330,7 +330,7 @@ fn calls_and_served_requests_are_limited() {
 }
 
 #[test]
-fn a_withdrawal_waits_for_room_on_its_lane() {
+fn a_withdrawal_is_queued_while_its_lane_is_congested() {
     let mut net = cluster(2);
     call(&mut net, 0, 1, process(pid(1, 2)));
     net.settle();
@@ -347,7 +347,7 @@ fn a_withdrawal_waits_for_room_on_its_lane() {
 }
 
 #[test]
-fn calls_wait_in_order_for_room_on_their_lane() {
+fn calls_are_queued_in_fifo_order_while_their_lane_is_congested() {
     let mut net = cluster(2);
     let server = process(pid(1, 2));
     let id = net.id(1);
@@ -375,7 +375,7 @@ fn calls_wait_in_order_for_room_on_their_lane() {
 }
 
 #[test]
-fn an_answer_waits_for_room_on_its_connection() {
+fn a_reply_is_queued_while_its_connection_is_congested() {
     let mut net = cluster(2);
     for number in [1, 2] {
         call(&mut net, 0, number, process(pid(1, 2)));
@@ -387,7 +387,7 @@ fn an_answer_waits_for_room_on_its_connection() {
         net.handle(1, Event::Congested { connection });
     }
     reply(&mut net, 1, requests[0].reply_to, "answer");
-    // The same for a driver that served the request itself.
+    // `ReplyBack`, for a driver that served the request itself, is queued in the same way.
     let connection = net.node(1).routes().lane(net.id(0), Lane::default().channel, None, 0, |_| 0);
     let connection = connection.unwrap();
     let reply_to = requests[1].reply_to;

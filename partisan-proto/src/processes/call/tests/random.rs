@@ -1,4 +1,4 @@
-//! Random orders of answers, ends, timeouts and lost connections: each call has one outcome.
+//! Each call has one outcome under random replies, exits, timeouts and connection losses.
 
 use crate::types::Duration;
 use alloc::collections::BTreeSet;
@@ -13,7 +13,7 @@ enum Step {
         to: usize,
         millis: u64,
     },
-    /// Answers a request that node `of` was to serve, from node `at`.
+    /// Node `at` replies to a request that node `of` has received.
     Reply {
         at: usize,
         of: usize,
@@ -26,7 +26,7 @@ enum Step {
         whole_session: bool,
     },
     Settle,
-    Pass(u64),
+    Advance(u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -39,7 +39,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (1..3usize, any::<bool>())
             .prop_map(|(other, whole_session)| Step::Lose { other, whole_session }),
         5 => Just(Step::Settle),
-        2 => (1..2_000u64).prop_map(Step::Pass),
+        2 => (1..2_000u64).prop_map(Step::Advance),
     ]
 }
 
@@ -86,7 +86,7 @@ let lane = Lane { channel: WIDE, key: Some(next) };
                     });
                 }
                 Step::Settle => net.settle(),
-                Step::Pass(millis) => net.run_for(Duration::from_millis(millis)),
+                Step::Advance(millis) => net.run_for(Duration::from_millis(millis)),
             }
             requests.append(&mut net.served);
             check(&mut net, &mut open)?;
@@ -98,7 +98,7 @@ let lane = Lane { channel: WIDE, key: Some(next) };
     }
 }
 
-/// Checks that each outcome is for an open call, and that each answer belongs to its call.
+/// Checks that each outcome is for an open call, and that each reply belongs to its call.
 fn check(net: &mut Net, open: &mut BTreeSet<u64>) -> Result<(), TestCaseError> {
     for (number, result) in answers(net, 0) {
         prop_assert!(open.remove(&number), "a second outcome of {number}: {result:?}");

@@ -1,4 +1,5 @@
-//! The table as a driver with several threads uses it: what a `Node` cannot show.
+//! Tests of the call table as a multi-threaded driver uses it, including races that a `Node` cannot
+//! produce.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,7 +16,7 @@ const INCARNATION: Incarnation = Incarnation(1);
 const CALLER: Serial = Serial(1);
 const SERVER: Serial = Serial(2);
 
-/// A driver that records what the rules do. Its callers are numbers; odd ones outlive their process.
+/// A driver that records what `Calls` does. Callers are numbers; odd ones outlive their process.
 struct Recorder {
     table: CallTable<u64>,
     now: Instant,
@@ -122,7 +123,7 @@ impl Recorder {
         ReplyTo { node: route(peer).peer, birth: INCARNATION, request }
     }
 
-    fn pass_to(&mut self, seconds: u64) {
+    fn advance_to(&mut self, seconds: u64) {
         self.now = Instant::from_secs(seconds);
         Calls(&mut *self).on_timer();
         self.table.next_deadline(self.now);
@@ -138,7 +139,7 @@ fn route(peer: u64) -> CallRoute {
 }
 
 #[test]
-fn a_withdrawal_follows_a_request_whose_call_ends_while_it_is_sent() {
+fn a_request_is_withdrawn_if_its_call_is_canceled_during_the_send() {
     for has_waited in [false, true] {
         let mut driver = Recorder::new(CallConfig::default());
         (driver.is_full, driver.racing) = (has_waited, Some(1));
@@ -151,7 +152,7 @@ fn a_withdrawal_follows_a_request_whose_call_ends_while_it_is_sent() {
 }
 
 #[test]
-fn no_frame_overtakes_one_that_waits_although_there_is_room_again() {
+fn no_frame_overtakes_the_backlog_after_congestion_ends() {
     let mut driver = Recorder::new(CallConfig::default());
     let reply_to = driver.receive(2, 7);
     driver.call_peer(1);
@@ -167,7 +168,7 @@ fn no_frame_overtakes_one_that_waits_although_there_is_room_again() {
 }
 
 #[test]
-fn each_peer_has_its_own_limit_and_a_repeated_request_takes_no_part_of_it() {
+fn max_served_applies_per_peer_and_ignores_duplicate_requests() {
     let mut driver = Recorder::new(CallConfig { max_served: 2, ..CallConfig::default() });
     for (peer, number) in [(2, 1), (2, 1), (2, 2), (2, 2), (3, 1), (2, 3)] {
         driver.receive(peer, number);
@@ -178,7 +179,7 @@ fn each_peer_has_its_own_limit_and_a_repeated_request_takes_no_part_of_it() {
 }
 
 #[test]
-fn answers_that_wait_for_one_connection_are_limited() {
+fn queued_replies_are_limited_per_connection() {
     let mut driver = Recorder::new(CallConfig { max_served: 2, ..CallConfig::default() });
     driver.is_full = true;
     for number in 1..=3 {
@@ -192,19 +193,19 @@ fn answers_that_wait_for_one_connection_are_limited() {
 }
 
 #[test]
-fn a_relative_deadline_counts_from_the_next_timer_and_only_from_that() {
+fn a_relative_deadline_starts_once_at_the_next_timer() {
     let mut driver = Recorder::new(CallConfig::default());
     driver.call_local(1, Some(Deadline::After(5 * SECOND)));
     driver.call_local(2, Some(Deadline::At(Instant::from_secs(3))));
-    [1, 2, 5].into_iter().for_each(|seconds| driver.pass_to(seconds));
+    [1, 2, 5].into_iter().for_each(|seconds| driver.advance_to(seconds));
     assert_eq!(driver.outcomes, [(2, Err(CallError::Timeout))]);
-    driver.pass_to(6);
+    driver.advance_to(6);
     assert_eq!(driver.outcomes[1..], [(1, Err(CallError::Timeout))]);
     assert_eq!(driver.table.next_deadline(driver.now), None);
 }
 
 #[test]
-fn the_call_of_a_caller_that_outlives_its_process_goes_on() {
+fn a_call_stays_open_if_its_caller_outlives_its_process() {
     let mut driver = Recorder::new(CallConfig::default());
     [1, 2].into_iter().for_each(|number| driver.call_peer(number));
     Calls(&mut driver).on_process_ended(CALLER, &ExitReason::Normal);
@@ -212,8 +213,9 @@ fn the_call_of_a_caller_that_outlives_its_process_goes_on() {
 }
 
 #[test]
-fn calls_are_found_however_many_came_and_went_after_them() {
-    // Few calls stay, and so remain in the hash table; or most, and so leave it.
+fn open_calls_are_still_found_after_many_later_calls() {
+    // If few calls stay open, they remain in the slots. If most do, collisions move them to the
+    // ordered indexes.
     for stays in
         [|number: u64| number.is_multiple_of(100), |number: u64| !number.is_multiple_of(100)]
     {
@@ -236,7 +238,7 @@ fn calls_are_found_however_many_came_and_went_after_them() {
 }
 
 #[test]
-fn a_trace_context_is_kept_only_here_and_only_while_its_call_is_open() {
+fn a_trace_context_is_stored_only_for_open_calls_with_a_local_server() {
     let mut driver = Recorder::new(CallConfig::default());
     driver.call_peer(1);
     driver.call_local(2, None);

@@ -1,4 +1,5 @@
-//! The holders of leases, for a node that leaves its cluster and for the turns of an endpoint.
+//! Queries about lease holders, which a node needs when it leaves its cluster, and an endpoint when
+//! it runs its processes.
 
 use alloc::vec::Vec;
 
@@ -14,7 +15,7 @@ impl Processes {
         holders
     }
 
-    /// Whether a process of the application holds a lease.
+    /// Whether an application process holds a lease.
     pub(crate) fn is_holder(&self, process: Serial) -> bool {
         self.leasing.len() > 0
             && self.table.get(&process).is_some_and(|it| !it.is_helper)
@@ -32,7 +33,7 @@ impl Processes {
         self.leasing.deadlines.keys().any(|(holder, _)| is_helper(holder))
     }
 
-    /// Gives a process the exit signal with which its node asks it to end.
+    /// Sends a process the `Shutdown` exit signal from its node.
     pub(crate) fn ask_to_end(
         &mut self,
         cx: &mut Context<'_>,
@@ -40,6 +41,7 @@ impl Processes {
         process: Serial,
     ) {
         let node = self.id(cx, Serial::NODE);
-        self.exit_signal(cx, transport, process, node, ExitReason::Shutdown, false);
+        let linked = false;
+        self.exit_signal(cx, transport, process, node, ExitReason::Shutdown, linked);
     }
 }

@@ -19,23 +19,23 @@ fn owner_of(net: &Net, alias: Alias) -> Option<ProcessId> {
 #[test]
 fn an_alias_names_its_process_until_unalias() {
     let mut net = cluster(1);
-    let own = pid(0, 1);
-    let [first, second] = [1, 2].map(|number| Alias { process: own, number });
+    let local = pid(0, 1);
+    let [first, second] = [1, 2].map(|number| Alias { process: local, number });
     for alias in [first, second] {
         act(&mut net, 0, 1, ProcessAct::Alias { number: alias.number });
-        assert_eq!(owner_of(&net, alias), Some(own));
+        assert_eq!(owner_of(&net, alias), Some(local));
     }
-    assert_eq!(Target::from(first), Target::Name(own.node, first.name()));
+    assert_eq!(Target::from(first), Target::Name(local.node, first.name()));
     // An alias is not a registered name, and cannot be unregistered.
     assert_eq!(net.node(0).process(Serial(1)).unwrap().names, []);
     net.command(0, Command::Unregister(first.name()));
-    assert_eq!(owner_of(&net, first), Some(own));
+    assert_eq!(owner_of(&net, first), Some(local));
     // Another process cannot end the alias.
     act(&mut net, 0, 2, ProcessAct::Unalias { number: 1 });
-    assert_eq!(owner_of(&net, first), Some(own));
+    assert_eq!(owner_of(&net, first), Some(local));
     act(&mut net, 0, 1, ProcessAct::Unalias { number: 1 });
     act(&mut net, 0, 1, ProcessAct::Unalias { number: 1 });
-    assert_eq!((owner_of(&net, first), owner_of(&net, second)), (None, Some(own)));
+    assert_eq!((owner_of(&net, first), owner_of(&net, second)), (None, Some(local)));
     end(&mut net, 0, 1, ExitReason::Normal);
     assert_eq!(owner_of(&net, second), None);
     assert_eq!(net.node(0).process_counts().names, 0);
@@ -45,20 +45,20 @@ fn an_alias_names_its_process_until_unalias() {
 fn the_alias_of_a_monitor_ends_with_the_monitor_or_with_unalias() {
     for (how, ends) in [(AliasUntil::MonitorEnds, true), (AliasUntil::TakenBack, false)] {
         let mut net = cluster(2);
-        let own = Some(pid(0, 1));
-        let told = watch(&mut net, 1, Some(how));
+        let local = Some(pid(0, 1));
+        let received = watch(&mut net, 1, Some(how));
         let ended = watch(&mut net, 2, Some(how));
         let none = watch(&mut net, 3, None);
         net.settle();
-        assert_eq!((owner_of(&net, told), owner_of(&net, none)), (own, None));
+        assert_eq!((owner_of(&net, received), owner_of(&net, none)), (local, None));
         act(&mut net, 0, 1, ProcessAct::Demonitor { number: 2 });
         assert_eq!(owner_of(&net, ended).is_none(), ends);
         end(&mut net, 1, 2, why("end"));
         net.settle();
         assert_eq!(downs(&mut net, 0), [(1, why("end")), (3, why("end"))]);
-        assert_eq!(owner_of(&net, told).is_none(), ends);
+        assert_eq!(owner_of(&net, received).is_none(), ends);
         act(&mut net, 0, 1, ProcessAct::Unalias { number: 1 });
-        assert_eq!(owner_of(&net, told), None);
+        assert_eq!(owner_of(&net, received), None);
     }
     // The end of the session ends the monitor, and so the alias.
     let mut net = cluster(2);
@@ -71,7 +71,7 @@ fn the_alias_of_a_monitor_ends_with_the_monitor_or_with_unalias() {
 }
 
 #[test]
-fn a_notice_carries_the_tag_of_its_monitor() {
+fn a_down_signal_carries_the_tag_of_its_monitor() {
     let mut net = cluster(2);
     watch(&mut net, 1, None);
     watch(&mut net, 2, None);
@@ -87,7 +87,7 @@ fn a_notice_carries_the_tag_of_its_monitor() {
 }
 
 #[test]
-fn a_process_that_exceeds_the_name_limit_ends() {
+fn a_process_that_exceeds_the_name_limit_is_killed() {
     let mut config = Config::default();
     config.processes.max_names = 1;
     let mut net = cluster_with(1, &config);

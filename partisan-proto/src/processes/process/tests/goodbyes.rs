@@ -1,4 +1,5 @@
-//! A goodbye travels on the membership connection, and may overtake everything on the lanes.
+//! Graceful shutdown: the goodbye travels on the membership connection, so it may overtake the
+//! frames on the lanes.
 
 use super::*;
 use crate::interface::{Notification, Send};
@@ -23,7 +24,7 @@ fn stop_with_the_goodbye_first(net: &mut Net, node: usize) {
     net.settle();
 }
 
-fn assert_ended_in_order(net: &Net, index: usize) {
+fn assert_closed_gracefully(net: &Net, index: usize) {
     let payloads: Vec<_> = net.deliveries.iter().map(|(_, it)| it.payload.clone()).collect();
     assert_eq!(payloads, ["last"]);
     assert_eq!(net.node(index).counters().misbehaved, 0);
@@ -35,7 +36,7 @@ fn assert_ended_in_order(net: &Net, index: usize) {
 }
 
 #[test]
-fn signals_behind_a_goodbye_take_effect_and_lose_no_message() {
+fn signals_and_messages_overtaken_by_a_goodbye_are_still_delivered() {
     let mut net = cluster(2);
     act(&mut net, 1, 2, ProcessAct::TrapExit(true));
     let target = pid(1, 2);
@@ -44,7 +45,7 @@ fn signals_behind_a_goodbye_take_effect_and_lose_no_message() {
     send(&mut net, 0, "last");
     stop_with_the_goodbye_first(&mut net, 0);
     assert!(matches!(signals(&mut net, 1, 2)[..], [Signal::Exit { .. }]));
-    assert_ended_in_order(&net, 1);
+    assert_closed_gracefully(&net, 1);
 }
 
 #[test]
@@ -64,5 +65,5 @@ fn a_goodbye_that_overtakes_the_opening_of_a_lane_loses_no_message() {
     assert_eq!(lane(&net, 1 - acceptor), None);
     send(&mut net, acceptor, "last");
     stop_with_the_goodbye_first(&mut net, acceptor);
-    assert_ended_in_order(&net, 1 - acceptor);
+    assert_closed_gracefully(&net, 1 - acceptor);
 }

@@ -25,7 +25,7 @@ fn an_exit_signal_ends_a_linked_process() {
 }
 
 #[test]
-fn an_exit_signal_passes_from_link_to_link() {
+fn an_exit_signal_propagates_along_links() {
     let mut net = cluster(3);
     let (second, third) = (pid(1, 1), pid(2, 1));
     link(&mut net, 0, second);
@@ -123,7 +123,7 @@ fn running_count(net: &Net) -> usize {
 }
 
 #[test]
-fn an_exit_signal_that_crosses_unlink_is_dropped() {
+fn an_exit_signal_that_races_with_unlink_is_dropped() {
     let mut net = cluster(2);
     act(&mut net, 0, 1, ProcessAct::TrapExit(true));
     let other = pid(1, 2);
@@ -150,13 +150,13 @@ fn an_exit_signal_ends_a_process_that_does_not_trap_exits() {
     assert_eq!(ended(&mut net), [(1, 1, why("x"))]);
     let from = pid(0, 1);
     assert_eq!(signals(&mut net, 1, 2), [Signal::Exit { from, reason: why("y") }]);
-    // Kill cannot be trapped, and a process that has ended is not killed again.
+    // Kill cannot be trapped, and a process that has exited is not killed again.
     act(&mut net, 0, 1, exit(two, ExitReason::Kill));
     act(&mut net, 0, 1, exit(two, ExitReason::Kill));
     net.settle();
     assert_eq!(ended(&mut net), [(1, 2, ExitReason::Killed)]);
-    let own = pid(0, 1);
-    act(&mut net, 0, 1, exit(own, ExitReason::Normal));
+    let local = pid(0, 1);
+    act(&mut net, 0, 1, exit(local, ExitReason::Normal));
     assert_eq!(
         ended(&mut net),
         [(0, 1, ExitReason::Normal)],
@@ -175,7 +175,7 @@ fn an_exit_signal_can_be_sent_to_a_name() {
 }
 
 #[test]
-fn a_link_and_a_monitor_from_the_start_report_an_immediate_end() {
+fn a_link_and_a_monitor_set_at_spawn_report_an_immediate_exit() {
     let mut net = cluster(1);
     let parent = MonitorId { owner: Serial(1), number: 3 };
     let options =

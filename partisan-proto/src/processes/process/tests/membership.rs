@@ -23,9 +23,9 @@ fn wait(net: &mut Net, number: u64, known: Option<u64>) {
 }
 
 /// Takes the numbers and versions that process 1 received since the last call of this function.
-fn told(net: &mut Net) -> Vec<(u64, u64)> {
-    let told = signals(net, 0, 1).into_iter();
-    let versions = told.map(|signal| match signal {
+fn received(net: &mut Net) -> Vec<(u64, u64)> {
+    let received = signals(net, 0, 1).into_iter();
+    let versions = received.map(|signal| match signal {
         Signal::Members { number, version, .. } => (number, version),
         other => panic!("{other:?}"),
     });
@@ -33,29 +33,29 @@ fn told(net: &mut Net) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn members_are_sent_at_once_if_the_known_version_is_old_else_with_the_next_change() {
+fn members_are_sent_immediately_for_a_stale_version_and_otherwise_on_the_next_change() {
     let (mut net, wishes) = node(&Config::default());
     wait(&mut net, 1, None);
-    assert_eq!(told(&mut net), [(1, 0)]);
+    assert_eq!(received(&mut net), [(1, 0)]);
     wait(&mut net, 2, Some(0));
-    assert_eq!(told(&mut net), []);
+    assert_eq!(received(&mut net), []);
     change(&mut net, &wishes);
-    assert_eq!(told(&mut net), [(2, 1)]);
+    assert_eq!(received(&mut net), [(2, 1)]);
     change(&mut net, &wishes);
     change(&mut net, &wishes);
-    assert_eq!(told(&mut net), [], "one answer for each wait");
+    assert_eq!(received(&mut net), [], "one answer for each wait");
     wait(&mut net, 3, Some(1));
-    assert_eq!(told(&mut net), [(3, 3)], "two missed changes give one answer");
+    assert_eq!(received(&mut net), [(3, 3)], "two missed changes give one answer");
     assert_clean(&net);
 }
 
 #[test]
-fn a_canceled_wait_gets_no_answer() {
+fn a_canceled_wait_gets_no_notification() {
     let (mut net, wishes) = node(&Config::default());
     wait(&mut net, 1, Some(0));
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 1 });
     change(&mut net, &wishes);
-    assert_eq!(told(&mut net), []);
+    assert_eq!(received(&mut net), []);
     wait(&mut net, 2, Some(1));
     end(&mut net, 0, 1, ExitReason::Normal);
     assert_clean(&net);

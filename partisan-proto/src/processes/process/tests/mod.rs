@@ -66,8 +66,8 @@ pub(crate) fn monitor(net: &mut Net, index: usize, number: u64, target: impl Int
 /// Takes the monitor notices that process 1 of a node received since the last call of this
 /// function.
 pub(crate) fn downs(net: &mut Net, index: usize) -> Vec<(u64, ExitReason)> {
-    let told = signals(net, index, 1).into_iter();
-    let down = told.map(|signal| match signal {
+    let received = signals(net, index, 1).into_iter();
+    let down = received.map(|signal| match signal {
         Signal::Down { number, reason, .. } => (number, reason),
         other => panic!("{other:?}"),
     });
@@ -76,8 +76,9 @@ pub(crate) fn downs(net: &mut Net, index: usize) -> Vec<(u64, ExitReason)> {
 
 /// Takes the signals that a process received since the last call of this function.
 pub(crate) fn signals(net: &mut Net, index: usize, serial: u64) -> Vec<Signal> {
-    let told = net.signals.extract_if(.., |told| told.0 == index && told.1 == Serial(serial));
-    told.map(|(.., signal)| signal).collect()
+    let received =
+        net.signals.extract_if(.., |received| received.0 == index && received.1 == Serial(serial));
+    received.map(|(.., signal)| signal).collect()
 }
 
 /// Checks that no node keeps a monitor, link, subscription or call.

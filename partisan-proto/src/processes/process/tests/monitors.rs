@@ -1,10 +1,10 @@
-//! Monitors of processes: each target's end is reported exactly once.
+//! Monitors of processes: each target's exit is reported exactly once.
 
 use super::*;
 use crate::types::{CloseReason, ConnectionId, MAX_REASON};
 
 #[test]
-fn the_end_of_a_process_is_reported_once_with_its_reason() {
+fn a_process_exit_is_reported_once_with_its_reason() {
     let mut net = cluster(2);
     monitor(&mut net, 0, 7, pid(1, 2));
     net.settle();
@@ -17,7 +17,7 @@ fn the_end_of_a_process_is_reported_once_with_its_reason() {
 }
 
 #[test]
-fn a_notice_names_the_target_as_the_watcher_did() {
+fn a_down_signal_names_the_target_as_the_watcher_did() {
     let mut net = cluster(2);
     net.command(1, Command::Register { name: name("shop"), process: Serial(2) });
     let target = Target::Name(net.id(1), name("shop"));
@@ -41,7 +41,7 @@ fn the_longest_reason_arrives_complete() {
 }
 
 #[test]
-fn a_monitor_on_a_missing_process_ends_at_once() {
+fn a_monitor_on_a_missing_process_fires_immediately() {
     let mut net = cluster(2);
     let absent = pid(1, 99);
     let nobody = Target::Name(net.id(1), name("nobody"));
@@ -49,14 +49,14 @@ fn a_monitor_on_a_missing_process_ends_at_once() {
     monitor(&mut net, 0, 2, nobody);
     // A process of an earlier incarnation of its node.
     monitor(&mut net, 0, 3, ProcessId { birth: Incarnation(9), ..pid(1, 2) });
-    let (own, stranger) = (pid(0, 99), pid(5, 1));
-    monitor(&mut net, 0, 4, own);
-    monitor(&mut net, 0, 5, stranger);
+    let (local, unknown_node) = (pid(0, 99), pid(5, 1));
+    monitor(&mut net, 0, 4, local);
+    monitor(&mut net, 0, 5, unknown_node);
     net.settle();
-    let mut told = downs(&mut net, 0);
-    told.sort();
+    let mut received = downs(&mut net, 0);
+    received.sort();
     let gone = |number| (number, ExitReason::NoProcess);
-    assert_eq!(told, [gone(1), gone(2), gone(3), gone(4), (5, ExitReason::NoConnection)]);
+    assert_eq!(received, [gone(1), gone(2), gone(3), gone(4), (5, ExitReason::NoConnection)]);
     assert_clean(&net);
 }
 
@@ -94,7 +94,7 @@ fn a_monitor_request_that_is_lost_ends_with_the_session() {
 }
 
 #[test]
-fn a_notice_lost_with_its_lane_is_sent_again_on_the_membership_channel() {
+fn a_down_signal_lost_with_its_lane_is_retransmitted_on_the_membership_channel() {
     let mut net = cluster(2);
     let target = pid(1, 2).into();
     let lane = Lane { channel: WIDE, key: Some(5) };
@@ -113,7 +113,7 @@ fn a_notice_lost_with_its_lane_is_sent_again_on_the_membership_channel() {
 }
 
 #[test]
-fn a_notice_waits_for_room_on_a_full_lane() {
+fn a_down_signal_is_queued_while_its_lane_is_congested() {
     let mut net = cluster(2);
     monitor(&mut net, 0, 1, pid(1, 2));
     net.settle();
@@ -131,7 +131,7 @@ fn a_notice_waits_for_room_on_a_full_lane() {
 }
 
 #[test]
-fn no_notice_comes_after_demonitor() {
+fn no_down_signal_arrives_after_demonitor() {
     let mut net = cluster(2);
     monitor(&mut net, 0, 1, pid(1, 2));
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 1 });
@@ -140,7 +140,7 @@ fn no_notice_comes_after_demonitor() {
     net.settle();
     assert_eq!(downs(&mut net, 0), []);
 
-    // The notice is already on its way.
+    // The `Down` is already in flight.
     monitor(&mut net, 0, 2, pid(1, 1));
     net.settle();
     end(&mut net, 1, 1, ExitReason::Normal);
@@ -163,7 +163,7 @@ fn monitors_of_one_process_are_independent() {
 }
 
 #[test]
-fn the_monitors_of_a_process_end_with_it() {
+fn the_monitors_of_a_process_are_removed_when_it_exits() {
     let mut net = cluster(2);
     let (there, here) = (pid(1, 2), pid(0, 2));
     monitor(&mut net, 0, 1, there);
@@ -180,13 +180,13 @@ fn the_monitors_of_a_process_end_with_it() {
 #[test]
 fn processes_of_one_node_can_monitor_each_other() {
     let mut net = cluster(1);
-    let (other, own) = (pid(0, 2), pid(0, 1));
+    let (other, local) = (pid(0, 2), pid(0, 1));
     monitor(&mut net, 0, 1, other);
-    monitor(&mut net, 0, 2, own);
+    monitor(&mut net, 0, 2, local);
     end(&mut net, 0, 2, why("x"));
     assert_eq!(downs(&mut net, 0), [(1, why("x"))]);
     end(&mut net, 0, 1, why("y"));
-    // The owner of the second monitor has ended itself.
+    // The owner of the second monitor has itself exited.
     assert_eq!(downs(&mut net, 0), []);
     assert_clean(&net);
 }
@@ -209,7 +209,7 @@ fn a_monitor_by_name_stays_with_the_process() {
 }
 
 #[test]
-fn the_helpers_of_the_library_take_no_monitors_of_the_application() {
+fn monitors_on_library_helpers_do_not_count_toward_the_limit() {
     let mut config = Config::default();
     config.processes.max_monitors = 1;
     let mut net = cluster_with(1, &config);
@@ -235,7 +235,7 @@ fn the_monitors_of_a_peer_are_limited() {
     (1..=3).for_each(|number| monitor(&mut net, 0, number, target));
     net.settle();
     assert_eq!(downs(&mut net, 0), [(3, ExitReason::SystemLimit)]);
-    // Ending one monitor makes room for another.
+    // Canceling one monitor frees capacity for another.
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 1 });
     monitor(&mut net, 0, 4, target);
     net.settle();

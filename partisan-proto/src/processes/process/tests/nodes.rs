@@ -5,8 +5,8 @@ use crate::connections::tests::net::spec;
 use crate::interface::NodeFilter;
 use alloc::sync::Arc;
 
-fn lost(told: &[Signal]) -> Vec<(u64, bool)> {
-    let lost = told.iter().map(|signal| match signal {
+fn lost(received: &[Signal]) -> Vec<(u64, bool)> {
+    let lost = received.iter().map(|signal| match signal {
         Signal::NodeLost { number, reason, .. } => (*number, reason.is_some()),
         other => panic!("{other:?}"),
     });
@@ -40,17 +40,19 @@ fn a_subscriber_is_notified_when_nodes_come_up_and_go_down() {
     let filter = NodeFilter { tag: None, present: true };
     act(&mut net, 0, 1, ProcessAct::MonitorNodes(filter.clone()));
     act(&mut net, 0, 1, ProcessAct::MonitorNodes(filter.clone()));
-    let told = signals(&mut net, 0, 1);
-    assert!(matches!(&told[..], [Signal::NodeUp { instance, .. }] if instance.node == net.id(1)));
+    let received = signals(&mut net, 0, 1);
+    assert!(
+        matches!(&received[..], [Signal::NodeUp { instance, .. }] if instance.node == net.id(1))
+    );
     net.cut(|_, _| true);
     net.run_for(Duration::from_secs(60));
-    let told = signals(&mut net, 0, 1);
-    let alternating = told.iter().enumerate().all(|(place, signal)| match signal {
+    let received = signals(&mut net, 0, 1);
+    let alternating = received.iter().enumerate().all(|(place, signal)| match signal {
         Signal::NodeDown { .. } => place % 2 == 0,
         Signal::NodeUp { .. } => place % 2 == 1,
         _ => false,
     });
-    assert!(alternating && told.len() >= 2 && told.len().is_multiple_of(2), "{told:?}");
+    assert!(alternating && received.len() >= 2 && received.len().is_multiple_of(2), "{received:?}");
     act(&mut net, 0, 1, ProcessAct::DemonitorNodes(filter));
     net.crash(1);
     net.settle();
@@ -128,10 +130,10 @@ fn process_monitors_end_before_node_monitors() {
     net.settle();
     net.crash(1);
     net.settle();
-    let told = signals(&mut net, 0, 1);
+    let received = signals(&mut net, 0, 1);
     let order = [Signal::is_down, Signal::is_node_lost, Signal::is_node_down];
-    assert_eq!(told.len(), 3);
-    assert!(told.iter().zip(order).all(|(signal, is)| is(signal)), "{told:?}");
+    assert_eq!(received.len(), 3);
+    assert!(received.iter().zip(order).all(|(signal, is)| is(signal)), "{received:?}");
 }
 
 impl Signal {

@@ -1,4 +1,4 @@
-//! Signals to processes of peers, when their lane closes.
+//! The ordering of signals to remote processes when their lane closes.
 
 use alloc::string::{String, ToString};
 
@@ -22,8 +22,8 @@ fn exits(net: &mut Net, reasons: &[&str]) {
 
 /// The reasons that arrived since the last call of this function.
 fn arrived(net: &mut Net) -> Vec<ExitReason> {
-    let told = signals(net, 1, 2).into_iter();
-    let reasons = told.map(|signal| match signal {
+    let received = signals(net, 1, 2).into_iter();
+    let reasons = received.map(|signal| match signal {
         Signal::Exit { reason, .. } => reason,
         other => panic!("{other:?}"),
     });
@@ -38,7 +38,7 @@ fn membership(net: &Net) -> [(usize, ConnectionId); 2] {
     })
 }
 
-/// Closes all lanes except the membership connection. What was on its way there is lost.
+/// Closes all lanes except the membership connection. The frames in flight on them are lost.
 fn lose_lanes(net: &mut Net) {
     let membership = membership(net);
     net.lose(|a, b| !membership.contains(&a) && !membership.contains(&b));

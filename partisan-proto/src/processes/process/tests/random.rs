@@ -1,5 +1,5 @@
-//! Random acts with lost connections: every monitor ends once, links agree on both ends, and
-//! nothing is left.
+//! Random operations with connection losses: every monitor fires once, both ends agree on each
+//! link, and no state leaks.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ enum Step {
     /// Closes the connections between two nodes: only the lanes, or the whole session.
     Cut(usize, usize, bool),
     Settle,
-    Pass(u64),
+    Advance(u64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -38,7 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (node(), some(), any::<bool>()).prop_map(|(a, b, c)| Step::Trap(a, b, c)),
         1 => (node(), node(), any::<bool>()).prop_map(|(a, b, c)| Step::Cut(a, b, c)),
         4 => Just(Step::Settle),
-        1 => (1..20u64).prop_map(Step::Pass),
+        1 => (1..20u64).prop_map(Step::Advance),
     ]
 }
 
@@ -126,12 +126,12 @@ impl Run {
             }
             Step::Cut(one, other, lanes) => self.cut(one, other, lanes),
             Step::Settle => self.net.settle(),
-            Step::Pass(seconds) => self.net.run_for(Duration::from_secs(seconds)),
+            Step::Advance(seconds) => self.net.run_for(Duration::from_secs(seconds)),
         }
         self.check();
     }
 
-    /// Closes connections. What is on its way there is lost.
+    /// Closes the connections between two nodes, or only their lanes. Frames in flight are lost.
     fn cut(&mut self, one: usize, other: usize, lanes: bool) {
         let between = |a: usize, b: usize| [(a, b), (b, a)].contains(&(one, other));
         let membership_end = |index: usize, peer: usize| {
@@ -176,11 +176,14 @@ impl Run {
             run.net.node(index).process(Serial(serial)).map(|info| info.links)
         };
         for one in all(&self) {
-            let own = pid(one.0, one.1);
+            let local = pid(one.0, one.1);
             for other in links(&self, one).unwrap() {
                 let there = (0..3).find(|index| self.net.id(*index) == other.node).unwrap();
                 let back = links(&self, (there, other.serial.0));
-                assert!(back.is_some_and(|back| back.contains(&own)), "only {own:?} has the link");
+                assert!(
+                    back.is_some_and(|back| back.contains(&local)),
+                    "only {local:?} has the link"
+                );
             }
         }
         // Processes with open monitors end last, so that all their notices can arrive.
@@ -204,7 +207,7 @@ impl Run {
 proptest! {
     #[test]
     #[ignore = "long tier"]
-    fn every_monitor_ends_at_most_once_and_nothing_is_left(steps in prop::collection::vec(step(), 0..80)) {
+    fn every_monitor_fires_at_most_once_and_no_state_leaks(steps in prop::collection::vec(step(), 0..80)) {
         let mut run = Run::new();
         for step in steps {
             run.take(step);
@@ -213,7 +216,7 @@ proptest! {
     }
 
     #[test]
-    fn every_monitor_ends(steps in prop::collection::vec(step(), 0..60)) {
+    fn every_monitor_eventually_fires(steps in prop::collection::vec(step(), 0..60)) {
         let mut run = Run::new();
         // Processes that monitor the others and outlive them.
         let watchers: Vec<u64> = (0..3).map(|index| {
@@ -230,7 +233,7 @@ proptest! {
                 let number = 1_000 + expected;
                 act(&mut run.net, index, watchers[index], ProcessAct::Monitor { number, target, lane, tag: 0, alias: None });
                 run.open.entry((index, watchers[index])).or_default().insert(number);
-            } else if let Step::Cut(..) | Step::Settle | Step::Pass(_) = step {
+            } else if let Step::Cut(..) | Step::Settle | Step::Advance(_) = step {
                 run.take(step);
             } else if let Step::End(index, choice) = step {
                 let serial = 1 + choice as u64 % 2;

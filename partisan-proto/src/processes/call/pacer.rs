@@ -1,47 +1,50 @@
-//! How fast the frames of calls enter a connection on which calls have expired.
+//! Congestion control for the call frames of an overloaded connection.
 //!
-//! A frame that has left the backlog cannot be taken back. The queue of the connection and the buffers of
-//! both sockets hold megabytes, which a slow link may need many timeouts for. So an overloaded connection
-//! has a *window*: a limit on the bytes in flight. All else waits in the backlog.
+//! A frame that has left the backlog can no longer be shed. The connection's send queue and both
+//! socket buffers hold megabytes, which a slow link may need many timeouts to drain. So an
+//! overloaded connection has a *window*, a limit on the bytes in flight. Everything else stays in
+//! the backlog.
 //!
-//! *Probes* among the frames serve as acknowledgments. A probe is a request for a process that does not
-//! exist, which nodes of all releases answer at once. Its round trip and the bytes ahead of it give the
-//! throughput. As in delay-based TCP, the window is what the link carries in its shortest round trip plus a
-//! small queueing delay.
+//! *Probes* between the frames serve as acknowledgments. A probe is a request to a process that
+//! does not exist, so nodes of all releases reply to it immediately. Its round-trip time and the
+//! bytes ahead of it give the throughput. As in delay-based TCP, the window is what the link
+//! carries in its minimum round-trip time plus a small queueing delay.
 
 use alloc::collections::VecDeque;
 
-use super::missed::Missed;
+use super::missed::MissedTimeout;
 use crate::types::{Duration, Incarnation, Instant, Serial};
 use crate::wire::{ProcessAt, ServerAt};
 
-/// The owner in the identifier of a probe.
-pub(super) const PROBER: Serial = Serial(u64::MAX);
-/// The server of a probe.
-pub(super) const NOBODY: ServerAt =
-    ServerAt::Process(ProcessAt { birth: Incarnation::NONE, serial: PROBER });
+/// The `owner` in the request ID of a probe. No process has this number.
+pub(super) const PROBE_OWNER: Serial = Serial(u64::MAX);
+/// The nonexistent process to which probes are addressed.
+pub(super) const PROBE_TARGET: ServerAt =
+    ServerAt::Process(ProcessAt { birth: Incarnation::NONE, serial: PROBE_OWNER });
 
 const MIN_WINDOW: u64 = 4 << 10;
 const INITIAL_WINDOW: u64 = 32 << 10;
 const MAX_WINDOW: u64 = 32 << 20;
-/// The window opens in steps of this fraction, so the link has work while the answer to a probe travels.
+/// With this many probes per window, the window opens in small steps, and the link stays busy while
+/// the reply to a probe is in flight.
 const PROBES_PER_WINDOW: u64 = 8;
 /// A probe counts as lost after this many timeouts. An interposer may have dropped it.
 const PROBE_TIMEOUTS: u32 = 4;
 
-/// The pace of one overloaded connection.
+/// The congestion control state of one overloaded connection.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct Pacer {
+    /// When the overload ends, unless another call fails.
     until: Instant,
-    pub(super) missed: Missed,
-    /// The most bytes in flight.
+    pub(super) missed: MissedTimeout,
+    /// The maximum number of bytes in flight.
     window: u64,
-    /// Totals in bytes: all that were sent, those ahead of the last probe, and those that the peer has read.
+    /// Cumulative byte counts: sent in total, sent before the last probe, and read by the peer.
     sent: u64,
     probed: u64,
     acknowledged: u64,
     probes: VecDeque<Probe>,
-    /// The shortest round trip of a probe. A long link takes that without any queue.
+    /// The minimum round-trip time of a probe, which estimates the latency without queueing.
     min_round_trip: Option<Duration>,
 }
 
@@ -50,17 +53,17 @@ pub(super) struct Pace {
 struct Probe {
     number: u64,
     sent_at: Instant,
-    /// The total that its answer acknowledges.
+    /// The cumulative byte count that the reply acknowledges.
     offset: u64,
     /// The bytes that were in flight ahead of it.
     in_flight: u64,
 }
 
-impl Pace {
+impl Pacer {
     pub(super) fn new() -> Self {
         Self {
             until: Instant::ZERO,
-            missed: Missed::default(),
+            missed: MissedTimeout::default(),
             window: INITIAL_WINDOW,
             sent: 0,
             probed: 0,
@@ -70,21 +73,21 @@ impl Pace {
         }
     }
 
-    pub(super) fn on_missed(&mut self, now: Instant, missed: Missed) {
+    pub(super) fn on_missed(&mut self, now: Instant, missed: MissedTimeout) {
         self.missed.merge(missed);
-        self.prolong(now);
+        self.extend_overload(now);
     }
 
-    /// A call has failed for the overload.
-    pub(super) fn prolong(&mut self, now: Instant) {
+    /// Extends the overload by one timeout, because another call has failed.
+    pub(super) fn extend_overload(&mut self, now: Instant) {
         self.until = now + self.missed.timeout;
     }
 
-    pub(super) fn is_over(&self, now: Instant) -> bool {
+    pub(super) fn has_expired(&self, now: Instant) -> bool {
         self.until <= now
     }
 
-    /// About how long so many bytes take: one round trip for each full window.
+    /// Estimates how long it takes to send `bytes`: one round trip for each full window.
     pub(super) fn time_for(&self, bytes: usize) -> Duration {
         let windows = bytes as u64 / self.window.max(INITIAL_WINDOW);
         self.target_round_trip().saturating_mul(u32::try_from(windows).unwrap_or(u32::MAX))
@@ -103,20 +106,20 @@ impl Pace {
         self.sent += bytes as u64;
     }
 
-    /// Notes a probe before it is sent, since another thread may get its answer at once.
+    /// Records a probe before it is sent, because another thread may receive the reply immediately.
     pub(super) fn on_probe(&mut self, now: Instant, number: u64) {
         self.probed = self.sent;
         let in_flight = self.sent - self.acknowledged;
         self.probes.push_back(Probe { number, sent_at: now, offset: self.sent, in_flight });
     }
 
-    /// The connection had no room for the last probe.
+    /// Reverts [`Self::on_probe`], because the connection could not accept the probe.
     pub(super) fn on_probe_unsent(&mut self) {
         self.probes.pop_back();
         self.probed = self.probes.back().map_or(self.acknowledged, |probe| probe.offset);
     }
 
-    pub(super) fn on_answer(&mut self, now: Instant, number: u64) {
+    pub(super) fn on_probe_reply(&mut self, now: Instant, number: u64) {
         let Some(index) = self.probes.iter().position(|probe| probe.number == number) else {
             return;
         };
@@ -132,7 +135,8 @@ impl Pace {
             u128::from(in_flight).saturating_mul(target.as_nanos()) / round_trip.as_nanos().max(1);
         // Growth is limited, because a few bytes on an idle link overestimate its throughput.
         let carried = u64::try_from(carried).unwrap_or(u64::MAX).min(2 * in_flight);
-        // A fast probe behind few bytes shows that the senders had little to send, not that the link is slow.
+        // A fast probe never shrinks the window: few bytes in flight mean that the senders had
+        // little to send, not that the link is slow.
         let window = if round_trip > target { carried } else { carried.max(self.window) };
         self.window = window.clamp(MIN_WINDOW, MAX_WINDOW);
     }
@@ -142,7 +146,7 @@ impl Pace {
         Some(self.probes.front()?.sent_at + self.missed.timeout.saturating_mul(PROBE_TIMEOUTS))
     }
 
-    /// Forgets the lost probes. Returns whether there were any.
+    /// Discards all probes if the oldest has timed out. Returns whether it has.
     pub(super) fn on_timer(&mut self, now: Instant) -> bool {
         let is_lost = self.deadline().is_some_and(|at| at <= now);
         if is_lost {
@@ -152,7 +156,8 @@ impl Pace {
         is_lost
     }
 
-    /// The round trip with a full window. However short the timeout, it leaves enough queue to fill the link.
+    /// The target round-trip time with a full window. Even with a very short timeout, it allows
+    /// enough queueing to keep the link busy.
     fn target_round_trip(&self) -> Duration {
         let base = self.min_round_trip.unwrap_or_default();
         base.saturating_add((self.missed.timeout / 8).max(base / 4))

@@ -1,4 +1,4 @@
-//! The lines in which effects wait: one for each destination.
+//! The FIFO queues of an actor's blocked effects, one for each destination.
 
 use alloc::collections::VecDeque;
 
@@ -10,21 +10,23 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{ExitReason, Failure, Instant, NodeId, Serial, Target};
 use crate::wire::{Destination, ReceiverId};
 
-/// A shorter payload is copied when it begins to wait. It may be a slice that keeps a whole read buffer.
-const COPIED_BELOW: usize = 64 << 10;
+/// A payload below this size is copied when it is queued, because it may be a slice that keeps a
+/// whole read buffer alive.
+const COPY_THRESHOLD: usize = 64 << 10;
 
-/// The place of an effect that waits.
+/// The queue position of a blocked effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(not(api_check), doc(hidden))]
+#[doc(alias = "queue position")]
 pub struct Place {
-    pub(super) line: Line,
-    /// Grows with each effect of the actor, whatever its line.
+    pub(super) queue: QueueId,
+    /// Increases with each queued effect of the actor, across all its queues.
     pub(super) position: u64,
 }
 
-/// A node, and a destination there.
+/// Identifies a queue: a node, and a destination on that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Line(pub(super) NodeId, pub(super) Receiver);
+pub(super) struct QueueId(pub(super) NodeId, pub(super) Receiver);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Receiver {
@@ -33,8 +35,9 @@ pub(super) enum Receiver {
     Broadcasts,
     Process(Serial),
     Name(ReceiverId),
-    /// All destinations of a peer, behind its other lines. Only the peer knows whether a name and
-    /// an identifier are the same process, so they must keep their order.
+    /// A shared queue for all destinations on a peer, which drains after that peer's other queues.
+    /// It keeps effects for a name and for a process ID in order, because only the peer knows
+    /// whether they are the same process.
     All,
 }
 
@@ -45,31 +48,33 @@ pub(super) struct Load {
     pub(super) bytes: usize,
 }
 
-/// The effects that wait.
+/// The blocked effects of one actor.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct EffectQueues {
     effects: OrderedMap<Place, Effect>,
-    loads: OrderedMap<Line, Load>,
+    loads: OrderedMap<QueueId, Load>,
     pub(super) total: Load,
     /// The calls and monitors among the effects, by their numbers, and when each call times out.
     numbered: OrderedMap<u64, (Place, Option<Instant>)>,
     deadlines: OrderedMap<(Instant, u64), Place>,
-    /// The effects that have become the first of their line, and that the driver does not know yet.
+    /// The effects that have reached the head of their queue, but were not yet reported to the
+    /// driver.
     pub(super) heads: VecDeque<Place>,
     pub(super) last_position: u64,
     /// The last copy of a payload. Equal messages for many destinations share it.
     last_copy: Bytes,
 }
 
-impl Line {
-    /// The line of an effect of a process on the node `here`. `None` if the effect never waits.
+impl QueueId {
+    /// The queue for an effect of a process on the node `local_node`. `None` if the effect is never
+    /// queued.
     pub(super) fn of(
         effect: &Effect,
-        here: NodeId,
+        local_node: NodeId,
         whereis: impl Fn(&str) -> Option<Serial>,
     ) -> Option<Self> {
         let to = |node: NodeId, destination: &Destination| {
-            let named = || whereis(destination.as_name().filter(|_| node == here)?);
+            let named = || whereis(destination.as_name().filter(|_| node == local_node)?);
             let receiver = match destination {
                 Destination::Inbox => Receiver::Inbox,
                 Destination::Process(at) => Receiver::Process(at.serial),
@@ -81,13 +86,17 @@ impl Line {
         let of = |target: &Target| to(target.node(), &Destination::of(target));
         Some(match effect {
             Effect::Send(send) => to(send.to, &send.destination),
-            Effect::Broadcast(_) => Self(here, Receiver::Broadcasts),
+            Effect::Broadcast(_) => Self(local_node, Receiver::Broadcasts),
             Effect::Act(act) => match act {
-                // A killed process reads no message, whichever came first.
-                ProcessAct::Exit { target, reason: ExitReason::Kill } if target.node() == here => {
+                // A local kill need not wait for earlier messages, because the process would never
+                // read them.
+                ProcessAct::Exit { target, reason: ExitReason::Kill }
+                    if target.node() == local_node =>
+                {
                     return None;
                 }
-                // A monitor with an alias goes at once, since later messages may name the alias.
+                // A monitor with an alias is not queued, because later messages may refer to the
+                // alias.
                 ProcessAct::Monitor { target, alias: None, .. }
                 | ProcessAct::Exit { target, .. }
                 | ProcessAct::Call { server: Server::Process(target), .. } => of(target),
@@ -104,7 +113,7 @@ impl Line {
         })
     }
 
-    /// The process at the end of the line.
+    /// The destination of the queue, if that is a process.
     pub(super) const fn process(self) -> Option<Serial> {
         match self.1 {
             Receiver::Process(process) => Some(process),
@@ -125,39 +134,48 @@ impl Load {
     }
 }
 
-impl Lines {
-    /// The line in which an effect for this destination must wait, if earlier ones are in its way.
-    pub(super) fn ahead_of(&self, line: Line, effect: &Effect, here: NodeId) -> Option<Line> {
-        let Line(node, receiver) = line;
+impl EffectQueues {
+    /// Returns the queue that a new effect must join so that it does not overtake earlier ones.
+    /// `None` if it can be attempted now.
+    pub(super) fn queue_to_join(
+        &self,
+        queue: QueueId,
+        effect: &Effect,
+        local_node: NodeId,
+    ) -> Option<QueueId> {
+        let QueueId(node, receiver) = queue;
         let processes = Receiver::Process(Serial(0));
         let names = Receiver::Name(ReceiverId(0));
-        let has = |from, to| self.loads.range(Line(node, from)..Line(node, to)).next().is_some();
+        let has =
+            |from, to| self.loads.range(QueueId(node, from)..QueueId(node, to)).next().is_some();
         let is_ambiguous = match receiver {
-            _ if node == here || matches!(effect, Effect::Act(ProcessAct::Reply { .. })) => false,
+            _ if node == local_node || matches!(effect, Effect::Act(ProcessAct::Reply { .. })) => {
+                false
+            }
             Receiver::Process(_) => has(names, Receiver::All),
             Receiver::Name(_) => has(processes, names),
             _ => false,
         };
-        let all = Line(node, Receiver::All);
+        let all = QueueId(node, Receiver::All);
         if is_ambiguous || self.loads.contains_key(&all) {
             return Some(all);
         }
-        self.loads.contains_key(&line).then_some(line)
+        self.loads.contains_key(&queue).then_some(queue)
     }
 
-    pub(super) fn load(&self, line: Line) -> Load {
-        self.loads.get(&line).copied().unwrap_or_default()
+    pub(super) fn load(&self, queue: QueueId) -> Load {
+        self.loads.get(&queue).copied().unwrap_or_default()
     }
 
-    pub(super) fn push(&mut self, now: Instant, line: Line, mut effect: Effect) {
-        if let Some(payload) = payload_of(&mut effect).filter(|it| it.len() < COPIED_BELOW) {
+    pub(super) fn push(&mut self, now: Instant, queue: QueueId, mut effect: Effect) {
+        if let Some(payload) = payload_of(&mut effect).filter(|it| it.len() < COPY_THRESHOLD) {
             if self.last_copy != *payload {
                 self.last_copy = Bytes::copy_from_slice(payload);
             }
             payload.clone_from(&self.last_copy);
         }
         self.last_position += 1;
-        let place = Place { line, position: self.last_position };
+        let place = Place { queue, position: self.last_position };
         if let Some(number) = number_of(&effect) {
             let deadline = match &effect {
                 Effect::Act(ProcessAct::Call { timeout, .. }) => timeout.map(|span| now + span),
@@ -168,11 +186,11 @@ impl Lines {
                 self.deadlines.insert((deadline, number), place);
             }
         }
-        let load = self.loads.entry(line).or_default();
+        let load = self.loads.entry(queue).or_default();
         let bytes = bytes_of(&effect);
         load.add(bytes);
         self.total.add(bytes);
-        if load.count == 1 && line.1 != Receiver::All {
+        if load.count == 1 && queue.1 != Receiver::All {
             self.heads.push_back(place);
         }
         self.effects.insert(place, effect);
@@ -182,10 +200,10 @@ impl Lines {
         self.effects.get(&place)
     }
 
-    /// Removes an effect. The timeout of a call is what is left of it.
+    /// Removes an effect. For a call, this reduces the timeout by the time spent in the queue.
     pub(super) fn remove(&mut self, now: Instant, place: Place) -> Option<Effect> {
-        let line = place.line;
-        let was_head = self.head(line) == Some(place);
+        let queue = place.queue;
+        let was_head = self.head(queue) == Some(place);
         let mut effect = self.effects.remove(&place)?;
         if let Some(number) = number_of(&effect)
             && let Some((_, Some(deadline))) = self.numbered.remove(&number)
@@ -195,32 +213,33 @@ impl Lines {
             *timeout = Some(deadline.since(now));
         }
         self.total.remove(bytes_of(&effect));
-        let load = self.loads.entry(line).or_default();
+        let load = self.loads.entry(queue).or_default();
         load.remove(bytes_of(&effect));
         let next = match load.count {
-            0 => self.loads.remove(&line).map(|_| Line(line.0, Receiver::All)),
-            _ => was_head.then_some(line),
+            0 => self.loads.remove(&queue).map(|_| QueueId(queue.0, Receiver::All)),
+            _ => was_head.then_some(queue),
         };
-        let head = next.and_then(|line| self.head(line));
+        let head = next.and_then(|queue| self.head(queue));
         self.heads.extend(head);
         Some(effect)
     }
 
-    /// The first effect of a line, unless it waits for other lines.
-    fn head(&self, line: Line) -> Option<Place> {
-        let others = Line(line.0, Receiver::Inbox)..line;
-        if line.1 == Receiver::All && self.loads.range(others).next().is_some() {
+    /// The head of a queue. `None` for a [`Receiver::All`] queue while the node's other queues are
+    /// not empty.
+    fn head(&self, queue: QueueId) -> Option<Place> {
+        let others = QueueId(queue.0, Receiver::Inbox)..queue;
+        if queue.1 == Receiver::All && self.loads.range(others).next().is_some() {
             return None;
         }
-        let (first, _) = self.effects.range(Place { line, position: 0 }..).next()?;
-        (first.line == line).then_some(*first)
+        let (first, _) = self.effects.range(Place { queue, position: 0 }..).next()?;
+        (first.queue == queue).then_some(*first)
     }
 
     pub(super) fn place_of(&self, number: u64) -> Option<Place> {
         self.numbered.get(&number).map(|(place, _)| *place)
     }
 
-    /// The call that times out first: the time, its number and its place.
+    /// The call that times out first: the time, its number and its queue position.
     pub(super) fn first_deadline(&self) -> Option<(Instant, u64, Place)> {
         self.deadlines.iter().next().map(|((at, number), place)| (*at, *number, *place))
     }
