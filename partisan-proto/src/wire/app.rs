@@ -1,4 +1,4 @@
-//! The header of application messages. It is written by hand and takes only a few bytes.
+//! The header of application messages. Its hand-written encoding takes only a few bytes.
 
 use alloc::vec::Vec;
 
@@ -8,7 +8,7 @@ use super::varint::{put_varint, read_varint, varint_len};
 use super::{DecodeError, ProcessAt};
 use crate::types::{Incarnation, Serial};
 
-/// The longest header. Senders subtract it from the frame limit to get the longest payload.
+/// The maximum header length. Senders subtract it from the frame limit to get the payload limit.
 pub const MAX_APP_HEADER: usize = 2 + 255;
 
 /// The receiver of an application message at the target node.
@@ -20,7 +20,7 @@ pub enum Destination {
     /// The receiver that is registered at the node under this name. Create it with
     /// [`Destination::name`].
     Name(DestinationName),
-    /// This process of the node. The node drops the message if the process has ended.
+    /// A specific process on the node. The node drops the message if the process has exited.
     Process(ProcessAt),
 }
 
@@ -37,14 +37,14 @@ impl DestinationName {
 }
 
 impl Destination {
-    /// Takes an encoded destination from the front of `body`.
+    /// Decodes a destination from the front of `body`, and advances past it.
     #[inline]
     pub(super) fn take(body: &mut Bytes) -> Result<Self, DecodeError> {
-        let short = |_| DecodeError::Truncated;
-        match body.try_get_u8().map_err(short)? {
+        let truncated = |_| DecodeError::Truncated;
+        match body.try_get_u8().map_err(truncated)? {
             INBOX => Ok(Self::Inbox),
             NAMED => {
-                let length = usize::from(body.try_get_u8().map_err(short)?);
+                let length = usize::from(body.try_get_u8().map_err(truncated)?);
                 if body.len() < length {
                     return Err(DecodeError::Truncated);
                 }
@@ -99,7 +99,7 @@ pub struct AppHeader {
     pub destination: Destination,
 }
 
-/// The flags of a message for the inbox, which are its whole header.
+/// The flags byte of a message for the inbox. Such a header has no other bytes.
 pub(super) const INBOX: u8 = 0;
 const NAMED: u8 = 1;
 const PROCESS: u8 = 2;
@@ -122,7 +122,7 @@ impl AppHeader {
     }
 }
 
-/// The bytes of the destination at the front of `body`, without a check. None is the beginning of another.
+/// The encoded destination at the front of `body`, unvalidated. The encoding is prefix-free.
 pub(super) fn encoded_destination(body: &[u8]) -> Option<&[u8]> {
     let length = match *body {
         [NAMED, name, ..] => 2 + usize::from(name),
@@ -133,7 +133,7 @@ pub(super) fn encoded_destination(body: &[u8]) -> Option<&[u8]> {
     body.get(..length)
 }
 
-/// The rest of a body as a payload. An empty one must not keep the memory of the read that brought it.
+/// Turns the rest of a body into a payload. An empty payload does not keep the read buffer alive.
 pub(super) fn payload(rest: Bytes) -> Bytes {
     if rest.is_empty() { Bytes::new() } else { rest }
 }

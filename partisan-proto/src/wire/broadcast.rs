@@ -1,4 +1,4 @@
-//! The frames of broadcast messages: a header written by hand, then the payload as it is.
+//! Broadcast frames: a hand-written header, followed by the raw payload.
 
 use alloc::vec::Vec;
 
@@ -7,24 +7,25 @@ use bytes::{Buf, BufMut, Bytes};
 use super::DecodeError;
 use crate::types::{HandlerId, Incarnation, Instance, MessageId, NodeId};
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that do not pass on a broadcast of the
-/// library that its origin has sent to all its peers.
+/// The [`Hello::features`](super::Hello::features) bit for direct control broadcasts. A node that
+/// sets it does not forward a library-internal broadcast to peers that the origin sent it to.
+#[doc(alias = "direct control broadcast")]
 pub const FEATURE_DIRECT_NEWS: u64 = 1 << 12;
 
-/// The longest key of a broadcast message, in bytes.
+/// The maximum length of a broadcast message's key, in bytes.
 pub const MAX_KEY: usize = 255;
-/// The longest header. Senders subtract it from the frame limit to get the longest payload.
-pub const MAX_BROADCAST_HEADER: usize = FIXED + MAX_KEY;
+/// The maximum header length. Senders subtract it from the frame limit to get the payload limit.
+pub const MAX_BROADCAST_HEADER: usize = FIXED_LEN + MAX_KEY;
 
 /// The size of the header without the key.
-const FIXED: usize = 1 + 1 + 8 + 8 + 8 + 8 + 1;
+const FIXED_LEN: usize = 1 + 1 + 8 + 8 + 8 + 8 + 1;
 const OWN: u8 = 1;
 const STORED: u8 = 2;
 
 /// A broadcast message, as one node sends it to the next.
 ///
 /// ```text
-/// flags:u8                1 = in the origin's own tree, 2 = handlers keep it; others must be zero
+/// flags:u8                1 = origin's own tree, 2 = application store; other bits must be zero
 /// hops:u8                 including this hop; 255 means 255 or more
 /// origin:u64 incarnation:u64 sequence:u64     big-endian
 /// handler:u64
@@ -38,9 +39,9 @@ pub struct BroadcastMessage {
     pub id: MessageId,
     /// How many hops the message has made when it arrives; 0 at its origin. 255 means 255 or more.
     pub hops: u8,
-    /// Whether the message travels in its origin's own tree.
+    /// Whether the message travels along its origin's per-sender tree instead of the shared tree.
     pub own: bool,
-    /// Whether handlers keep the message themselves.
+    /// Whether the application keeps the handler's messages in a store of its own.
     pub stored: bool,
     /// The handler that the message is for.
     pub handler: HandlerId,
@@ -56,7 +57,7 @@ impl BroadcastMessage {
     /// How many bytes the header takes.
     #[must_use]
     pub fn header_len(&self) -> usize {
-        FIXED + self.key.len()
+        FIXED_LEN + self.key.len()
     }
 
     /// How many bytes the frame takes without the four bytes of its length field.
@@ -66,7 +67,7 @@ impl BroadcastMessage {
     }
 
     pub(super) fn decode(mut body: Bytes) -> Result<Self, DecodeError> {
-        if body.len() < FIXED {
+        if body.len() < FIXED_LEN {
             return Err(DecodeError::Truncated);
         }
         let flags = body.get_u8();
@@ -111,11 +112,11 @@ impl BroadcastMessage {
     }
 }
 
-/// The handler in the body of a frame, if the body is long enough.
+/// Reads the handler ID from a frame's body, if the body is long enough.
 #[inline]
 pub(super) fn peek_handler(body: &[u8]) -> Option<HandlerId> {
-    // Only the length of the key follows it.
-    let handler = body.get(..FIXED - 1)?.last_chunk()?;
+    // The handler ID is the last fixed field before the one-byte key length.
+    let handler = body.get(..FIXED_LEN - 1)?.last_chunk()?;
     Some(HandlerId::from_u64(u64::from_be_bytes(*handler)))
 }
 

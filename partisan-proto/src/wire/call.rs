@@ -1,4 +1,4 @@
-//! Requests and their answers.
+//! The headers of calls: requests and replies.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -7,42 +7,43 @@ use super::ProcessAt;
 use super::header::Header;
 use crate::types::{Duration, Failure, Incarnation, ProcessName, RequestId, TraceParent};
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that read the remaining time of a
-/// request: see [`RequestHeader::with_timeout`].
+/// The [`Hello::features`](super::Hello::features) bit for deadline propagation in requests. See
+/// [`RequestHeader::with_timeout`].
 pub const FEATURE_TIMEOUTS: u64 = 1 << 9;
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that read the trace context of a request: see
-/// [`RequestHeader::mark_trace`].
+/// The [`Hello::features`](super::Hello::features) bit for trace context propagation in requests.
+/// See [`RequestHeader::mark_trace`].
 pub const FEATURE_TRACES: u64 = 1 << 11;
 
-/// The high bits of the number of a request that carries its remaining time.
+/// The marker in the top 16 bits of a request number that says that the request has a timeout.
 const TIMED: u64 = 0x71AE;
 /// As [`TIMED`], for a request that also carries a trace context.
 const TRACED: u64 = 0x71AF;
 const NUMBER_BITS: u32 = 48;
 const OWNER_BITS: u32 = 40;
 
-/// The longest header of a request: three numbers, a kind, and a name with its length. Senders
-/// subtract it from the frame limit to get the longest payload.
+/// The maximum length of a request header: three varints, a variant tag, and a length-prefixed
+/// name. Senders subtract it from the frame limit to get the payload limit.
 pub const MAX_REQUEST_HEADER: usize = 3 * 10 + 1 + 2 + 255;
 
 /// The header before the payload of a request.
 ///
 /// ```text
-/// length:u16  postcard(RequestHeader)      then the payload as it is
+/// length:u16  postcard(RequestHeader)      then the raw payload
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct RequestHeader {
     /// The incarnation of the caller's node.
+    #[doc(alias = "incarnation")]
     pub birth: Incarnation,
     /// The caller's identifier of the request.
     pub request: RequestId,
-    /// The server that answers.
+    /// The server that the request is for.
     pub to: ServerAt,
 }
 
-/// The server that answers a request, at the receiver.
+/// The target of a request on the receiving node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum ServerAt {
@@ -54,32 +55,33 @@ pub enum ServerAt {
     Function(ProcessName),
 }
 
-/// The header before the payload of an answer, encoded as that of a request.
+/// The header before the payload of a reply. It is length-prefixed like a [`RequestHeader`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ReplyHeader {
     /// The incarnation of the caller's node.
+    #[doc(alias = "incarnation")]
     pub birth: Incarnation,
     /// The identifier of the request.
     pub request: RequestId,
-    /// Why there is no answer. The payload is empty if this is set.
+    /// Why the call failed. The payload is empty if this is set.
     pub failure: Option<Failure>,
 }
 
 impl RequestHeader {
-    /// Adds how long the caller still waits, for a peer with [`FEATURE_TIMEOUTS`]. With `None` the server
-    /// carries out the request in any case.
+    /// Encodes the caller's remaining timeout, for a peer with [`FEATURE_TIMEOUTS`]. `None` means
+    /// that the request never expires, so the server always executes it.
     ///
-    /// Drivers and filters match on this header and its frame, so neither can grow. The time takes the
-    /// high bits of the identifier instead:
+    /// Drivers and filters pattern-match on this header and its frame, so neither can gain a field.
+    /// The timeout is packed into the high bits of the request ID instead:
     ///
     /// ```text
     /// owner  = time:24 owner:40      time: 0 for `None`, else 1 + the milliseconds, rounded up
     /// number = 0x71AE  number:48
     /// ```
     ///
-    /// The header stays as it is if a value does not fit, such as a time above 4.6 hours. The server
-    /// then relies on the caller's withdrawal.
+    /// The header is left unchanged if a value does not fit, such as a timeout above 4.6 hours. The
+    /// server then relies on the caller to cancel the request.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Option<Duration>) -> Self {
         let round_up = |left: Duration| u64::from(left.subsec_nanos().div_ceil(1_000_000));
@@ -96,7 +98,8 @@ impl RequestHeader {
         self
     }
 
-    /// Removes what [`RequestHeader::with_timeout`] has added, and returns it.
+    /// Extracts the timeout that [`RequestHeader::with_timeout`] encoded, and restores the request
+    /// ID. The outer `None` means that no timeout was encoded.
     pub fn take_timeout(&mut self) -> Option<Option<Duration>> {
         let RequestId { owner, number } = &mut self.request;
         if !matches!(*number >> NUMBER_BITS, TIMED | TRACED) {
@@ -108,8 +111,9 @@ impl RequestHeader {
         Some(time.checked_sub(1).map(Duration::from_millis))
     }
 
-    /// Says that the payload ends in a [`TraceParent`], for a peer with [`FEATURE_TRACES`]. Returns `false` if
-    /// [`RequestHeader::with_timeout`] has not marked the header, which then stays as it is.
+    /// Marks the payload as ending in a [`TraceParent`], for a peer with [`FEATURE_TRACES`].
+    /// Returns `false` and changes nothing unless [`RequestHeader::with_timeout`] has marked the
+    /// header.
     ///
     /// ```text
     /// number  = 0x71AF  number:48
@@ -134,7 +138,7 @@ impl RequestHeader {
         trace
     }
 
-    /// Divides a payload into the request and the bytes of its trace context.
+    /// Splits a payload into the request and the bytes of its trace context.
     #[inline]
     pub(crate) const fn split_trace<'a>(&self, payload: &'a [u8]) -> (&'a [u8], &'a [u8]) {
         match payload.len().checked_sub(TraceParent::LENGTH) {
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_is_rounded_up_and_leaves_the_identifier_as_it_was() {
+    fn a_timeout_is_rounded_up_and_the_request_id_is_restored() {
         let micros = |it| Some(Duration::from_micros(it));
         let plain = header((1 << 40) - 1, (1 << 48) - 1);
         for (sent, read) in
@@ -173,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_do_not_fit_travel_without_a_timeout() {
+    fn the_timeout_is_omitted_if_a_value_does_not_fit() {
         let second = Duration::from_secs(1);
         for (owner, number, timeout) in
             [(1 << 40, 1, second), (1, u64::MAX, second), (1, 1, Duration::MAX)]

@@ -1,7 +1,7 @@
-//! Compressed frames: each holds another whole frame as one LZ4 block.
+//! Compressed frames, each of which wraps one complete frame as an LZ4 block.
 //!
 //! The kind of a frame shows that it is compressed, so the two sides of a channel need not be
-//! configured alike. A node announces in its hello that it reads such frames ([`FEATURE_LZ4`]).
+//! configured alike. A node advertises support in its hello ([`FEATURE_LZ4`]).
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,13 +11,14 @@ use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
 use super::{DecodeError, FRAME_PREFIX};
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that read compressed frames.
+/// The [`Hello::features`](super::Hello::features) bit for accepting compressed frames.
 pub const FEATURE_LZ4: u64 = 1;
-/// The shortest frame that is compressed, in bytes. Compressing shorter ones saves too little.
+/// The minimum frame size for compression, in bytes. Compressing shorter frames saves too little.
+#[doc(alias = "compression threshold")]
 pub const COMPRESS_FROM: usize = 256;
 
 /// The size of the field that holds the length of the inner frame, in bytes.
-const LENGTH: usize = 4;
+const LENGTH_PREFIX: usize = 4;
 /// The highest compression ratio of LZ4: a block decompresses to at most this many times its size.
 const MAX_RATIO: usize = 255;
 
@@ -45,7 +46,7 @@ pub(super) fn compress(kind: u8, encoded: &[u8], out: &mut Vec<u8>) -> bool {
         return false;
     }
     out.truncate(start + bytes);
-    // Fits: it is shorter than the inner frame, whose length fits into 32 bits.
+    // The cast is safe, because the result is shorter than the inner frame, whose length is a u32.
     let length = (bytes - (FRAME_PREFIX - 1)) as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
     true
@@ -54,7 +55,8 @@ pub(super) fn compress(kind: u8, encoded: &[u8], out: &mut Vec<u8>) -> bool {
 /// Returns the kind and the body of the frame inside a compressed one. Allocates no more than the
 /// block can decompress to, and no more than `limit`.
 pub(super) fn decompress(body: &Bytes, limit: u32) -> Result<(u8, Bytes), DecodeError> {
-    let (length, block) = body.split_first_chunk::<LENGTH>().ok_or(DecodeError::Truncated)?;
+    let (length, block) =
+        body.split_first_chunk::<LENGTH_PREFIX>().ok_or(DecodeError::Truncated)?;
     let length = u32::from_be_bytes(*length);
     if length > limit {
         return Err(DecodeError::Oversize { length, limit });
@@ -113,31 +115,31 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn compressed_frames_round_trip(
-            frame in frame(), byte: u8, length in 0..5_000_usize,
-        ) {
-            let frames = [frame, app(vec![byte; length])];
-            for frame in frames.into_iter().filter(|frame| frame.payload_frame_len() > 0) {
-                if let Some(bytes) = compressed(&frame) {
-                    let decoded = decode(&mut BytesMut::from(&bytes[..]), 16 * LIMIT);
-                    prop_assert!(decoded == Ok(Decoded::Frame(frame)));
+            #[test]
+            fn compressed_frames_round_trip(
+                frame in frame(), byte: u8, length in 0..5_000_usize,
+            ) {
+                let frames = [frame, app(vec![byte; length])];
+                for frame in frames.into_iter().filter(|frame| frame.payload_frame_len() > 0) {
+                    if let Some(bytes) = compressed(&frame) {
+                        let decoded = decode(&mut BytesMut::from(&bytes[..]), 16 * LIMIT);
+                        prop_assert!(decoded == Ok(Decoded::Frame(frame)));
+                    }
+                }
+            }
+
+            #[test]
+    fn arbitrary_blocks_decode_to_a_payload_frame_or_an_error(
+                length in 0..70_000_u32, block in prop::collection::vec(any::<u8>(), 0..300),
+            ) {
+                if let Ok(decoded) = read(&forged(length, &block)) {
+                    prop_assert!(matches!(decoded, Decoded::Frame(frame) if frame.has_payload()));
                 }
             }
         }
 
-        #[test]
-        fn any_block_is_read_or_refused(
-            length in 0..70_000_u32, block in prop::collection::vec(any::<u8>(), 0..300),
-        ) {
-            if let Ok(decoded) = read(&forged(length, &block)) {
-                prop_assert!(matches!(decoded, Decoded::Frame(frame) if frame.has_payload()));
-            }
-        }
-    }
-
     #[test]
-    fn short_and_random_frames_stay_as_they_are() {
+    fn short_and_incompressible_frames_are_not_compressed() {
         assert_eq!(compressed(&app(vec![7; COMPRESS_FROM - 7])), None);
         assert!(compressed(&app(vec![7; COMPRESS_FROM])).is_some());
         let mut number = 1_u64;
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_false_length_is_refused_before_memory_is_allocated() {
+    fn an_impossible_length_is_rejected_before_allocation() {
         for length in [0, 60_000] {
             assert_eq!(read(&forged(length, &[0; 4])), Err(DecodeError::BadCompression));
         }

@@ -13,11 +13,11 @@ use super::{
 };
 use crate::types::{Epoch, Incarnation, NodeId, NodeSpec};
 
-/// The longest control frame, whatever the node's limit for application frames.
+/// The maximum length of a control frame, independent of the limit for application frames.
 pub const MAX_CONTROL_FRAME: u32 = 64 << 10;
-/// The most entries in one [`Summary`] or [`Request`].
+/// The maximum number of entries in one [`Summary`] or [`Request`].
 pub const MAX_SUMMARY: usize = 1024;
-/// The most entries in one [`Delta`].
+/// The maximum number of entries in one [`Delta`].
 pub const MAX_DELTA: usize = 256;
 
 /// HMAC-SHA-256 of the role and both hellos under the shared secret.
@@ -36,15 +36,15 @@ pub enum ControlMessage {
     Accept(Box<Accept>),
     /// Asks the peer for a [`ControlMessage::Pong`], to check that it is alive.
     Ping {
-        /// The answer repeats it.
+        /// An identifier that the pong echoes.
         id: u64,
     },
-    /// The answer to a [`ControlMessage::Ping`].
+    /// The reply to a [`ControlMessage::Ping`].
     Pong {
         /// The identifier of the ping.
         id: u64,
     },
-    /// The sender ends the session on purpose and closes the connection after this message.
+    /// A graceful disconnect: the sender ends the session and closes the connection after this.
     Goodbye(GoodbyeReason),
     /// The gossip of the full-mesh strategy.
     Gossip(Gossip),
@@ -54,28 +54,29 @@ pub enum ControlMessage {
     Scamp(ScampMessage),
     /// A message of the client-server manager.
     Star(StarMessage),
-    /// A message of the broadcast trees.
+    /// A Plumtree message that maintains the broadcast trees.
     Plumtree(PlumtreeMessage),
     /// A notice about a relayed message, on its way back to the message's origin.
     Relay(RelayMessage),
-    /// A message of injected partitions.
+    /// A message that starts or ends an injected network partition (fault injection).
     Partition(PartitionMessage),
     /// A signal between processes.
     Process(Box<ProcessMessage>),
-    /// The acknowledgement of reliable messages and of messages of monotonic channels.
+    /// Acknowledges reliable messages and messages of monotonic channels.
     Acknowledge(Box<Acknowledgement>),
-    /// A receiver slows its senders. Sent only to peers with [`FEATURE_FLOW`](super::FEATURE_FLOW).
+    /// Flow control. Sent only to peers with [`FEATURE_FLOW`](super::FEATURE_FLOW).
     Flow(FlowMessage),
-    /// A node does not answer the sender. The receiver checks its own connections to that node,
-    /// too. Sent only to peers with [`FEATURE_FLOW`](super::FEATURE_FLOW).
+    /// The sender suspects a node that does not respond, so the receiver probes its own connections
+    /// to that node. Sent only to peers with [`FEATURE_FLOW`](super::FEATURE_FLOW).
+    #[doc(alias = "suspect")]
     Silent {
-        /// The silent node.
+        /// The suspected node.
         node: NodeId,
     },
-    /// A [`ControlMessage::Confirm`] of a node that has two secrets, whose peer may know only one of
-    /// them. Sent only over TLS.
+    /// A [`ControlMessage::Confirm`] during secret rotation, with proofs of two secrets because the
+    /// peer may know only one of them. Sent only over TLS.
     ConfirmEither {
-        /// Its proof is of the present secret.
+        /// The confirmation, with the proof of the current secret.
         confirm: Box<Confirm>,
         /// The proof of the previous secret.
         previous: Box<Proof>,
@@ -83,7 +84,7 @@ pub enum ControlMessage {
     /// A message between lease servers. Sent only to peers with
     /// [`FEATURE_LEASES`](super::FEATURE_LEASES).
     Lease(Box<LeaseMessage>),
-    /// The sender's driver shows a renewed certificate. Sent only to peers that agreed on
+    /// The sender's driver presents a renewed certificate. Sent only to peers that agreed on
     /// [`tls_protocol`](super::tls_protocol).
     Certificate(Box<RenewedCertificate>),
     /// A message of a custom manager or strategy. Sent only to peers with
@@ -103,7 +104,7 @@ pub struct Confirm {
     /// The connector's spec; on the membership channel only.
     pub spec: Option<Arc<NodeSpec>>,
     /// The acceptor's incarnation, if the connector regards the acceptor as a member of its own
-    /// cluster. `None` if it does not, and dials in order to join.
+    /// cluster. `None` if the connector is dialing to join.
     pub known: Option<Incarnation>,
 }
 
@@ -119,7 +120,7 @@ pub struct Accept {
     pub epoch: Epoch,
 }
 
-/// Why a session is ended on purpose.
+/// The reason for a graceful disconnect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum GoodbyeReason {
@@ -127,7 +128,7 @@ pub enum GoodbyeReason {
     Left,
     /// The receiver was removed from the cluster.
     Removed,
-    /// The sender stops and may come back.
+    /// The sender is shutting down, and may restart.
     Stopping,
     /// The sender was asked to disconnect.
     Requested,
@@ -143,9 +144,9 @@ pub enum GoodbyeReason {
 /// ```text
 /// A                                       B
 /// | Digest (16 bytes) ------------------> |   equal: B does not answer
-/// | <---------------- Summary, in pieces  |   differs: what B has, ids and incarnations
-/// | Delta: what A has newer ------------> |
-/// | Request: what B has newer ----------> |
+/// | <---------------- Summary, in chunks  |   differs: what B has, ids and incarnations
+/// | Delta: entries newer at A ----------> |
+/// | Request: entries newer at B --------> |
 /// | <----------------------------- Delta  |
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,7 +168,7 @@ pub enum Gossip {
 pub struct Digest {
     /// The number of entries.
     pub entries: u32,
-    /// The exclusive or of the hashes of all entries.
+    /// The XOR of the hashes of all entries.
     pub hash: u64,
 }
 
@@ -177,7 +178,7 @@ pub struct Digest {
 pub struct Summary {
     /// The first identifier of the range.
     pub first: NodeId,
-    /// The last identifier of the range, included.
+    /// The last identifier of the range, inclusive.
     pub last: NodeId,
     /// All entries that the sender has in the range, ascending.
     pub entries: Bounded<SummaryEntry, MAX_SUMMARY>,
@@ -213,16 +214,16 @@ pub struct Delta {
     pub entries: Bounded<Entry, MAX_DELTA>,
 }
 
-/// All that is known of one node's membership: see `membership::pluggable::member_set`.
+/// The replicated membership state of one node. See `membership::pluggable::member_set`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Entry {
     /// The node.
     pub node: NodeId,
-    /// The node's stays in the cluster that began in this incarnation or earlier are over; 0 if
-    /// none.
+    /// A tombstone: the node is removed if it joined in this incarnation or an earlier one. 0 if
+    /// the node was never removed.
     pub removed: Incarnation,
-    /// The newest presence that is known.
+    /// The latest known record of the node's membership.
     pub presence: Option<Presence>,
 }
 
@@ -232,8 +233,7 @@ pub struct Entry {
 pub struct Presence {
     /// Its incarnation.
     pub incarnation: Incarnation,
-    /// The incarnation in which the node's present stay in the cluster began. A restart does not
-    /// end a stay.
+    /// The incarnation in which the node joined the cluster. A restart does not change it.
     pub joined: Incarnation,
     /// Its spec in that incarnation.
     pub spec: Arc<NodeSpec>,
@@ -247,7 +247,7 @@ impl ControlMessage {
         *out = extended.expect("control messages always serialize");
     }
 
-    /// Reads the body of a frame.
+    /// Decodes the body of a frame.
     ///
     /// # Errors
     /// [`DecodeError::BadControl`] when the body does not decode, or bytes are left over.
@@ -255,7 +255,7 @@ impl ControlMessage {
         crate::types::read_flat(body).map_err(|_| DecodeError::BadControl)
     }
 
-    /// Whether it belongs to the handshake.
+    /// Whether this message is part of the handshake.
     #[must_use]
     pub const fn is_handshake(&self) -> bool {
         matches!(self, Self::Confirm(_) | Self::Accept(_) | Self::ConfirmEither { .. })

@@ -1,4 +1,4 @@
-//! The messages of custom managers and strategies, which this crate carries without reading them.
+//! The messages of custom managers and strategies, which this crate carries as opaque bytes.
 
 use alloc::boxed::Box;
 
@@ -10,12 +10,12 @@ use thiserror::Error;
 use super::{Bounded, ControlMessage, read_whole};
 use crate::types::{NodeId, NotWritten, write_whole};
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that accept a [`CustomMessage`].
+/// The [`Hello::features`](super::Hello::features) bit for accepting a [`CustomMessage`].
 pub const FEATURE_CUSTOM: u64 = 1 << 5;
 
-/// The longest [`Custom::NAME`], in bytes.
+/// The maximum length of a [`Custom::NAME`], in bytes.
 pub const MAX_CUSTOM_NAME: usize = 32;
-/// The longest content of a [`CustomMessage`], in bytes.
+/// The maximum length of a [`CustomMessage`]'s content, in bytes.
 pub const MAX_CUSTOM_MESSAGE: usize = 60 << 10;
 
 /// A type that a custom manager or strategy sends to its peers, or stores.
@@ -53,9 +53,9 @@ pub const MAX_CUSTOM_MESSAGE: usize = 60 << 10;
 /// }
 /// ```
 pub trait Custom: Serialize + DeserializeOwned {
-    /// The name that goes with each value, so that another overlay never reads it as its own. At
-    /// most [`MAX_CUSTOM_NAME`] bytes; a longer one does not compile. Names that begin with `partisan.`
-    /// are reserved for the messages of later releases.
+    /// The type tag that is sent with each value, so that another overlay cannot misinterpret it.
+    /// A name longer than [`MAX_CUSTOM_NAME`] bytes is a compile error. Names that begin with
+    /// `partisan.` are reserved for the messages of later releases.
     const NAME: &'static str;
 }
 
@@ -94,10 +94,11 @@ pub enum CustomError {
 }
 
 impl ControlMessage {
-    /// The message that carries a value of a custom manager or strategy.
+    /// Encodes a value of a custom manager or strategy as a control message.
     ///
     /// # Errors
-    /// [`CustomError`] `TooLarge` beyond [`MAX_CUSTOM_MESSAGE`], or `Encode`.
+    /// [`CustomError::TooLarge`] if the value exceeds [`MAX_CUSTOM_MESSAGE`], or
+    /// [`CustomError::Encode`] if it cannot be serialized.
     pub fn custom<T: Custom>(value: &T) -> Result<Self, CustomError> {
         let content = Bounded::from_first(write_custom(value, MAX_CUSTOM_MESSAGE)?);
         let name = Bounded::from_first(T::NAME.bytes());
@@ -107,8 +108,8 @@ impl ControlMessage {
     /// Decodes the value of a custom manager or strategy.
     ///
     /// # Errors
-    /// The message itself, if it is anything but a `T`. A manager returns that from
-    /// [`receive`](crate::Manager::receive), and the session ends.
+    /// Returns the message itself if it is not a valid `T`. If a manager returns that error from
+    /// [`receive`](crate::Manager::receive), the session is closed.
     pub fn into_custom<T: Custom>(self) -> Result<T, Box<Self>> {
         if let Self::Custom(message) = &self
             && *message.name == *T::NAME.as_bytes()
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_read_only_under_its_name_and_within_its_bounds() {
+    fn decoding_checks_the_type_name_and_collection_bounds() {
         let message = ControlMessage::custom(&List(vec![1, 2, 3])).unwrap();
         assert_eq!(message.clone().into_custom(), Ok(List(vec![1, 2, 3])));
         assert_eq!(message.clone().into_custom::<Other>(), Err(message.clone().into()));

@@ -1,5 +1,5 @@
-//! Reliable messages, messages of monotonic channels, and their acknowledgements. The sender of a
-//! reliable message repeats it until the receiver acknowledges it.
+//! Reliable messages, messages of monotonic channels, and their acknowledgments. The sender of a
+//! reliable message retransmits it until the receiver acknowledges it.
 
 use alloc::vec::Vec;
 
@@ -10,9 +10,9 @@ use super::header::Header;
 use super::{Bounded, DecodeError, Destination, read_whole};
 use crate::types::{Instance, LabelId};
 
-/// The most dependencies that a causal message may carry.
+/// The maximum number of dependencies of a causal message.
 pub const MAX_DEPENDENCIES: usize = 1_024;
-/// The most ranges in one [`Acknowledgement`].
+/// The maximum number of ranges in one [`Acknowledgement`].
 pub const MAX_RANGES: usize = 256;
 
 /// The header before the payload of a reliable message.
@@ -24,15 +24,15 @@ pub const MAX_RANGES: usize = 256;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReliableHeader {
-    /// The message's number among the reliable messages from this incarnation of the sender to the
-    /// receiver, from 1.
+    /// The sequence number, starting at 1, among the reliable messages from this incarnation of the
+    /// sender to the receiver.
     pub sequence: u64,
-    /// The lowest number for which the sender still waits for an acknowledgement. The sender has
-    /// given up missing messages with lower numbers.
+    /// The lowest sequence number that the sender still retransmits. The receiver should not wait
+    /// for missing messages below it, because the sender has abandoned them.
     pub floor: u64,
     /// The causal dependencies of the message.
     pub causal: Option<CausalHeader>,
-    /// Other constraints on its delivery.
+    /// The ordering and deduplication options.
     #[serde(skip)]
     pub terms: Terms,
     /// The receiver at the node; encoded after the other fields, as in an application message.
@@ -40,7 +40,7 @@ pub struct ReliableHeader {
     pub destination: Destination,
 }
 
-/// Further constraints on the delivery of a reliable message.
+/// The ordering and deduplication options of a reliable message.
 ///
 /// ```text
 /// flags:u8           1 = order, 2 = after, 4 = id; other bits must be zero, and one must be set
@@ -48,24 +48,26 @@ pub struct ReliableHeader {
 /// after:u64          with flag 2, which needs flag 1
 /// id:u128            with flag 4
 /// ```
+#[doc(alias = "delivery options")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Terms {
-    /// The message's place in an order.
+    /// The message's position in a FIFO stream, if it is ordered.
     pub order: Option<InOrder>,
-    /// The identifier that the sender's application gave the message. The receiver delivers only
-    /// one of several messages with the same identifier.
+    /// An idempotency key from the sender's application. The receiver delivers only one of several
+    /// messages with the same key.
     pub id: Option<u128>,
 }
 
-/// The place of a message among ordered messages.
+/// The position of a message in a FIFO stream.
+#[doc(alias = "FIFO")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct InOrder {
-    /// The order: a hash of channel and key. Messages of one order are delivered by ascending
-    /// number.
+    /// Identifies the stream, as a hash of channel and ordering key. The messages of a stream are
+    /// delivered in order of their sequence numbers.
     pub order: u64,
-    /// The number of the message that must be delivered before this one. It is lower than this
-    /// message's own number. `None` if the message may be delivered at once.
+    /// The sequence number of the predecessor, which must be delivered first. It is lower than this
+    /// message's sequence number. `None` if the message may be delivered at once.
     pub after: Option<u64>,
 }
 
@@ -74,10 +76,10 @@ const AFTER: u8 = 2;
 const ID: u8 = 4;
 
 impl Terms {
-    /// The most bytes that the terms take.
+    /// The maximum encoded length, in bytes.
     pub const LONGEST: usize = 1 + 8 + 8 + 16;
 
-    /// Whether there are no terms. They take no bytes then.
+    /// Whether no option is set, in which case the encoding is empty.
     #[must_use]
     pub fn are_none(&self) -> bool {
         *self == Self::default()
@@ -109,26 +111,26 @@ impl Terms {
         self.id.into_iter().for_each(|id| out.extend_from_slice(&id.to_be_bytes()));
     }
 
-    /// Reads the terms of message `sequence` from the front of `rest`.
+    /// Decodes the options of the message with this sequence number from the front of `rest`.
     pub(super) fn decode(rest: &mut impl Buf, sequence: u64) -> Result<Self, DecodeError> {
-        let short = |_| DecodeError::Truncated;
-        let flags = rest.try_get_u8().map_err(short)?;
+        let truncated = |_| DecodeError::Truncated;
+        let flags = rest.try_get_u8().map_err(truncated)?;
         let bad =
             flags == 0 || flags & !(ORDER | AFTER | ID) != 0 || flags & (ORDER | AFTER) == AFTER;
         if bad {
             return Err(DecodeError::BadHeader);
         }
         let mut number = |flag| (flags & flag != 0).then(|| rest.try_get_u64()).transpose();
-        let order = number(ORDER).map_err(short)?;
-        let after = number(AFTER).map_err(short)?;
-        let id = (flags & ID != 0).then(|| rest.try_get_u128()).transpose().map_err(short)?;
+        let order = number(ORDER).map_err(truncated)?;
+        let after = number(AFTER).map_err(truncated)?;
+        let id = (flags & ID != 0).then(|| rest.try_get_u128()).transpose().map_err(truncated)?;
         if after.is_some_and(|after| after == 0 || after >= sequence) {
             return Err(DecodeError::BadHeader);
         }
         Ok(Self { order: order.map(|order| InOrder { order, after }), id })
     }
 
-    /// Drops an `after` that is not valid for message `sequence`.
+    /// Clears `after` unless it is a valid predecessor of the sequence number `sequence`.
     #[cfg(any(test, feature = "arbitrary"))]
     pub(super) fn of(self, sequence: u64) -> Self {
         let below = |after: &u64| *after > 0 && *after < sequence;
@@ -142,7 +144,8 @@ impl Terms {
 #[cfg(feature = "arbitrary")]
 impl<'a> arbitrary::Arbitrary<'a> for Terms {
     fn arbitrary(u: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
-        // `ReliableHeader` and `RelayedFrame` drop an `after` that is not below the message's number.
+        // `ReliableHeader` and `RelayedFrame` drop an `after` that is not below the message's
+        // number.
         let order = InOrder { order: u.int_in_range(0..=2)?, after: u.arbitrary()? };
         let order = if u.arbitrary()? { Some(order) } else { None };
         let id = if u.arbitrary()? { Some(u.int_in_range(0..=3)?) } else { None };
@@ -176,8 +179,8 @@ impl Header for ReliableHeader {
 pub struct CausalHeader {
     /// The label of the message. Only messages with the same label depend on each other.
     pub label: LabelId,
-    /// The message's number among all messages with this label from this incarnation of the sender,
-    /// from 1.
+    /// The sequence number, starting at 1, among all messages with this label from this incarnation
+    /// of the sender.
     pub number: u64,
     /// The messages that the receiver must have delivered before this one.
     pub after: Bounded<Dependency, MAX_DEPENDENCIES>,
@@ -192,11 +195,12 @@ pub struct CausalHeader {
 pub struct Dependency {
     /// The sender of the message.
     pub origin: Instance,
-    /// The message's number among the sender's messages with the label.
+    /// The sequence number among the sender's messages with the same label.
     pub number: u64,
 }
 
-/// A causal message to another node than the receiver of the header.
+/// A causal dependency on a message that was sent to a third node.
+#[doc(alias = "transitive dependency")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Elsewhere {
@@ -208,16 +212,18 @@ pub struct Elsewhere {
     pub age: u32,
 }
 
-/// The header before the payload of a message of a monotonic channel, encoded as that of a reliable
-/// message.
+/// The header before the payload of a message on a monotonic channel, where newer messages
+/// supersede older ones. It is length-prefixed like a [`ReliableHeader`].
+#[doc(alias = "monotonic")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct NewestHeader {
-    /// Identifies the group of messages of which only the newest matters: a hash of channel, key
-    /// and destination.
+    /// Identifies the stream in which only the newest message matters, as a hash of channel,
+    /// ordering key and destination.
+    #[doc(alias = "stream")]
     pub place: u64,
-    /// The message's number. It is greater than that of every earlier message from this incarnation
-    /// of the sender to the receiver on monotonic channels.
+    /// The sequence number, which increases across all monotonic messages from this incarnation of
+    /// the sender to the receiver.
     pub number: u64,
     /// The receiver at the node; encoded after the other fields, as in an application message.
     #[serde(skip)]
@@ -226,31 +232,34 @@ pub struct NewestHeader {
 
 impl Header for NewestHeader {}
 
-/// States which messages of the receiver the sender has delivered.
+/// A cumulative and selective acknowledgment of the messages that a node has delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Acknowledgement {
-    /// All messages up to this number were delivered, or given up by their sender.
+    /// Cumulative: all messages up to this sequence number were delivered, or abandoned by their
+    /// sender.
     pub upto: u64,
-    /// Ranges of further messages that were delivered, each with its first and last number,
-    /// ascending.
+    /// Selective: further delivered messages, as ascending inclusive ranges of sequence numbers.
+    #[doc(alias = "SACK")]
     pub also: Bounded<(u64, u64), MAX_RANGES>,
-    /// For monotonic channels: the `place` of each group and the number of its newest message.
+    /// For monotonic channels: each stream's [`place`](NewestHeader::place), and the sequence
+    /// number of its newest message.
     ///
-    /// The place `u64::MAX` is no group. It stands before the number of a reliable message whose
-    /// process has ended. Nodes before 0.1.2 ignore it, as they do every place that they do not know.
+    /// The `place` `u64::MAX` is a sentinel. Its sequence number is that of a reliable message
+    /// whose destination process has exited. Nodes before 0.1.2 ignore it, like any unknown
+    /// `place`.
     pub newest: Bounded<(u64, u64), MAX_RANGES>,
 }
 
 impl Acknowledgement {
-    /// Encodes the acknowledgement as the payload of a relayed frame.
+    /// Encodes the acknowledgment as the payload of a relayed frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         // Serialization into a growing vector cannot fail.
         postcard::to_allocvec(self).unwrap_or_default().into()
     }
 
-    /// Reads what [`Acknowledgement::encode`] wrote; `None` for any other bytes.
+    /// Decodes the output of [`Acknowledgement::encode`]. Returns `None` for malformed bytes.
     #[must_use]
     pub fn decode(payload: &[u8]) -> Option<Self> {
         read_whole(payload).ok()

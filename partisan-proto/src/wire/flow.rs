@@ -8,20 +8,21 @@ use serde::{Deserialize, Serialize};
 use super::{Destination, StableHasher};
 use crate::types::{ChannelName, HandlerId};
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that pause sending when a
-/// receiver asks for it.
+/// The [`Hello::features`](super::Hello::features) bit for flow control: the node pauses sending
+/// when a receiver asks it to.
 pub const FEATURE_FLOW: u64 = 1 << 1;
 
-/// What a node tells its senders. A hold ends with the session at the latest.
+/// Flow control messages from a node to its senders. A pause does not outlast the session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum FlowMessage {
-    /// Stop sending to this receiver. It still accepts messages that are already on their way.
+    /// Pause sending to this receiver. It still accepts messages that are already in flight.
+    #[doc(alias = "pause")]
     Hold(ReceiverId),
     /// Send to this receiver again.
     Resume(ReceiverId),
-    /// Bytes are arriving on this lane from the receiver of this message. The answer to a ping may
-    /// have to wait there until a long message has passed.
+    /// A keepalive: the sender of this message is still receiving bytes on this lane. A ping or its
+    /// reply may be delayed there behind a large message.
     Arriving {
         /// The channel of the lane.
         channel: ChannelName,

@@ -20,8 +20,8 @@ use crate::types::NodeId;
 pub const FRAME_PREFIX: usize = 5;
 /// The smallest limit for application frames that a node may announce.
 pub const MIN_FRAME_LIMIT: u32 = 1 << 10;
-/// The longest hello or refusal, with room for fields of later versions. It is small because
-/// any host that can reach the listener may send one.
+/// The maximum length of a hello or refusal, with headroom for fields of later versions. It is
+/// small because any host that can reach the listener may send one.
 pub const MAX_HELLO_FRAME: u32 = 4 << 10;
 
 const HELLO: u8 = 0;
@@ -42,7 +42,7 @@ const SKIPPABLE: u8 = 0x80;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Frame {
-    /// The first frame of each side.
+    /// The first frame that each side of a connection sends.
     Hello(Box<Hello>),
     /// An application message.
     App {
@@ -52,13 +52,13 @@ pub enum Frame {
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
         payload: Bytes,
     },
-    /// A message of the protocol itself.
+    /// A control message of Partisan itself.
     Control(ControlMessage),
     /// The handshake is refused.
     Refuse(Refuse),
     /// A broadcast message. The frames to several peers share it.
     Broadcast(Arc<BroadcastMessage>),
-    /// An application message on its way to a node that the sender is not connected to.
+    /// An application message that is relayed to a node that its origin is not connected to.
     Relayed {
         /// Origin, target, hop count and receiver.
         header: Box<RelayHeader>,
@@ -66,25 +66,26 @@ pub enum Frame {
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
         payload: Bytes,
     },
-    /// A signal between processes, delivered in order with the messages of its lane.
+    /// A signal between processes, delivered in FIFO order with the messages of its lane.
     Signal(Box<ProcessMessage>),
-    /// A reliable application message: the sender repeats it until the receiver acknowledges it.
+    /// A reliable application message, which the sender retransmits until it is acknowledged.
     Reliable {
-        /// Its number, its ordering constraints and its receiver.
+        /// Its sequence number, ordering constraints and receiver.
         header: Box<ReliableHeader>,
         /// The payload of the application.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
         payload: Bytes,
     },
     /// An application message of a monotonic channel: only the newest one matters.
+    #[doc(alias = "monotonic")]
     Newest {
-        /// Its number, the group of messages in which it is the newest, and its receiver.
+        /// Its sequence number, stream and receiver.
         header: Box<NewestHeader>,
         /// The payload of the application.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
         payload: Bytes,
     },
-    /// A call.
+    /// The request of a call.
     Request {
         /// The caller, the request's identifier and the server.
         header: Box<RequestHeader>,
@@ -92,28 +93,27 @@ pub enum Frame {
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
         payload: Bytes,
     },
-    /// The answer to a call.
+    /// The reply to a call.
     Reply {
-        /// The request that it answers, and the failure if there is no answer.
+        /// The request's identifier, and the error if the call failed.
         header: Box<ReplyHeader>,
-        /// The payload of the answer.
+        /// The payload of the reply.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
         payload: Bytes,
     },
 }
 
 impl Frame {
-    /// Whether the frame carries a payload of the application, or is delivered in order with such
-    /// frames. These frames travel on the lanes of channels and wait for room there. They never
-    /// travel on the membership channel.
+    /// Whether the frame carries an application payload, or is ordered with such frames. These
+    /// frames travel on the lanes of channels, subject to backpressure, and never on the membership
+    /// channel.
     #[must_use]
     pub const fn has_payload(&self) -> bool {
         !matches!(self, Self::Hello(_) | Self::Control(_) | Self::Refuse(_))
     }
 
-    /// The destination whose mailbox the frame would fill at `next`, the next node on its way.
-    /// `None` for frames that no mailbox holds, and for calls: the caller learns from the answer
-    /// that a mailbox is full.
+    /// The mailbox in which the next hop, `next`, would queue this frame. `None` if the frame does
+    /// not go to a mailbox, and for calls, because the reply tells the caller of a full mailbox.
     pub(crate) fn mailbox(&self, next: NodeId) -> Option<&Destination> {
         match self {
             Self::App { destination, .. } => Some(destination),
@@ -124,8 +124,8 @@ impl Frame {
         }
     }
 
-    /// How many bytes a frame with a payload has after its length field. This is the number that a
-    /// peer's frame limit applies to. 0 for other frames.
+    /// The length of a payload frame without its length field, which is what a peer's frame limit
+    /// applies to. Returns 0 for other frames.
     #[must_use]
     pub fn payload_frame_len(&self) -> usize {
         let kind = FRAME_PREFIX - 4;
@@ -155,7 +155,7 @@ impl Frame {
 pub enum Decoded {
     /// A whole frame. Its bytes were taken from the buffer.
     Frame(Frame),
-    /// A frame of a later version that may be skipped. Its bytes were taken from the buffer.
+    /// An unknown, skippable frame of a later version. Its bytes were taken from the buffer.
     Skipped,
     /// The frame is incomplete: at least this many more bytes are needed.
     Incomplete(usize),
@@ -163,15 +163,15 @@ pub enum Decoded {
 
 /// Takes one frame from the front of `buffer`.
 ///
-/// `limit` is the longest frame with a payload that this side accepts (its `max_frame`), and the
-/// longest frame of a kind that may be skipped. The other kinds have fixed limits:
-/// [`MAX_CONTROL_FRAME`] and [`MAX_HELLO_FRAME`]. A reader should pass [`MIN_FRAME_LIMIT`] until a
-/// handshake message ([`ControlMessage::is_handshake`]) has arrived on the connection, so that a
-/// peer without the secret cannot make it buffer long messages.
+/// `limit` is the maximum length of payload frames and skippable frames (this side's `max_frame`).
+/// The other kinds have fixed limits: [`MAX_CONTROL_FRAME`] and [`MAX_HELLO_FRAME`]. A reader
+/// should pass [`MIN_FRAME_LIMIT`] until a handshake message ([`ControlMessage::is_handshake`]) has
+/// arrived on the connection, so that an unauthenticated peer cannot make it buffer large frames.
 ///
-/// Nothing is allocated for bytes that have not arrived. An illegal length or kind is reported as
-/// soon as the first five bytes are there. Payloads share the memory of the buffer: a payload that
-/// is kept for long keeps the memory of the whole read. [`Frames::take_detached`](super::Frames::take_detached) avoids that.
+/// Nothing is allocated for bytes that have not arrived. An invalid length or kind is reported as
+/// soon as the first five bytes are available. Payloads are zero-copy slices of the buffer, so a
+/// long-lived payload keeps the whole read buffer alive. Use
+/// [`Frames::take_detached`](super::Frames::take_detached) to avoid that.
 ///
 /// # Errors
 /// [`DecodeError`]: the rest of the stream cannot be understood, so the connection must be closed.
@@ -186,10 +186,10 @@ pub fn decode(buffer: &mut BytesMut, limit: u32) -> Result<Decoded, DecodeError>
 }
 
 /// A lower bound on the bytes that the frame at the front of `buffer` still needs; 0 when it is
-/// whole.
+/// complete.
 ///
 /// # Errors
-/// As [`decode`], but only the errors that the frame's length and kind show.
+/// The errors of [`decode`] that can be detected from the frame's length and kind alone.
 pub fn missing(buffer: &[u8], limit: u32) -> Result<usize, DecodeError> {
     Ok(match front(buffer, limit)? {
         Front::Incomplete(missing) => missing,
@@ -197,8 +197,9 @@ pub fn missing(buffer: &[u8], limit: u32) -> Result<usize, DecodeError> {
     })
 }
 
+/// The state of the frame at the front of a buffer.
 pub(super) enum Front {
-    /// The frame has `bytes` bytes, its length field included.
+    /// The frame is complete and has `bytes` bytes, including its length field.
     Whole { kind: u8, bytes: usize },
     /// At least this many more bytes are needed.
     Incomplete(usize),
@@ -212,8 +213,8 @@ pub(super) fn front(buffer: &[u8], limit: u32) -> Result<Front, DecodeError> {
     if length == 0 {
         return Err(DecodeError::Empty);
     }
-    // The limit depends on the kind. Checking the length before the kind has arrived would report
-    // another error for a frame that is cut here than for the same frame in one piece.
+    // The limit depends on the kind, so wait for it. Otherwise the error would depend on where TCP
+    // happened to split the stream.
     let Some(kind) = peek_kind(buffer) else {
         return Ok(Front::Incomplete(1));
     };
@@ -225,7 +226,7 @@ pub(super) fn front(buffer: &[u8], limit: u32) -> Result<Front, DecodeError> {
     })
 }
 
-/// The longest frame of this kind; `limit` applies to frames with a payload.
+/// The maximum length of a frame of this kind. `limit` applies to frames with a payload.
 fn limit_of(kind: u8, limit: u32) -> Result<u32, DecodeError> {
     match kind {
         APP | BROADCAST | RELAYED | REQUEST | REPLY | RELIABLE | NEWEST => Ok(limit),
@@ -349,8 +350,8 @@ pub fn encode(frame: &Frame, out: &mut Vec<u8>) {
 /// Appends `encoded`, one whole frame with a payload, to `out` as a compressed frame. Appends
 /// nothing and returns `false` when that would not be shorter.
 ///
-/// Only some peers read compressed frames:
-/// [`PeerRoutes::compresses`](crate::PeerRoutes::compresses).
+/// Not all peers accept compressed frames, so check
+/// [`PeerRoutes::compresses`](crate::PeerRoutes::compresses) first.
 pub fn compress_frame(encoded: &[u8], out: &mut Vec<u8>) -> bool {
     compress(COMPRESSED, encoded, out)
 }
@@ -386,7 +387,7 @@ pub fn encode_request(header: &RequestHeader, payload: usize, out: &mut Vec<u8>)
     with_header(REQUEST, header, payload, out);
 }
 
-/// Appends an answer without its payload. The caller must append `payload` bytes next.
+/// Appends a reply without its payload. The caller must append `payload` bytes next.
 pub fn encode_reply(header: &ReplyHeader, payload: usize, out: &mut Vec<u8>) {
     with_header(REPLY, header, payload, out);
 }
@@ -409,22 +410,28 @@ fn with_headers(
     payload: usize,
     out: &mut Vec<u8>,
 ) {
-    with_prefix_and(kind, payload, out, |out| {
+    with_prefix_and_payload(kind, payload, out, |out| {
         encode_header(header, out);
         put_destination(destination, out);
     });
 }
 
 fn with_header(kind: u8, header: &impl Header, payload: usize, out: &mut Vec<u8>) {
-    with_prefix_and(kind, payload, out, |out| encode_header(header, out));
+    with_prefix_and_payload(kind, payload, out, |out| encode_header(header, out));
 }
 
 fn with_prefix(kind: u8, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
-    with_prefix_and(kind, 0, out, body);
+    with_prefix_and_payload(kind, 0, out, body);
 }
 
-/// Writes a frame whose length counts `payload` bytes that follow after what `body` writes.
-fn with_prefix_and(kind: u8, payload: usize, out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
+/// Writes the frame prefix and then calls `body`. The length field also counts the `payload` bytes
+/// that the caller appends afterward.
+fn with_prefix_and_payload(
+    kind: u8,
+    payload: usize,
+    out: &mut Vec<u8>,
+    body: impl FnOnce(&mut Vec<u8>),
+) {
     let start = out.len();
     out.extend_from_slice(&[0, 0, 0, 0, kind]);
     body(out);

@@ -1,8 +1,9 @@
-//! Decodes all frames of one read together.
+//! Batch decoding of all frames from one socket read.
 //!
-//! **A short message does not keep a long buffer.** A mailbox counts the bytes of its messages, and that
-//! bounds its memory only if they keep little else. So the frames that follow each other for one receiver
-//! are copied together, unless they fill a good part of their buffer: see [`detach`].
+//! **A small message must not pin a large buffer.** A mailbox limits the bytes of its messages,
+//! which bounds its memory only if they keep little else alive. So each *run* (consecutive frames
+//! for one receiver) is copied out of the read buffer, unless it fills a large part of that buffer.
+//! See [`detach`].
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -13,41 +14,42 @@ use super::header::header_end;
 use super::{DecodeError, Decoded, Destination, FRAME_PREFIX, Frame, peek_kind};
 use crate::types::HandlerId;
 
-/// A part keeps its buffer if that is at most this many times as long.
-const KEPT_MAX: usize = 8;
+/// A slice may pin a buffer of at most this many times its own length.
+const MAX_PIN_RATIO: usize = 8;
 
-/// Copies a part that will wait, unless it is at least an eighth of its buffer, which has `buffer` bytes.
-/// For drivers.
+/// Copies `part` out of its read buffer of `buffer` bytes, unless it is at least an eighth of that
+/// buffer. Drivers call this before they queue a slice, so that it does not pin a large buffer.
 #[inline]
 #[must_use]
 pub fn detach(part: Bytes, buffer: usize) -> Bytes {
-    if part.len() < buffer / KEPT_MAX { Bytes::copy_from_slice(&part) } else { part }
+    if part.len() < buffer / MAX_PIN_RATIO { Bytes::copy_from_slice(&part) } else { part }
 }
 
-/// The whole frames of one read, decoded one by one.
+/// An iterator that decodes the complete frames of one socket read.
 ///
 /// Yields what [`decode`](super::decode) returns for each frame, in the same order. It is much
-/// cheaper, since it takes all frames from the buffer together. It ends after the first error.
+/// cheaper, because it splits all frames off the buffer at once. It ends after the first error.
 #[derive(Clone, Debug, Default)]
 pub struct Frames {
-    /// The next frames. They are for one receiver, and detached.
+    /// The current run: the next frames for one receiver, already passed through [`detach`].
     run: Bytes,
     bytes: Bytes,
     limit: u32,
-    /// The size of the memory that `bytes` keeps. 0 if nothing is to be copied.
+    /// The size of the allocation that `bytes` points into, or 0 to disable copying.
     buffer: usize,
 }
 
 impl Frames {
-    /// The most frames of a run that a driver gives to the node in one step. Their receiver admits them
-    /// before it counts them, so it may exceed its limit by as many.
+    /// The maximum number of frames that a driver passes to the node in one run (consecutive frames
+    /// for one receiver). The receiver admits a whole run before counting it, so it may exceed its
+    /// capacity by this many messages.
     pub const RUN_FRAMES_MAX: usize = 64;
-    /// Such a run ends before a frame that would make it longer than this. So a long message goes alone.
+    /// The maximum size of a run, in bytes. A larger message forms a run of its own.
     pub const RUN_BYTES_MAX: usize = 16 << 10;
 
-    /// Takes every whole frame from the front of `buffer` and stops at the first one that is
-    /// incomplete or illegal. Call [`missing`](super::missing) to learn which of the two it is.
-    /// `limit` is as for [`decode`](super::decode).
+    /// Takes all complete frames from the front of `buffer`, up to the first one that is incomplete
+    /// or invalid. Call [`missing`](super::missing) to learn which of the two it is. `limit` has
+    /// the same meaning as in [`decode`](super::decode).
     #[must_use]
     pub fn take(buffer: &mut BytesMut, limit: u32) -> Self {
         let mut end = 0;
@@ -60,24 +62,25 @@ impl Frames {
         Self { bytes: buffer.split_to(end).freeze(), limit, ..Self::default() }
     }
 
-    /// As [`Frames::take`], for a buffer that is part of `size` bytes of memory. Payloads keep that memory
-    /// only if they use enough of it: see [`detach`].
+    /// Like [`Frames::take`], for a buffer whose allocation has `size` bytes. Small payloads are
+    /// copied so that they do not pin that allocation. See [`detach`].
     #[must_use]
     pub fn take_detached(buffer: &mut BytesMut, limit: u32, size: usize) -> Self {
         Self { buffer: size, ..Self::take(buffer, limit) }
     }
 
-    /// Whether all frames are taken.
+    /// Whether no frames remain.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.run.is_empty() && self.bytes.is_empty()
     }
 
-    /// Takes the next frames if they are [`Frame::Reliable`] for one destination, without decoding
-    /// them. So a driver can wait for room once, and decode each message when the core handles it.
+    /// Takes the next frames, without decoding them, if they are [`Frame::Reliable`] for one
+    /// destination. A driver can then wait for mailbox capacity once per run, and decode each
+    /// message when the core handles it.
     ///
-    /// The run has at most `max_frames` frames and `max_bytes` bytes, unless it is one long frame.
-    /// `None` if the next frame is another one, is compressed or has no readable destination.
+    /// The run has at most `max_frames` frames and `max_bytes` bytes, unless it is one large frame.
+    /// Returns `None` if the next frame is of another kind, is compressed or has a bad destination.
     #[inline]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_reliable(&mut self, max_frames: usize, max_bytes: usize) -> Option<ReliableRun> {
@@ -89,13 +92,13 @@ impl Frames {
     }
 
     fn take_run(&mut self, max_frames: usize, max_bytes: usize) -> Option<ReliableRun> {
-        let (mut bytes, rest) = reliable(&self.bytes)?;
+        let (mut bytes, rest) = peek_reliable(&self.bytes)?;
         let destination = Destination::take(&mut self.bytes.slice_ref(rest)).ok()?;
-        // A destination has only one encoding, and none is the beginning of another.
+        // Comparing bytes is enough, because the encoding is canonical and prefix-free.
         let encoded = &rest[..destination.header_len()];
         let mut count = 1;
         while count < max_frames
-            && let Some((more, rest)) = reliable(&self.bytes[bytes..])
+            && let Some((more, rest)) = peek_reliable(&self.bytes[bytes..])
             && bytes + more <= max_bytes
             && rest.starts_with(encoded)
         {
@@ -105,14 +108,14 @@ impl Frames {
         Some(ReliableRun { destination, count, bytes, frames })
     }
 
-    /// As [`Frames::take_reliable`], for [`Frame::Broadcast`] and one handler.
+    /// Like [`Frames::take_reliable`], for [`Frame::Broadcast`] frames of one handler.
     #[inline]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn take_broadcasts(&mut self, max_frames: usize, max_bytes: usize) -> Option<BroadcastRun> {
-        let (mut bytes, handler) = broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
+        let (mut bytes, handler) = peek_broadcast(&self.bytes).filter(|_| self.run.is_empty())?;
         let mut count = 1;
         while count < max_frames
-            && let Some((more, next)) = broadcast(&self.bytes[bytes..])
+            && let Some((more, next)) = peek_broadcast(&self.bytes[bytes..])
             && bytes + more <= max_bytes
             && next == handler
         {
@@ -138,7 +141,7 @@ impl Frames {
         {
             end += more;
         }
-        // A compressed frame gets memory of its own anyway.
+        // Do not copy a compressed frame, because decompression allocates new memory anyway.
         let buffer = if kind == COMPRESSED { 0 } else { self.buffer };
         Some(detach(self.bytes.split_to(end), buffer))
     }
@@ -153,7 +156,7 @@ impl Iterator for Frames {
             self.run = self.next_run()?;
         }
         let (bytes, kind) = frame_at(&self.run)?;
-        // The last frame of a run takes its memory, which so needs no count of references.
+        // Move the buffer into the last frame of a run, which avoids reference counting.
         let mut body = match bytes == self.run.len() {
             true => core::mem::take(&mut self.run),
             false => self.run.split_to(bytes),
@@ -173,8 +176,7 @@ impl Iterator for Frames {
     }
 }
 
-/// Reliable messages for one destination that arrived one after the other, from
-/// [`Frames::take_reliable`].
+/// Consecutive reliable messages for one destination, returned by [`Frames::take_reliable`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 #[cfg_attr(not(api_check), doc(hidden))]
@@ -189,7 +191,7 @@ pub struct ReliableRun {
     pub frames: Frames,
 }
 
-/// Broadcasts for one handler that arrived one after the other, from [`Frames::take_broadcasts`].
+/// Consecutive broadcasts for one handler, returned by [`Frames::take_broadcasts`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 #[cfg_attr(not(api_check), doc(hidden))]
@@ -204,24 +206,24 @@ pub struct BroadcastRun {
     pub frames: Frames,
 }
 
-/// The length and the kind of the first of these whole frames.
+/// The length and kind of the first frame in `frames`, which holds only complete frames.
 #[inline]
 fn frame_at(frames: &[u8]) -> Option<(usize, u8)> {
     let [prefix @ .., kind] = *frames.first_chunk::<FRAME_PREFIX>()?;
     Some((4 + u32::from_be_bytes(prefix) as usize, kind))
 }
 
-/// If the first of these whole frames is a broadcast: its length and its handler.
+/// The length and handler of the first frame in `frames`, if it is a broadcast.
 #[inline]
-fn broadcast(frames: &[u8]) -> Option<(usize, HandlerId)> {
+fn peek_broadcast(frames: &[u8]) -> Option<(usize, HandlerId)> {
     let [prefix @ .., BROADCAST] = *frames.first_chunk::<FRAME_PREFIX>()? else { return None };
     let bytes = 4 + u32::from_be_bytes(prefix) as usize;
     Some((bytes, peek_handler(frames.get(FRAME_PREFIX..bytes)?)?))
 }
 
-/// If the first of these whole frames is a reliable message: its length, and its bytes from the
-/// destination on.
-fn reliable(frames: &[u8]) -> Option<(usize, &[u8])> {
+/// The length of the first frame in `frames` and its bytes from the destination onward, if it is a
+/// reliable message.
+fn peek_reliable(frames: &[u8]) -> Option<(usize, &[u8])> {
     let [prefix @ .., RELIABLE] = *frames.first_chunk::<FRAME_PREFIX>()? else { return None };
     let bytes = 4 + u32::from_be_bytes(prefix) as usize;
     let body = frames.get(FRAME_PREFIX..bytes)?;
@@ -251,7 +253,8 @@ mod tests {
         Frames::take(&mut BytesMut::from(&bytes[..]), 1 << 20)
     }
 
-    /// The lengths of the runs of at most three frames and 100 bytes, and 0 for each other frame.
+    /// Splits `frames` into runs of at most three frames and 100 bytes, and returns their lengths.
+    /// A frame that is not a reliable message yields 0.
     fn runs(frames: &[Frame]) -> Vec<usize> {
         let mut rest = read(frames);
         let mut lengths = Vec::new();
@@ -279,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_ends_at_its_limits_and_a_long_message_goes_alone() {
+    fn a_run_ends_at_its_limits_and_a_large_message_forms_its_own_run() {
         assert_eq!(runs(&[1; 7].map(|bytes| message("", bytes))), [3, 3, 1]);
         assert_eq!(runs(&[1, 100, 1, 77, 0].map(|bytes| message("", bytes))), [1, 1, 2, 1]);
     }
@@ -303,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_long_run_for_one_receiver_keeps_the_buffer() {
+    fn only_a_large_run_for_one_receiver_pins_the_read_buffer() {
         let to = |destination: &Destination, bytes| Frame::App {
             destination: destination.clone(),
             payload: vec![7; bytes].into(),
@@ -324,13 +327,13 @@ mod tests {
             let mut buffer = BytesMut::from(&bytes[..]);
             let memory = buffer.as_ptr_range();
             let frames = Frames::take_detached(&mut buffer, 1 << 20, 1000);
-            let keeps = frames.zip(&sent).map(|(decoded, sent)| {
+            let pins_buffer = frames.zip(&sent).map(|(decoded, sent)| {
                 let Ok(Decoded::Frame(frame)) = decoded else { panic!("{decoded:?}") };
                 assert_eq!(frame, *sent);
                 matches!(frame, Frame::App { payload, .. } | Frame::Reliable { payload, .. }
                     if memory.contains(&payload.as_ptr()))
             });
-            assert_eq!(keeps.collect::<Vec<_>>(), [false, true, true, false, false]);
+            assert_eq!(pins_buffer.collect::<Vec<_>>(), [false, true, true, false, false]);
         }
     }
 

@@ -1,5 +1,5 @@
-//! The hello: the first frame of each side. Its layout never changes, so that nodes of any two
-//! versions can read each other's hello.
+//! The hello, the first frame that each side of a connection sends. Its layout never changes, so
+//! that nodes of any two versions can read each other's hello.
 
 use alloc::vec::Vec;
 
@@ -11,8 +11,8 @@ use crate::types::{ChannelName, ClusterName, Epoch, Incarnation, NodeId, NodeNam
 /// The version of the protocol that this library speaks.
 pub const PROTOCOL_VERSION: u16 = 1;
 
-/// The bit of [`Hello::features`] of nodes that can turn a connection to TLS. An acceptor sets it only
-/// if the connector did. See [`Hello::begins_tls`].
+/// The [`Hello::features`] bit for upgrading a connection to TLS. An acceptor sets it only if the
+/// connector did. See [`Hello::begins_tls`].
 pub const FEATURE_TLS: u64 = 1 << 2;
 
 const MAGIC: [u8; 8] = *b"PARTISAN";
@@ -30,12 +30,14 @@ pub enum Role {
     Acceptor,
 }
 
-/// The range of protocol versions that a node speaks, both ends included.
+/// The inclusive range of protocol versions that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
     /// The oldest version.
+    #[doc(alias = "min")]
     pub least: u16,
     /// The newest version.
+    #[doc(alias = "max")]
     pub most: u16,
 }
 
@@ -76,15 +78,15 @@ pub struct Hello {
     /// The sender's incarnation, at least 1.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_incarnation))]
     pub incarnation: Incarnation,
-    /// On the membership channel: the last epoch that the sender shared with the peer (0: none). On
-    /// a lane: the epoch of the session that the lane belongs to.
+    /// On the membership channel, the epoch of the sender's last session with the peer, or 0 if
+    /// there was none. On a lane, the epoch of the session that the lane belongs to.
     pub epoch: Epoch,
     /// The node that the sender expects at the other end; `None` when it knows only an address.
     pub expected: Option<NodeId>,
     /// The lane within the channel.
     pub lane: u8,
-    /// Fresh for each connection. The proofs of the shared secret cover it, so that a recorded
-    /// proof is of no use.
+    /// Fresh for each connection. The proofs of the shared secret cover it, which prevents replay
+    /// attacks.
     pub nonce: Nonce,
     /// The name of the sender's cluster.
     pub cluster: ClusterName,
@@ -95,8 +97,9 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// The hello of a node in its first incarnation that dials an address and knows nothing of the
-    /// node there. For tests, and for tools that speak to a cluster from outside.
+    /// Creates the hello of an unknown connector: a node in its first incarnation that knows only
+    /// its peer's address. For tests, and for external tools that connect to a cluster.
+    #[doc(alias = "unknown peer")]
     #[must_use]
     pub const fn of_stranger(
         cluster: ClusterName,
@@ -120,8 +123,8 @@ impl Hello {
         }
     }
 
-    /// Whether the connection turns to TLS after this hello. It is then the last frame that travels
-    /// unencrypted. The side that dialed is the TLS client.
+    /// Whether the connection upgrades to TLS after this hello, which is then the last plaintext
+    /// frame. The side that dialed is the TLS client.
     #[must_use]
     pub const fn begins_tls(&self) -> bool {
         matches!(self.role, Role::Acceptor) && self.features & FEATURE_TLS != 0
@@ -143,14 +146,14 @@ impl Hello {
         out.put_u64(self.expected.map_or(0, NodeId::as_u64));
         out.put_u8(self.lane);
         out.put_slice(&self.nonce);
-        for text in [self.cluster.as_str(), self.name.as_str(), self.channel.as_str()] {
+        for name in [self.cluster.as_str(), self.name.as_str(), self.channel.as_str()] {
             // Names have at most 255 bytes by construction.
-            out.put_u8(text.len() as u8);
-            out.put_slice(text.as_bytes());
+            out.put_u8(name.len() as u8);
+            out.put_slice(name.as_bytes());
         }
     }
 
-    /// Reads the body of a frame.
+    /// Decodes the body of a frame.
     ///
     /// # Errors
     /// [`DecodeError::NotPartisan`] without the magic, [`DecodeError::Truncated`] when it ends
@@ -179,15 +182,15 @@ impl Hello {
         let lane = body.get_u8();
         let mut nonce = [0; 32];
         body.copy_to_slice(&mut nonce);
-        let cluster = ClusterName::new(text(&mut body)?).map_err(|_| DecodeError::BadHello)?;
-        let name = NodeName::new(text(&mut body)?).map_err(|_| DecodeError::BadHello)?;
-        let channel = ChannelName::new(text(&mut body)?).map_err(|_| DecodeError::BadHello)?;
-        let impossible = versions.least > versions.most
+        let cluster = ClusterName::new(read_name(&mut body)?).map_err(|_| DecodeError::BadHello)?;
+        let name = NodeName::new(read_name(&mut body)?).map_err(|_| DecodeError::BadHello)?;
+        let channel = ChannelName::new(read_name(&mut body)?).map_err(|_| DecodeError::BadHello)?;
+        let is_invalid = versions.least > versions.most
             || incarnation == Incarnation::NONE
             || incarnation > Incarnation::MAX
             || epoch > Epoch::MAX
             || max_frame < MIN_FRAME_LIMIT;
-        if impossible {
+        if is_invalid {
             return Err(DecodeError::BadHello);
         }
         Ok(Self {
@@ -207,7 +210,7 @@ impl Hello {
     }
 }
 
-fn text<'a>(body: &mut &'a [u8]) -> Result<&'a str, DecodeError> {
+fn read_name<'a>(body: &mut &'a [u8]) -> Result<&'a str, DecodeError> {
     let (length, rest) = body.split_first().ok_or(DecodeError::Truncated)?;
     let length = usize::from(*length);
     let bytes = rest.get(..length).ok_or(DecodeError::Truncated)?;
@@ -215,7 +218,7 @@ fn text<'a>(body: &mut &'a [u8]) -> Result<&'a str, DecodeError> {
     core::str::from_utf8(bytes).map_err(|_| DecodeError::BadHello)
 }
 
-// The fuzzer builds only hellos that a decoder accepts; it tries illegal ones as raw bytes.
+// The fuzzer builds only valid hellos here. It tests invalid ones as raw bytes.
 
 #[cfg(feature = "arbitrary")]
 impl<'a> arbitrary::Arbitrary<'a> for VersionRange {

@@ -7,22 +7,22 @@ use serde::{Deserialize, Serialize};
 use super::{Bounded, Introduction};
 use crate::types::{Incarnation, Instance, NodeId};
 
-/// The most introductions in one message.
+/// The maximum number of node descriptors ([`Introduction`]) in one message.
 pub const MAX_INTRODUCTIONS: usize = 32;
-/// The most nodes on the path of a shuffle, its origin included.
+/// The maximum number of nodes on the path of a shuffle, including its origin.
 pub const MAX_PATH: usize = 64;
 
-/// Introductions of nodes that the receiver may not know.
+/// Descriptors of nodes that the receiver may not know.
 pub type Introductions = Bounded<Introduction, MAX_INTRODUCTIONS>;
 
 /// The messages of the HyParView manager: see `membership::hyparview`.
 ///
-/// Two nodes become neighbors when one asks and the other accepts. They stop being neighbors when
-/// either disconnects, or when their session ends. All messages about that travel in order on one
-/// session:
+/// Two nodes become neighbors when one sends a request and the other accepts. They stop being
+/// neighbors when either disconnects, or when their session ends. All of these messages travel in
+/// FIFO order on one session:
 ///
 /// ```text
-/// asker                                     asked
+/// requester                                 responder
 /// | Neighbor ----------------------------> |   or Optimize, in an X-BOT exchange
 /// | <------------------- Accept or Decline |
 /// | <----------- Disconnect -------------> |   later, by either side
@@ -36,39 +36,39 @@ pub enum HyParViewMessage {
     Accept(Box<NeighborAccept>),
     /// The sender declines a [`HyParViewMessage::Neighbor`].
     Decline(Box<NeighborDecline>),
-    /// The two nodes are not neighbors anymore (the paper's DISCONNECT).
+    /// The sender has removed the receiver from its active view (the paper's DISCONNECT).
     Disconnect(Box<NeighborEnd>),
     /// A random walk that looks for neighbors for a node (the paper's FORWARDJOIN).
     Walk(Box<Walk>),
-    /// A sample of the origin's views, on a random walk to the node that answers with a sample of
-    /// its own.
+    /// A sample of the origin's views on a random walk (the paper's SHUFFLE). The node where the
+    /// walk ends replies with a sample of its own.
     Shuffle(Box<Shuffle>),
-    /// The answer to a shuffle, on its way back to the origin.
+    /// The reply to a shuffle, on its way back to the origin (the paper's SHUFFLEREPLY).
     ShuffleReply(Box<ShuffleReply>),
-    /// The node's stays in the cluster are over. Every node passes this on once.
+    /// A node was removed from the cluster. Every node forwards this once.
     Removal {
         /// The removed node.
         node: NodeId,
-        /// The last incarnation that is removed; 0 for whichever the receiver knows.
+        /// The last incarnation that is removed, or 0 for whichever one the receiver knows.
         upto: Incarnation,
     },
-    /// X-BOT, from the initiator to the candidate: asks it to replace one of its neighbors by the
-    /// initiator.
+    /// X-BOT, from the initiator to the candidate: asks the candidate to replace one of its
+    /// neighbors with the initiator.
     Optimize(Box<Optimize>),
-    /// X-BOT: the candidate's answer to the initiator.
+    /// X-BOT: the candidate's reply to [`HyParViewMessage::Optimize`].
     Optimized(Box<Verdict>),
-    /// X-BOT, from the candidate to its neighbor that it would replace: asks it to become a
-    /// neighbor of the initiator's old neighbor instead.
+    /// X-BOT, from the candidate to the neighbor that it would drop: asks that neighbor to connect
+    /// to the initiator's old neighbor instead.
     Replace(Box<Replace>),
-    /// X-BOT: the neighbor refuses the candidate's request. It accepts with a
-    /// [`HyParViewMessage::Disconnect`] of this round.
+    /// X-BOT: the neighbor rejects [`HyParViewMessage::Replace`]. To accept, it would send a
+    /// [`HyParViewMessage::Disconnect`] that names this round.
     NotReplaced {
         /// The round that is refused.
         round: Round,
     },
-    /// X-BOT, to the initiator's old neighbor: asks it to replace the initiator by the sender.
+    /// X-BOT, to the initiator's old neighbor: asks it to replace the initiator with the sender.
     Switch(Box<Switch>),
-    /// X-BOT: the answer to [`HyParViewMessage::Switch`].
+    /// X-BOT: the reply to [`HyParViewMessage::Switch`].
     Switched(Box<Verdict>),
 }
 
@@ -77,13 +77,13 @@ pub enum HyParViewMessage {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct NeighborRequest {
     /// The priority of the request.
+    #[doc(alias = "priority")]
     pub wish: Priority,
-    /// How many times the receiver has disconnected the sender within the session, as far as the
-    /// sender knows. The receiver ignores the request if it has disconnected the sender more often:
-    /// the request and the disconnect have crossed.
+    /// How many DISCONNECTs the sender has received from the receiver in this session. If the
+    /// receiver has sent more, the request crossed a DISCONNECT in flight, and is ignored.
     pub seen: u32,
-    /// The neighbor that the sender would replace, if its active view is full. If the receiver must
-    /// evict a neighbor, too, it tells that neighbor to ask the one named here.
+    /// The neighbor that the sender would evict, if its active view is full. If the receiver must
+    /// evict a neighbor too, it tells that neighbor to connect to the one named here.
     pub offer: Option<Introduction>,
     /// A sample of the sender's views.
     pub exchange: Introductions,
@@ -93,15 +93,15 @@ pub struct NeighborRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Priority {
-    /// The receiver accepts only if it has room (the paper's low priority).
+    /// The receiver accepts only if its active view has a free slot (the paper's low priority).
     Low,
     /// The receiver accepts even if it must evict a neighbor (the paper's high priority). The
-    /// sender has no neighbor, or it lacks two and found no node with room.
+    /// sender has no neighbor, or it is two neighbors short and found no node with a free slot.
     High,
-    /// The sender is new, and its application named the receiver as its contact (the paper's JOIN).
+    /// The sender is joining, with the receiver as its contact node (the paper's JOIN).
     Join,
-    /// The sender had lost the receiver for a while. The cluster may have been split, so that other
-    /// nodes on both sides have lost each other, too.
+    /// The sender could not reach the receiver for a while. There may have been a network
+    /// partition, in which case other nodes on both sides need to reconnect too.
     Merge,
 }
 
@@ -131,19 +131,21 @@ pub struct NeighborDecline {
 pub enum Declined {
     /// The active view is full, or the node has left its cluster.
     Full,
-    /// Sent to a joining node: the sender passed it on to other nodes, which will ask it.
+    /// To a joining node: the sender forwarded the join to other nodes, which will contact it.
     Placed,
-    /// Sent to a joining node: many nodes join at once. It should ask the nodes in the exchange.
+    /// To a joining node: too many nodes are joining at once. It should try the nodes in
+    /// [`NeighborDecline::exchange`] instead.
     Crowded,
 }
 
 /// See [`HyParViewMessage::Disconnect`].
+#[doc(alias = "DISCONNECT")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct NeighborEnd {
     /// The reason.
     pub why: DisconnectReason,
-    /// Nodes that may have room, the most probable one first.
+    /// Nodes that may have a free slot in their active view, the most likely one first.
     pub hints: Introductions,
 }
 
@@ -153,27 +155,28 @@ pub struct NeighborEnd {
 pub enum DisconnectReason {
     /// The sender's active view was full, and it took another neighbor instead.
     Evicted,
-    /// The sender's active view was full, and it took another neighbor instead. That one has
-    /// evicted a neighbor, which will ask the receiver.
+    /// The sender's active view was full, and it took another neighbor instead. That neighbor has
+    /// evicted a node too, which will send the receiver a neighbor request.
     Replaced,
     /// The sender leaves the cluster.
     Leaving,
-    /// The sender stopped waiting for an answer, or does not need the answer that it got.
+    /// The sender's request timed out, or the sender no longer needs the accepted link.
     Withdrawn,
     /// X-BOT: the sender replaced the receiver in this round.
     Exchanged(Round),
 }
 
 /// See [`HyParViewMessage::Walk`].
+#[doc(alias = "FORWARDJOIN")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Walk {
     /// The node that wants neighbors.
     pub node: Introduction,
-    /// How many more hops the walk may make.
+    /// The remaining time to live, in hops.
     pub hops: u8,
-    /// Whether the last node of the walk must make room for the node. Otherwise the walk looks for
-    /// a node with room.
+    /// Whether the last node of the walk must accept the node even if that evicts a neighbor.
+    /// Otherwise the walk looks for a node with a free slot.
     pub joins: bool,
 }
 
@@ -181,11 +184,11 @@ pub struct Walk {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Shuffle {
-    /// The number that the origin gave the shuffle.
+    /// The origin's sequence number for this shuffle.
     pub number: u32,
-    /// How many more hops the shuffle may make.
+    /// The remaining time to live, in hops.
     pub hops: u8,
-    /// The nodes that the shuffle has passed: the origin first, the last sender last.
+    /// The nodes that the shuffle has visited, starting with the origin.
     pub path: Bounded<NodeId, MAX_PATH>,
     /// The origin, and some nodes of its active and its passive view.
     pub nodes: Introductions,
@@ -195,9 +198,9 @@ pub struct Shuffle {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ShuffleReply {
-    /// The number of the shuffle that this answers.
+    /// The sequence number of the shuffle that this replies to.
     pub number: u32,
-    /// The nodes that the answer still has to pass after the receiver, the origin first.
+    /// The remaining return path after the receiver, listed with the origin first.
     pub path: Bounded<NodeId, MAX_PATH>,
     /// Some nodes of the sender's views.
     pub nodes: Introductions,
@@ -209,7 +212,7 @@ pub struct ShuffleReply {
 pub struct Round {
     /// The node that began the round.
     pub initiator: Instance,
-    /// The number that the initiator gave the round.
+    /// The initiator's sequence number for this round.
     pub number: u32,
 }
 
@@ -233,8 +236,8 @@ pub struct Optimize {
     pub seen: u32,
     /// The neighbor that the initiator would replace.
     pub old: Introduction,
-    /// The costs of the initiator's links. `None` asks for an exchange whatever the costs; this
-    /// version never sends that, and refuses it.
+    /// The costs of the initiator's links. `None` asks for a swap regardless of cost, which this
+    /// version never sends and always rejects.
     pub costs: Option<Costs>,
 }
 
@@ -263,16 +266,17 @@ pub struct Switch {
     pub candidate: Introduction,
 }
 
-/// An answer within a round of X-BOT.
+/// The reply to a request in a round of X-BOT.
+#[doc(alias = "reply")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Verdict {
-    /// The round that this answers.
+    /// The round that this replies to.
     pub round: Round,
     /// As in [`NeighborRequest`].
     pub seen: u32,
     /// Whether the sender now has the receiver as a neighbor.
     pub accepted: bool,
-    /// Whether the sender had room for it, so that it replaced no neighbor.
+    /// Whether the sender's active view had a free slot, so that no neighbor was replaced.
     pub had_room: bool,
 }

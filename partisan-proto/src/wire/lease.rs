@@ -4,30 +4,31 @@ use serde::{Deserialize, Serialize};
 
 use super::Bounded;
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that accept a [`LeaseMessage`].
+/// The [`Hello::features`](super::Hello::features) bit for accepting a [`LeaseMessage`].
 pub const FEATURE_LEASES: u64 = 1 << 4;
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes whose lease servers take questions about
-/// fencing numbers.
+/// The [`Hello::features`](super::Hello::features) bit for lease servers that handle requests for
+/// fencing tokens.
+#[doc(alias = "fencing token")]
 pub const FEATURE_FENCES: u64 = 1 << 7;
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes whose lease servers tell each other their
-/// options, and know options with previous voters.
+/// The [`Hello::features`](super::Hello::features) bit for lease servers that exchange their
+/// options, and that support options with previous voters (a change of the voter set).
 pub const FEATURE_LEASE_OPTIONS: u64 = 1 << 8;
 
-/// The longest content of a [`LeaseMessage`], in bytes.
+/// The maximum length of a [`LeaseMessage`]'s content, in bytes.
 pub const MAX_LEASE_CONTENT: usize = 32 << 10;
 
-/// A question of one lease server to another, or its answer. Both concern many leases at once, and
-/// never wait behind the messages of the application. See [`leases`](crate::processes::leases).
+/// A request or reply between lease servers. Each covers many leases at once, and is never queued
+/// behind application messages. See [`leases`](crate::processes::leases).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct LeaseMessage {
-    /// The number that the asking server gave to its question. The answer repeats it.
+    /// The requester's number for this request, which the reply echoes.
     pub round: u64,
-    /// Whether this is the answer.
+    /// Whether this is a reply.
     pub is_answer: bool,
-    /// The question or the answer, which only lease servers read. An empty answer says that no lease
-    /// server took the question.
+    /// The request or reply, which only lease servers decode. An empty reply means that no lease
+    /// server handled the request.
     pub content: Bounded<u8, MAX_LEASE_CONTENT>,
 }

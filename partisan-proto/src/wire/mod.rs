@@ -3,15 +3,15 @@
 //!
 //! ```text
 //! frame   = length:u32  kind:u8  body[length - 1]      big-endian; length counts kind and body
-//! kind 0  = Hello     fixed layout in every version, so that any two versions understand it
-//! kind 1  = App       hand-written header, then the payload as it is
-//! kind 2  = Control   postcard(ControlMessage); a new message travels in the variant `Custom`
+//! kind 0  = Hello     fixed layout, so that any two versions can read it
+//! kind 1  = App       hand-written header, then the raw payload
+//! kind 2  = Control   postcard(ControlMessage); new message types use the variant `Custom`
 //! kind 3  = Refuse    code:u16 detail:u64, fixed in every version: why a handshake is refused
-//! kind 4  = Broadcast hand-written header, then the payload as it is
-//! kind 5  = Relayed   hand-written header, then the payload as it is
-//! kind 6  = Signal    postcard(ProcessMessage), delivered in order with the messages of its lane
-//! kind 7  = Request   length:u16 postcard(RequestHeader), then the payload as it is
-//! kind 8  = Reply     length:u16 postcard(ReplyHeader), then the payload as it is
+//! kind 4  = Broadcast hand-written header, then the raw payload
+//! kind 5  = Relayed   hand-written header, then the raw payload
+//! kind 6  = Signal    postcard(ProcessMessage), in FIFO order with the messages of its lane
+//! kind 7  = Request   length:u16 postcard(RequestHeader), then the raw payload
+//! kind 8  = Reply     length:u16 postcard(ReplyHeader), then the raw payload
 //! kind 9  = Reliable  length:u16 postcard(ReliableHeader), then header and payload as in an App
 //! kind 10 = Newest    length:u16 postcard(NewestHeader), then header and payload as in an App
 //! kind 11 = Compressed length:u32, then an LZ4 block that decompresses to `length` bytes: the kind
@@ -20,8 +20,8 @@
 //! ```
 //!
 //! All functions are pure and work on byte slices; the driver passes in the bytes that it reads.
-//! The decoder checks every length before it stores anything, so a peer cannot make it allocate
-//! more than the bytes that arrived justify. Every collection has its bound in its type
+//! The decoder validates every length before it allocates, so a peer can cause allocations only in
+//! proportion to the bytes that it has sent. Every collection has a maximum length in its type
 //! ([`Bounded`]).
 
 mod app;

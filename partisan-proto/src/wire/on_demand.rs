@@ -1,24 +1,24 @@
 //! The messages of [sessions on demand](crate::config::OnDemandConfig).
 //!
-//! Two nodes have one session at most. So a session moves into and out of the overlay:
+//! Two nodes have at most one session, so the same session moves into and out of the overlay:
 //!
 //! ```text
 //! | Knock ------------------> |   the manager wants the peer; the peer's manager decides
 //! | <----- Admitted, Refused  |
 //! | Released ---------------> |   the manager has dropped the peer
-//! | <--------------- Released |   the peer's answer, since 0.1.5
+//! | <--------------- Released |   the peer's acknowledgment, since 0.1.5
 //! ```
 //!
-//! Outside the overlay it ends by agreement. Both sides do the same:
+//! A session outside the overlay closes with a handshake, in which both sides send:
 //!
 //! ```text
 //! | Ending, and a marker on each lane --> |   the sender has paused its senders
 //! | Drained ----------------------------> |   all markers of the peer have arrived
-//! | Busy -------------------------------> |   in place of either: the session goes on
+//! | Busy -------------------------------> |   instead of either: the session stays open
 //! ```
 //!
-//! A node closes the session when it has sent and received `Drained`. Each side has then handled all that
-//! the other has sent.
+//! A node closes the session when it has both sent and received `Drained`. By then each side has
+//! processed everything that the other has sent.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -28,19 +28,19 @@ use serde::{Deserialize, Serialize};
 use super::{Bounded, Frame, ProcessMessage};
 use crate::types::{Incarnation, NodeId, NodeSpec, Refusal};
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that have sessions on demand turned on.
+/// The [`Hello::features`](super::Hello::features) bit of nodes with sessions on demand enabled.
 pub const FEATURE_ON_DEMAND: u64 = 1 << 10;
-/// The bit in the hello of a connector that asks for a session on demand.
+/// The hello bit with which a connector requests a session on demand.
 pub(crate) const DIALS_ON_DEMAND: u32 = 1 << 16;
-/// The bit in the hello of a connector that needs the acceptor as a voter of leases.
+/// The hello bit with which a connector says that it needs the acceptor as a lease voter.
 pub(crate) const DIALS_VOTER: u32 = 1 << 17;
-/// The bit in the hello of a connector that can relay instead, so that the acceptor evicts no session for it.
-/// Nodes before 0.1.4 ignore it.
+/// The hello bit with which a connector says that it can fall back to relaying, so the acceptor
+/// should not evict another session for it. Nodes before 0.1.4 ignore it.
 pub(crate) const DIALS_PREFERRED: u32 = 1 << 18;
 
 /// The broadcast handler of [`AddressNews`].
 pub(crate) const ADDRESS_HANDLER: &str = "partisan.addresses";
-/// The most nodes that one broadcast asks for.
+/// The maximum number of nodes whose addresses one broadcast requests.
 pub(crate) const MAX_SOUGHT: usize = 256;
 
 /// A message about a session on demand.
@@ -48,18 +48,19 @@ pub(crate) const MAX_SOUGHT: usize = 256;
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum OnDemandMessage {
-    /// The sender's manager asks for this session.
+    /// The sender's manager requests that this session join the overlay.
+    #[doc(alias = "request")]
     Knock {
-        /// As [`Confirm::known`](super::Confirm::known).
+        /// See [`Confirm::known`](super::Confirm::known).
         known: Option<Incarnation>,
     },
     /// The session is part of the overlay from now on.
     Admitted,
-    /// The sender's manager refuses the session. It goes on outside the overlay.
+    /// The sender's manager refuses the session, which stays open outside the overlay.
     Refused(Refusal),
-    /// The session is no part of the overlay from now on.
+    /// The session is no longer part of the overlay.
     Released,
-    /// The sender needs the lanes, which only the receiver dials.
+    /// Asks the receiver to open the lanes, because only the receiver dials them.
     Lanes,
     /// The sender has paused its senders, and proposes to end the session.
     Ending {
@@ -67,7 +68,7 @@ pub enum OnDemandMessage {
         round: u64,
         /// The number of lanes on which a marker follows.
         lanes: u16,
-        /// Whether the receiver should agree even if it has used the session lately.
+        /// Whether the receiver should agree even if it has used the session recently.
         is_urgent: bool,
     },
     /// The sender has received all markers, and does not need the session.
@@ -75,18 +76,19 @@ pub enum OnDemandMessage {
         /// The round of the proposal.
         round: u64,
     },
-    /// The proposal has failed.
+    /// The proposal to close has failed, so the session stays open.
     Busy {
         /// The round of the proposal.
         round: u64,
     },
-    /// The sender drops the receiver's acknowledged messages, because it has some of this later incarnation. The
-    /// receiver has lost its state, its clock went back, and none of its neighbors remembers it.
+    /// The sender drops the receiver's reliable messages, because it has seen messages from this
+    /// higher incarnation of the receiver. That happens if the receiver restarted without its state
+    /// and with its clock set back, and none of its neighbors remembers it.
     Outdated(Incarnation),
 }
 
-/// The payload of a broadcast with which a node tells its address, and asks for those of others. Each of
-/// these nodes answers with its own. A reader ignores bytes behind it.
+/// The payload of a broadcast in which a node announces its address and requests the addresses of
+/// the nodes in `sought`. Each of them replies with its own. Decoders ignore trailing bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AddressNews {
     pub(crate) spec: Arc<NodeSpec>,
@@ -94,14 +96,15 @@ pub(crate) struct AddressNews {
 }
 
 impl Frame {
-    /// The marker of a round of [`OnDemandMessage::Ending`]. It is a `Settle`, which has no other use on a
-    /// lane, and like every signal stays behind the messages there.
+    /// The end-of-lane marker for a round of [`OnDemandMessage::Ending`]. It reuses `Settle`, which
+    /// has no other meaning on a lane and, like every signal, cannot overtake earlier messages.
     pub(crate) fn end_marker(round: u64) -> Self {
         Self::Signal(Box::new(ProcessMessage::Settle { number: round }))
     }
 
-    /// Whether no message may follow this frame on its lane, as long as
-    /// [`Routes::awaits_session`](crate::Routes::awaits_session) holds. For drivers whose threads send.
+    /// Whether this frame is an end-of-lane marker. A multi-threaded driver must not send any
+    /// message after it on that lane while
+    /// [`Routes::awaits_session`](crate::Routes::awaits_session) is true.
     #[doc(hidden)]
     #[must_use]
     pub fn is_end_marker(&self) -> bool {
@@ -117,7 +120,7 @@ mod tests {
     use crate::types::{Channels, NodeName, write_whole};
 
     #[test]
-    fn the_news_of_an_address_keep_their_bytes() {
+    fn the_encoding_of_an_address_announcement_is_stable() {
         let name = NodeName::new("a").unwrap();
         let address = "10.0.0.1:7".parse().unwrap();
         let spec =

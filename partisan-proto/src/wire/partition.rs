@@ -1,4 +1,4 @@
-//! The messages of injected partitions.
+//! The messages that start and end injected network partitions (fault injection).
 
 use core::fmt;
 
@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::Bounded;
 use crate::types::{Incarnation, NodeId};
 
-/// The most injected partitions that a node may be part of at the same time.
+/// The maximum number of injected partitions that a node may be part of at the same time.
 pub const MAX_PARTITIONS: usize = 64;
 
-/// Identifies an injected partition; never used twice in a cluster.
+/// Identifies an injected partition uniquely within a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct PartitionId {
@@ -39,14 +39,14 @@ pub enum PartitionMessage {
         /// How many more hops the message may make.
         ttl: u8,
     },
-    /// The partition is over.
+    /// The partition has healed.
     Resolve {
         /// The partition.
         id: PartitionId,
         /// How many more hops the message may make.
         ttl: u8,
     },
-    /// Sent to a new neighbor: the partitions that the sender is part of. The receiver answers for
-    /// those that are over.
+    /// Sent to a new neighbor: the partitions that the sender is part of. The receiver replies with
+    /// `Resolve` for those that have already healed.
     Active(Bounded<PartitionId, MAX_PARTITIONS>),
 }

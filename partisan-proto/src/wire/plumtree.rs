@@ -1,4 +1,4 @@
-//! The messages of broadcast trees.
+//! Plumtree's control messages: IHAVE, GRAFT, PRUNE, heartbeats and anti-entropy.
 
 use alloc::boxed::Box;
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use super::{Bounded, MAX_KEY};
 use crate::types::{HandlerId, Instance, MessageId};
 
-/// The most heartbeats in one message.
+/// The maximum number of heartbeats in one message.
 pub const MAX_HEARTBEATS: usize = 256;
-/// The most announcements or wanted messages in one message. With the longest keys they fill half a
-/// control frame.
+/// The maximum number of entries in one IHAVE or GRAFT. With keys of maximum length, they fill
+/// about half a control frame.
 pub const MAX_ANNOUNCED: usize = 128;
-/// The most messages in one [`PlumtreeMessage::NotFound`].
+/// The maximum number of message IDs in one [`PlumtreeMessage::NotFound`].
 pub const MAX_NOT_FOUND: usize = 1024;
-/// The most ranges in one [`Holdings`].
+/// The maximum number of ranges in one [`Holdings`].
 pub const MAX_HOLDINGS: usize = 1024;
 
 /// The messages that maintain broadcast trees: see `messaging::broadcast`. The broadcast messages
@@ -25,17 +25,20 @@ pub enum PlumtreeMessage {
     /// Heartbeats of the roots of some trees. Nodes flood them: the first copy to arrive shows the
     /// fastest path from the root.
     Heartbeats(Bounded<Heartbeat, MAX_HEARTBEATS>),
-    /// Asks the receiver to announce the messages of this tree instead of sending them.
+    /// Makes the link lazy in this tree, so that the receiver sends IHAVEs instead of payloads (the
+    /// paper's `PRUNE`).
     Prune(TreeId),
     /// Announces messages that the sender has (the paper's `IHAVE`).
     IHave(Bounded<Announcement, MAX_ANNOUNCED>),
-    /// Asks for some messages, and for all later messages of a tree.
+    /// Requests missing messages, and makes the link eager (the paper's `GRAFT`).
     Graft(Box<Graft>),
     /// The sender no longer has these messages.
     NotFound(Bounded<MessageId, MAX_NOT_FOUND>),
-    /// All messages that the sender has, in pieces.
+    /// Anti-entropy: the ranges of messages in the sender's cache. A long list takes several
+    /// frames.
     Holdings(Holdings),
-    /// There are broadcasts. Sent to neighbors that get no other message about them.
+    /// Tells a neighbor that the cluster uses broadcasts, so that it activates Plumtree. Sent to
+    /// neighbors that get no other Plumtree message.
     Awake,
 }
 
@@ -57,7 +60,7 @@ pub struct Heartbeat {
     pub root: Instance,
     /// Whether the heartbeat is for the root's own tree. Otherwise it is for the shared tree.
     pub own: bool,
-    /// The number of the heartbeat, ascending for each root.
+    /// The heartbeat's sequence number, which increases for each root.
     pub number: u64,
     /// The sender's distance from the root, in hops; 255 means 255 or more.
     pub hops: u8,
@@ -65,21 +68,22 @@ pub struct Heartbeat {
     pub parent: bool,
 }
 
-/// The announcement of one message.
+/// One entry of an IHAVE message.
+#[doc(alias = "IHAVE")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Announcement {
     /// The identifier of the message.
     pub id: MessageId,
-    /// How many hops the message will have made once the sender has sent it to the receiver.
+    /// The hop count that the message would have if the sender pushed it to the receiver.
     pub hops: u8,
-    /// Whether the message travels in its origin's own tree.
+    /// Whether the message travels along its origin's per-sender tree instead of the shared tree.
     pub own: bool,
-    /// The handler's key for the message, if handlers keep it.
+    /// The message's handler and key, if the application stores the message.
     pub subject: Option<Box<Subject>>,
 }
 
-/// A handler and its key for a message.
+/// The handler and key that identify a message in an application's store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Subject {
@@ -93,8 +97,7 @@ pub struct Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Graft {
-    /// The tree in which the sender wants to get messages at once over this link; `None` to leave
-    /// the link as it is.
+    /// The tree in which this link becomes eager. `None` leaves the link unchanged.
     pub tree: Option<TreeId>,
     /// The messages that the sender wants.
     pub wanted: Bounded<Wanted, MAX_ANNOUNCED>,
@@ -110,13 +113,14 @@ pub struct Wanted {
     pub subject: Option<Box<Subject>>,
 }
 
-/// See [`PlumtreeMessage::Holdings`].
+/// A digest of a node's cache, for anti-entropy. See [`PlumtreeMessage::Holdings`].
+#[doc(alias = "digest")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Holdings {
-    /// Whether the receiver should answer with its own holdings.
+    /// Whether the receiver should reply with its own ranges.
     pub answer: bool,
-    /// The messages, as ranges of numbers for each origin.
+    /// The messages, as ranges of sequence numbers per origin.
     pub ranges: Bounded<Range, MAX_HOLDINGS>,
 }
 
@@ -126,8 +130,8 @@ pub struct Holdings {
 pub struct Range {
     /// The origin.
     pub origin: Instance,
-    /// The number of the first message.
+    /// The sequence number of the first message.
     pub first: u64,
-    /// The number of the last message, included.
+    /// The sequence number of the last message, inclusive.
     pub last: u64,
 }

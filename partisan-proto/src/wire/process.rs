@@ -10,25 +10,25 @@ use crate::types::{
     ChannelName, ExitReason, Incarnation, MonitorId, ProcessName, RequestId, Serial,
 };
 
-/// The bit of [`Hello::features`](super::Hello::features) of nodes that keep the signals of their processes
-/// in order with their messages. They accept signals on the lanes of all channels.
+/// The [`Hello::features`](super::Hello::features) bit of nodes that keep a process's signals in
+/// FIFO order with its messages. They accept signals on the lanes of all channels.
 pub const FEATURE_ORDER: u64 = 1 << 3;
 
-/// Signals between processes of two nodes. They belong to the session: when it ends, its end stands
-/// for every signal that was not delivered. See [`processes`](crate::processes).
+/// Signals between the processes of two nodes. They are scoped to the session: when it ends, the
+/// disconnect replaces every undelivered signal. See [`processes`](crate::processes).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum ProcessMessage {
-    /// Asks the receiver to report the end of this process.
+    /// Asks the receiver to report the exit of a process.
     Monitor {
         /// The watcher's identifier of the monitor.
         monitor: MonitorId,
         /// The watched process.
         target: TargetAt,
-        /// The channel on which the report is sent, in order with the other messages there; `None`
-        /// for the default channel.
+        /// The channel on which `Down` is sent, in FIFO order with the other messages there.
+        /// `None` for the default channel.
         channel: Option<ChannelName>,
-        /// The key that selects the lane of the channel.
+        /// The ordering key, which selects the lane of the channel.
         key: Option<u64>,
     },
     /// Cancels a monitor.
@@ -36,35 +36,36 @@ pub enum ProcessMessage {
         /// The watcher's identifier of the monitor.
         monitor: MonitorId,
     },
-    /// The watched process ended. Sent on the membership channel, or on a lane in order with its
-    /// messages. In the second case the receiver answers with [`ProcessMessage::DownSeen`].
+    /// The monitored process has exited. Sent on the membership channel, or on a lane behind the
+    /// process's messages. On a lane, the receiver acknowledges it with
+    /// [`ProcessMessage::DownSeen`].
     Down {
         /// The watcher's identifier of the monitor.
         monitor: MonitorId,
         /// The exit reason.
         reason: ExitReason,
     },
-    /// A [`ProcessMessage::Down`] arrived on a lane.
+    /// Acknowledges a [`ProcessMessage::Down`] that arrived on a lane.
     DownSeen {
         /// The watcher's identifier of the monitor.
         monitor: MonitorId,
     },
-    /// Links two processes: when one ends, the other gets an exit signal.
+    /// Links two processes: when one exits, the other gets an exit signal.
     Link {
         /// A process of the sender.
         from: ProcessAt,
         /// A process of the receiver.
         to: ProcessAt,
     },
-    /// Removes a link. The receiver answers with [`ProcessMessage::Unlinked`]. The sender ignores
-    /// what the receiver says about the link before that answer.
+    /// Removes a link. The receiver acknowledges with [`ProcessMessage::Unlinked`]. Until then, the
+    /// sender ignores signals about the link, because they may have crossed the `Unlink`.
     Unlink {
         /// A process of the sender.
         from: ProcessAt,
         /// A process of the receiver.
         to: ProcessAt,
     },
-    /// The answer to [`ProcessMessage::Unlink`].
+    /// Acknowledges [`ProcessMessage::Unlink`].
     Unlinked {
         /// A process of the sender.
         from: ProcessAt,
@@ -79,49 +80,52 @@ pub enum ProcessMessage {
         to: TargetAt,
         /// The exit reason.
         reason: ExitReason,
-        /// Whether the signal comes from a link, because `from` ended.
+        /// Whether a link caused the signal, because `from` exited.
         linked: bool,
     },
-    /// The caller does not wait for the answer to a request anymore. Sent after the request, on the
+    /// Cancels a call: the caller no longer waits for the reply. Sent after the request, on the
     /// same lane.
+    #[doc(alias = "cancel")]
     Abandon {
         /// The incarnation of the caller's node.
         birth: Incarnation,
         /// The identifier of the request.
         request: RequestId,
     },
-    /// The signals that follow on this connection belong to a new series. Sent on a lane, before the
-    /// first signal there.
+    /// Starts a *series*: the signals that follow on this connection, numbered so that they can be
+    /// acknowledged and retransmitted. Sent on a lane before its first signal.
     Series {
         /// The number of the series. Later series have greater numbers.
         number: u64,
-        /// The sender will repeat no signal of a series before this one.
+        /// The oldest series from which the sender may still retransmit signals.
         oldest: u64,
     },
-    /// Names the place of the next signal on this connection. It may arrive on several connections, since
-    /// a lane has closed. The receiver handles it once.
+    /// Marks the next signal on this connection as a retransmission after a lane has closed. The
+    /// signal may arrive on several connections, and the receiver handles it only once.
+    #[doc(alias = "retransmit")]
     Repeat {
         /// The series of the signal.
         series: u64,
-        /// Its place in the series, counted from 1.
+        /// Its sequence number in the series, starting at 1.
         place: u64,
     },
-    /// The receiver has handled a series up to this place.
+    /// A cumulative acknowledgment of the signals of a series.
     Handled {
         /// The number of the series.
         series: u64,
-        /// The place of the last signal that was handled.
+        /// The sequence number of the last signal that was handled.
         place: u64,
     },
-    /// Asks for [`ProcessMessage::Settled`], which tells that all earlier signals on the membership
-    /// channel are handled.
+    /// A barrier: the receiver replies with [`ProcessMessage::Settled`] once it has handled all
+    /// earlier signals on the membership channel.
+    #[doc(alias = "barrier")]
     Settle {
-        /// A number that the answer repeats.
+        /// A number that the reply echoes.
         number: u64,
     },
-    /// The answer to [`ProcessMessage::Settle`].
+    /// The reply to [`ProcessMessage::Settle`].
     Settled {
-        /// The number of the question.
+        /// The number from the request.
         number: u64,
     },
 }
@@ -138,11 +142,12 @@ impl ProcessMessage {
     }
 }
 
-/// A process of a node that the context determines.
+/// A process identifier without its node, which is implied by the context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ProcessAt {
     /// The incarnation of the node in which the process was started.
+    #[doc(alias = "incarnation")]
     pub birth: Incarnation,
     /// The number of the process within that incarnation.
     pub serial: Serial,

@@ -15,9 +15,9 @@ use crate::types::{Incarnation, Refusal};
 pub struct Refuse {
     /// The reason.
     pub refusal: Refusal,
-    /// Proves that the refusing side knows the secret. Where a secret is configured, a node ignores
-    /// a refusal without proof that concerns its own incarnation. Otherwise an impostor could end
-    /// it.
+    /// Proves that the refusing side knows the secret. If a secret is configured, a node ignores an
+    /// unauthenticated refusal of its own incarnation, because an impostor could otherwise end that
+    /// incarnation.
     pub proof: Option<Proof>,
 }
 
@@ -57,7 +57,7 @@ impl Refuse {
         out.put_slice(self.proof.as_ref().map_or(&[], |proof| proof));
     }
 
-    /// Reads the body of a frame; bytes after the last field are ignored.
+    /// Decodes the body of a frame. Trailing bytes are ignored.
     ///
     /// # Errors
     /// [`DecodeError::Truncated`] when the body ends early.

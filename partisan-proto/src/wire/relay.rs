@@ -1,5 +1,5 @@
-//! Relayed messages, which travel over other nodes because sender and target are not connected: the
-//! header of the frame that carries one, and the notices about it that go back to its origin.
+//! Relayed messages, which other nodes forward because origin and target are not directly
+//! connected. This module has their frame header, and the notices that travel back to the origin.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,22 +10,22 @@ use serde::{Deserialize, Serialize};
 use super::{AppHeader, DecodeError, Destination, MAX_APP_HEADER, Terms, encode_app_header};
 use crate::types::{Incarnation, NodeId};
 
-/// The most hops that a relayed message may make before the last hop to its target. Decoders refuse
-/// more.
+/// The maximum TTL of a relayed message, in hops, not counting the last hop to the target. Decoders
+/// reject higher values.
 pub const MAX_RELAY_TTL: u8 = 32;
-/// The longest header of a relayed message. Senders subtract it from the frame limit to get the
-/// longest payload.
-pub const MAX_RELAY_HEADER: usize = FIXED + 8 + 16 + Terms::LONGEST + MAX_APP_HEADER;
+/// The maximum header length of a relayed message. Senders subtract it from the frame limit to get
+/// the payload limit.
+pub const MAX_RELAY_HEADER: usize = FIXED_LEN + 8 + 16 + Terms::LONGEST + MAX_APP_HEADER;
 
-/// The fixed part of every header: four numbers, then ttl, hops and flags.
-const FIXED: usize = 4 * 8 + 3;
+/// The size of the fixed part of a header: four `u64`s, then ttl, hops and flags.
+const FIXED_LEN: usize = 4 * 8 + 3;
 const KEYED: u8 = 1;
 const FLOODED: u8 = 2;
 const RELIABLE: u8 = 4;
 const ACKNOWLEDGEMENT: u8 = 8;
 const TERMS: u8 = 16;
 
-/// Identifies a relayed message; never used twice in a cluster.
+/// Identifies a relayed message uniquely within a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct RelayId {
@@ -33,7 +33,7 @@ pub struct RelayId {
     pub origin: NodeId,
     /// The incarnation of the origin.
     pub incarnation: Incarnation,
-    /// The message's number among the origin's relayed messages, from 1.
+    /// The sequence number among the origin's relayed messages, starting at 1.
     pub sequence: u64,
 }
 
@@ -65,9 +65,10 @@ pub struct RelayHeader {
     pub hops: u8,
     /// Whether copies of the message travel on several routes.
     pub flooded: bool,
-    /// The key of the message. It selects the lane on every hop.
+    /// The ordering key, which selects the lane on every hop.
     pub key: Option<u64>,
     /// What the frame carries: a message or an acknowledgement.
+    #[doc(alias = "kind")]
     pub cargo: RelayedFrame,
     /// The receiver at the target node. An acknowledgement has no receiver and keeps the default.
     pub destination: Destination,
@@ -79,21 +80,21 @@ pub enum RelayedFrame {
     /// A best-effort message.
     #[default]
     Message,
-    /// A reliable message. Its numbers are those of a [`ReliableHeader`](super::ReliableHeader).
+    /// A reliable message, with the same fields as in a [`ReliableHeader`](super::ReliableHeader).
     Reliable {
-        /// The message's number among the reliable messages from this incarnation of the origin to
-        /// the target, from 1.
+        /// The sequence number, starting at 1, among the reliable messages from this incarnation of
+        /// the origin to the target.
         sequence: u64,
-        /// The lowest number for which the origin still waits for an acknowledgement, at most
-        /// `sequence`.
+        /// The lowest sequence number that the origin still retransmits. At most `sequence`.
         floor: u64,
-        /// Further constraints on the delivery.
+        /// The ordering and deduplication options.
         terms: Terms,
     },
     /// An [`Acknowledgement`](super::Acknowledgement) of messages from one incarnation of the
     /// target.
     Acknowledgement {
         /// The incarnation of the target that sent the acknowledged messages.
+        #[doc(alias = "incarnation")]
         life: Incarnation,
     },
 }
@@ -106,6 +107,7 @@ impl RelayedFrame {
     }
 
     /// Whether this is a reliable message.
+    #[doc(alias = "is_reliable")]
     #[must_use]
     pub const fn must_arrive(self) -> bool {
         matches!(self, Self::Reliable { .. })
@@ -150,8 +152,8 @@ impl RelayedFrame {
                 if floor == 0 || floor > sequence {
                     return Err(DecodeError::BadHeader);
                 }
-                let on_terms = reliable & TERMS != 0;
-                let terms = on_terms.then(|| Terms::decode(rest, sequence)).transpose()?;
+                let has_terms = reliable & TERMS != 0;
+                let terms = has_terms.then(|| Terms::decode(rest, sequence)).transpose()?;
                 Ok(Self::Reliable { sequence, floor, terms: terms.unwrap_or_default() })
             }
             ACKNOWLEDGEMENT => {
@@ -168,7 +170,7 @@ impl RelayHeader {
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         let key = if self.key.is_some() { 8 } else { 0 };
-        FIXED + key + self.cargo.encoded_len() + self.destination.header_len()
+        FIXED_LEN + key + self.cargo.encoded_len() + self.destination.header_len()
     }
 
     fn app(&self) -> AppHeader {
@@ -198,7 +200,7 @@ impl RelayHeader {
     /// [`DecodeError::Truncated`] or [`DecodeError::BadHeader`].
     pub fn decode(body: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let mut rest = body.clone();
-        if rest.len() < FIXED {
+        if rest.len() < FIXED_LEN {
             return Err(DecodeError::Truncated);
         }
         let origin = NodeId::from_u64(rest.get_u64());
@@ -208,13 +210,13 @@ impl RelayHeader {
         let ttl = rest.get_u8();
         let hops = rest.get_u8();
         let flags = rest.get_u8();
-        let impossible = incarnation == Incarnation::NONE
+        let is_invalid = incarnation == Incarnation::NONE
             || incarnation > Incarnation::MAX
             || sequence == 0
             || hops == 0
             || u16::from(ttl) + u16::from(hops) > u16::from(MAX_RELAY_TTL) + 1
             || flags & !(KEYED | FLOODED | RELIABLE | ACKNOWLEDGEMENT | TERMS) != 0;
-        if impossible {
+        if is_invalid {
             return Err(DecodeError::BadHeader);
         }
         let key = match flags & KEYED {
@@ -235,7 +237,7 @@ impl RelayHeader {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum RelayMessage {
-    /// The message took a single route and could not be delivered on it.
+    /// The message was sent along a single route, not flooded, and could not be delivered.
     Failed {
         /// The message and its target.
         notice: Box<RelayNotice>,
@@ -244,16 +246,16 @@ pub enum RelayMessage {
     },
     /// A flooded message arrived. The sender of this notice is a next hop towards the target.
     Found(Box<RelayNotice>),
-    /// The message took a single route, and the route was wrong. The origin must forget the route.
-    /// The message may still arrive: nodes on the way have flooded copies of it, or its origin
-    /// sends it again.
+    /// The message was sent along a stale route, which the origin must evict. The message may still
+    /// arrive, because intermediate nodes have flooded it or the origin retransmits it.
+    #[doc(alias = "stale route")]
     Astray(Box<RelayNotice>),
-    /// A reliable message is longer than its target accepts, or a node on its single route. Sending
-    /// it again is of no use.
+    /// A reliable message exceeds the frame limit of its target, or of a node on its route, so
+    /// retransmitting it cannot succeed.
     TooLarge {
         /// The message and its target.
         notice: Box<RelayNotice>,
-        /// The message's number among the reliable messages from the origin to the target
+        /// The sequence number among the reliable messages from the origin to the target
         /// ([`RelayedFrame::Reliable`]).
         sequence: u64,
     },
@@ -284,7 +286,7 @@ pub struct RelayNotice {
     pub hops: u8,
 }
 
-/// Why a relayed message did not arrive, as far as the nodes on its way can tell.
+/// Why a relayed message did not arrive, as far as the nodes on its route can tell.
 #[derive(
     Clone,
     Copy,
@@ -301,23 +303,25 @@ pub struct RelayNotice {
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum RelayFailure {
-    /// A node on the way had no neighbor to pass the message on to.
-    #[error("a node on the way had no neighbor to pass it on to")]
+    /// No route: an intermediate node had no neighbor to forward the message to.
+    #[doc(alias = "no route")]
+    #[error("a node on its route had no neighbor to forward it to")]
     NoWay,
-    /// The message had made as many hops as it may.
+    /// The message's TTL expired.
     #[error("it reached the hop limit; raise relay.ttl or connect the nodes more closely")]
     Expired,
-    /// The message came to a node for the second time.
-    #[error("its route was a circle; the next message takes another route")]
+    /// A routing loop: the message reached a node for the second time.
+    #[doc(alias = "routing loop")]
+    #[error("its route had a loop; the next message takes another route")]
     Circle,
-    /// A queue on the way was full.
-    #[error("a queue on the way was full; send more slowly")]
+    /// A send queue on the route was full.
+    #[error("a send queue on its route was full; send more slowly")]
     Congested,
-    /// A connection on the way does not accept a frame of this length.
-    #[error("it is longer than a node on the way accepts")]
+    /// The message exceeds the frame limit of a connection on the route.
+    #[error("it exceeds the frame limit of a node on its route; send a smaller message")]
     TooLarge,
-    /// An injected partition blocked the way.
-    #[error("an injected partition blocked its way")]
+    /// An injected partition blocked the route.
+    #[error("an injected partition blocked its route")]
     Partitioned,
 }
 

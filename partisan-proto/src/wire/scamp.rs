@@ -13,28 +13,27 @@ pub enum ScampMessage {
     /// Whether the receiver is in the sender's view. Sent first in every session, and again when it
     /// changes.
     Holds(bool),
-    /// A node's subscription on its way to the contact that processes it. With indirection, random
-    /// members pass it on to another contact.
+    /// A node's subscription, addressed to the contact that processes it. With indirection, random
+    /// members forward it to another contact.
     Subscribe {
         /// The subscribing node.
         node: Introduction,
-        /// How many more random members pass the subscription on before one processes it.
+        /// How many more random members forward the subscription before one processes it.
         hops: u16,
-        /// Whether the subscription renews one whose lease runs out. A renewal makes no extra
-        /// copies; otherwise views would grow with every lease.
+        /// Whether this renews a subscription whose lease is expiring. A renewal creates no extra
+        /// copies, because views would otherwise grow with every lease period.
         renewed: bool,
     },
-    /// The contact has processed the sender's subscription.
+    /// The contact's acknowledgment that it has processed a subscription.
     Subscribed,
-    /// A copy of a subscription on its way to a node that keeps it in its view.
+    /// A forwarded subscription, which travels until a node adds the subscriber to its view.
     Forward {
         /// The subscribed node.
         node: Introduction,
         /// How many hops the copy has made.
         hops: u16,
     },
-    /// The node's stays in the cluster up to this incarnation are over. Every node passes this on
-    /// once.
+    /// A node was removed from the cluster. Every node forwards this once.
     Remove {
         /// The removed node.
         node: NodeId,
@@ -52,7 +51,8 @@ pub enum ScampMessage {
     Heartbeat,
 }
 
-/// A node in one of its incarnations.
+/// A node descriptor: the incarnation of a node, and the spec needed to connect to it.
+#[doc(alias = "node descriptor")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Introduction {

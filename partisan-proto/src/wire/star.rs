@@ -12,9 +12,9 @@ use crate::types::NodeId;
 ///
 /// ```text
 /// client                                  server
-/// | Attach: itself, known servers ------> |   in pieces, the last one marked
+/// | Attach: itself, known servers ------> |   in chunks, the last one marked
 /// | <--- Clients: which servers are up -- |   and again whenever that changes
-/// | <---------- Servers, all that differ  |   in pieces, the last one marked
+/// | <---------- Servers, all that differ  |   in chunks, the last one marked
 /// | <--------------------------- Servers  |   whenever a server joins, moves or leaves
 /// | News: it leaves, or removes a node -> |
 ///
@@ -26,15 +26,16 @@ use crate::types::NodeId;
 pub enum StarMessage {
     /// A client introduces itself to a server and sends what it knows of the servers.
     Attach(Box<StarPiece>),
-    /// A server tells a client about servers: about all of them in answer to
-    /// [`StarMessage::Attach`], and later about changes.
+    /// The membership entries of servers, from a server to a client: in reply to
+    /// [`StarMessage::Attach`], and later whenever they change.
     Servers(Box<StarPiece>),
     /// A client refuses another client and sends it the servers to join instead.
     Refer(Box<StarPiece>),
-    /// A client reports a change that begins with it: it leaves, or it removes a node.
+    /// A client reports a membership change that it initiated: it leaves, or it removes a node.
+    #[doc(alias = "update")]
     News(Box<StarPiece>),
-    /// A server tells another server which clients attached to it or detached from it. It
-    /// tells a client the same of other servers, which clients before 0.1.5 ignore.
+    /// From a server to another server: which clients have attached or detached. From a server to a
+    /// client: which other servers have connected or disconnected. Clients before 0.1.5 ignore it.
     Clients {
         /// The clients, or the servers.
         nodes: Bounded<NodeId, MAX_SUMMARY>,
@@ -43,12 +44,13 @@ pub enum StarMessage {
     },
 }
 
-/// One piece of a list of members.
+/// One chunk of a list of members.
+#[doc(alias = "chunk")]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct StarPiece {
-    /// The membership entries in this piece.
+    /// The membership entries in this chunk.
     pub entries: Bounded<Entry, MAX_DELTA>,
-    /// Whether this is the last piece of the list.
+    /// Whether this is the last chunk of the list.
     pub last: bool,
 }

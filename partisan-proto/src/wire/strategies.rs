@@ -1,4 +1,4 @@
-//! Strategies that generate every kind of frame for property tests, with empty, longest and
+//! Proptest strategies that generate every kind of frame, including empty, maximum-length and
 //! non-ASCII fields.
 
 use alloc::boxed::Box;
@@ -38,7 +38,7 @@ pub(crate) fn frame() -> BoxedStrategy<Frame> {
     .boxed()
 }
 
-/// Valid names: ASCII, other scripts, a single character, and the greatest length.
+/// Valid names: ASCII, other scripts, a single character, and the maximum length.
 pub(super) fn name_text() -> impl Strategy<Value = String> {
     prop_oneof![
         4 => "[a-z0-9]{1,12}@[a-z0-9.]{1,12}",
@@ -78,8 +78,8 @@ fn address() -> impl Strategy<Value = Address> {
 
 fn spec() -> impl Strategy<Value = Arc<NodeSpec>> {
     let options = (1..=64u8).prop_map(ChannelOptions::lanes);
-    let room = MAX_CHANNELS - 2;
-    let channels = proptest::collection::btree_map(channel_name(), options, 0..=room);
+    let max_extra = MAX_CHANNELS - 2;
+    let channels = proptest::collection::btree_map(channel_name(), options, 0..=max_extra);
     let tags = vec(name_text().prop_map(|t| Tag::new(&t).unwrap()), 0..=MAX_TAGS);
     let parts = (node_name(), vec(address(), 0..=MAX_ADDRESSES), channels, tags);
     parts.prop_map(|(name, addresses, channels, tags)| {
@@ -134,7 +134,8 @@ fn relay_id() -> impl Strategy<Value = RelayId> {
 }
 
 fn relayed() -> impl Strategy<Value = Frame> {
-    let ways = (0..=MAX_RELAY_TTL).prop_flat_map(|ttl| (Just(ttl), 1..=MAX_RELAY_TTL + 1 - ttl));
+    let ttl_and_hops =
+        (0..=MAX_RELAY_TTL).prop_flat_map(|ttl| (Just(ttl), 1..=MAX_RELAY_TTL + 1 - ttl));
     let cargo = prop_oneof![
         Just(RelayedFrame::Message),
         (1..=u64::MAX).prop_flat_map(|sequence| (Just(sequence), 1..=sequence)).prop_flat_map(
@@ -149,7 +150,7 @@ fn relayed() -> impl Strategy<Value = Frame> {
         (1..=Incarnation::MAX.0)
             .prop_map(|life| RelayedFrame::Acknowledgement { life: Incarnation(life) }),
     ];
-    let numbers = (ways, any::<bool>(), any::<Option<u64>>(), cargo);
+    let numbers = (ttl_and_hops, any::<bool>(), any::<Option<u64>>(), cargo);
     (relay_id(), node_id(), numbers, app()).prop_map(|(id, target, numbers, app)| {
         let ((ttl, hops), flooded, key, cargo) = numbers;
         let Frame::App { destination, payload } = app else { unreachable!("made by `app`") };
@@ -257,7 +258,7 @@ fn dependency() -> impl Strategy<Value = Dependency> {
     (instance(), number()).prop_map(|(origin, number)| Dependency { origin, number })
 }
 
-/// Valid terms of message `sequence`.
+/// Delivery options that are valid for a message with this sequence number.
 fn terms(sequence: u64) -> impl Strategy<Value = Terms> {
     let after = prop_oneof![1..4u64, any::<u64>()];
     let order = (any::<u64>(), option::of(after));
@@ -314,9 +315,9 @@ fn reliable() -> BoxedStrategy<Frame> {
 
 fn acknowledgement() -> BoxedStrategy<Acknowledgement> {
     let ranges = || sized((number(), number()), MAX_RANGES);
-    let told = (number(), ranges(), ranges());
-    let told = told.prop_map(|(upto, also, newest)| Acknowledgement { upto, also, newest });
-    told.boxed()
+    let ack = (number(), ranges(), ranges());
+    let ack = ack.prop_map(|(upto, also, newest)| Acknowledgement { upto, also, newest });
+    ack.boxed()
 }
 
 fn request() -> BoxedStrategy<Frame> {
@@ -466,7 +467,7 @@ fn control() -> BoxedStrategy<ControlMessage> {
                 ControlMessage::OnDemand(OnDemandMessage::Ending { round, lanes, is_urgent }.into())
             }),
             process_message().prop_map(|message| ControlMessage::Process(Box::new(message))),
-            acknowledgement().prop_map(|told| ControlMessage::Acknowledge(Box::new(told))),
+            acknowledgement().prop_map(|ack| ControlMessage::Acknowledge(Box::new(ack))),
         ],
         any::<([[u8; 4]; 2], u16, [u8; 8])>().prop_map(|(chain, scheme, signature)| {
             let chain = Bounded::from_first(chain.map(Bounded::from_first));
@@ -567,7 +568,7 @@ fn scamp() -> impl Strategy<Value = ScampMessage> {
 }
 
 fn star() -> impl Strategy<Value = StarMessage> {
-    // Few entries, since a frame has room for only a few with the longest names.
+    // Generate few entries, because only a few with maximum-length names fit into a frame.
     let piece = (vec(entry(), 0..4).prop_map(Bounded::from_first), any::<bool>());
     let piece = piece.prop_map(|(entries, last)| Box::new(StarPiece { entries, last }));
     prop_oneof![
@@ -586,8 +587,8 @@ fn entry() -> impl Strategy<Value = Entry> {
     let presence = (incarnation(), incarnation(), spec());
     let presence =
         presence.prop_map(|(incarnation, joined, spec)| Presence { incarnation, joined, spec });
-    let news = (node_id(), incarnation(), option::of(presence));
-    news.prop_map(|(node, removed, presence)| Entry { node, removed, presence })
+    let fields = (node_id(), incarnation(), option::of(presence));
+    fields.prop_map(|(node, removed, presence)| Entry { node, removed, presence })
 }
 
 fn goodbye() -> impl Strategy<Value = GoodbyeReason> {
@@ -610,7 +611,7 @@ fn gossip() -> BoxedStrategy<Gossip> {
         present,
     });
     let summary = (node_id(), node_id(), sized(summary, MAX_SUMMARY));
-    // Few entries, since a frame has room for only a few with the longest names.
+    // Generate few entries, because only a few with maximum-length names fit into a frame.
     let delta = vec(entry(), 0..4).prop_map(Bounded::from_first);
     prop_oneof![
         (any::<u32>(), any::<u64>())

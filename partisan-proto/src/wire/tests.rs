@@ -1,4 +1,4 @@
-//! Tests of the wire format, one for each rule.
+//! Tests of the wire format: round trips, size limits, malformed input and forward compatibility.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -23,7 +23,7 @@ fn encoded(frame: &Frame) -> Vec<u8> {
     bytes
 }
 
-/// A frame of this kind with any bytes as its body.
+/// Builds a frame of this kind with an arbitrary body.
 fn raw(kind: u8, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_u32(1 + body.len() as u32);
@@ -77,9 +77,9 @@ proptest! {
         prop_assert_eq!(decode_frame(&encoded(&frame)), Ok(frame));
     }
 
-    /// The decoder yields the same frames wherever the stream is cut, and leaves no byte.
+    /// The decoder yields the same frames wherever the stream is split, and consumes every byte.
     #[test]
-    fn frames_decode_however_the_stream_is_cut(
+fn decoding_does_not_depend_on_how_the_stream_is_split(
         frames in proptest::collection::vec(frame(), 0..6),
         cuts in proptest::collection::vec(1..3_000usize, 1..8),
     ) {
@@ -112,15 +112,15 @@ proptest! {
     /// `Frames::take` yields what `decode` yields frame by frame, even if bytes are damaged or
     /// missing.
     #[test]
-    fn frames_taken_together_equal_frames_decoded_one_by_one(
+fn batch_decoding_matches_decoding_frame_by_frame(
         frames in proptest::collection::vec(frame(), 0..6),
         damage in proptest::option::of((any::<prop::sample::Index>(), any::<u8>())),
         cut in any::<prop::sample::Index>(),
     ) {
         let mut stream: Vec<u8> = frames.iter().flat_map(encoded).collect();
-        if let (Some((place, byte)), false) = (damage, stream.is_empty()) {
-            let place = place.index(stream.len());
-            stream[place] = byte;
+        if let (Some((position, byte)), false) = (damage, stream.is_empty()) {
+            let position = position.index(stream.len());
+            stream[position] = byte;
         }
         stream.truncate(stream.len() - cut.index(stream.len() + 1) / 4);
         let mut single = BytesMut::from(&stream[..]);
@@ -156,11 +156,11 @@ proptest! {
     /// A valid frame with one changed byte decodes to a frame or to a typed error.
     #[test]
     fn damaged_frames_never_panic(
-        frame in frame(), place in any::<prop::sample::Index>(), byte: u8,
+        frame in frame(), position in any::<prop::sample::Index>(), byte: u8,
     ) {
         let mut bytes = encoded(&frame);
-        let place = place.index(bytes.len());
-        bytes[place] = byte;
+        let position = position.index(bytes.len());
+        bytes[position] = byte;
         let _ = decode_one(&bytes, LIMIT);
     }
 
@@ -211,7 +211,7 @@ fn an_empty_payload_is_legal() {
 }
 
 #[test]
-fn an_application_frame_may_reach_the_limit_and_no_more() {
+fn the_frame_limit_is_inclusive() {
     let limit = MIN_FRAME_LIMIT;
     let longest = app(limit as usize - 2);
     let decoded = decode_one(&encoded(&longest), limit);
@@ -222,29 +222,29 @@ fn an_application_frame_may_reach_the_limit_and_no_more() {
 }
 
 #[test]
-fn an_oversize_frame_is_refused_when_its_prefix_has_arrived() {
+fn an_oversize_frame_is_rejected_as_soon_as_its_prefix_arrives() {
     let oversize = |length, limit| Err(DecodeError::Oversize { length, limit });
     let mut prefix = u32::MAX.to_be_bytes().to_vec();
     assert_eq!(decode_one(&prefix, LIMIT), Ok(Decoded::Incomplete(1)), "the kind sets the limit");
     prefix.push(1);
     let mut buffer = BytesMut::from(&prefix[..]);
-    let room = buffer.capacity();
+    let capacity = buffer.capacity();
     assert_eq!(decode(&mut buffer, LIMIT), oversize(u32::MAX, LIMIT));
-    assert_eq!(buffer.capacity(), room, "no memory is reserved for the frame");
+    assert_eq!(buffer.capacity(), capacity, "no memory is reserved for the frame");
 }
 
 #[test]
 fn control_frames_hellos_and_refusals_have_fixed_limits() {
     for (kind, limit) in [(2, MAX_CONTROL_FRAME), (0, MAX_HELLO_FRAME), (3, MAX_HELLO_FRAME)] {
-        for messages in [MIN_FRAME_LIMIT, LIMIT] {
+        for payload_limit in [MIN_FRAME_LIMIT, LIMIT] {
             let mut bytes = (limit + 1).to_be_bytes().to_vec();
             bytes.push(kind);
             let length = limit + 1;
             let oversize = Err(DecodeError::Oversize { length, limit });
-            assert_eq!(decode_one(&bytes, messages), oversize);
+            assert_eq!(decode_one(&bytes, payload_limit), oversize);
             bytes[..4].copy_from_slice(&limit.to_be_bytes());
             let missing = limit as usize - 1;
-            assert_eq!(decode_one(&bytes, messages), Ok(Decoded::Incomplete(missing)));
+            assert_eq!(decode_one(&bytes, payload_limit), Ok(Decoded::Incomplete(missing)));
         }
     }
 }
@@ -268,7 +268,7 @@ fn encode_into(frame: &Frame, buffer: &mut BytesMut) {
 }
 
 #[test]
-fn bytes_behind_a_control_message_are_an_error() {
+fn trailing_bytes_after_a_control_message_are_an_error() {
     let mut body = Vec::new();
     ControlMessage::Ping { id: 1 }.encode(&mut body);
     assert!(decode_frame(&raw(2, &body)).is_ok());
@@ -294,16 +294,16 @@ fn a_list_longer_than_its_type_allows_is_an_error() {
 }
 
 #[test]
-fn a_list_with_fewer_items_than_announced_is_an_error() {
+fn a_list_shorter_than_its_length_prefix_is_an_error() {
     // A request that announces 1,023 nodes and contains none.
     assert_eq!(decode_frame(&raw(2, &[5, 2, 0xff, 7])), Err(DecodeError::BadControl));
-    // A length that exceeds every list.
+    // A length prefix of `u64::MAX`.
     let endless = [5, 2, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];
     assert_eq!(decode_frame(&raw(2, &endless)), Err(DecodeError::BadControl));
 }
 
 #[test]
-fn a_hello_with_fields_of_a_later_version_is_read() {
+fn extra_hello_fields_of_a_later_version_are_ignored() {
     let mut body = hello_body();
     body.extend_from_slice(b"what comes in version 2");
     assert_eq!(decode_frame(&raw(0, &body)), Ok(Frame::Hello(hello().into())));
@@ -323,7 +323,7 @@ fn patched(at: usize, bytes: &[u8]) -> Result<Frame, DecodeError> {
 }
 
 #[test]
-fn a_hello_with_impossible_content_is_an_error() {
+fn a_hello_with_invalid_fields_is_an_error() {
     let bad = Err(DecodeError::BadHello);
     assert_eq!(patched(offset::VERSIONS, &[0, 2, 0, 1]), bad, "reversed versions");
     assert_eq!(patched(offset::ROLE, &[2]), bad, "an unknown role");
@@ -339,7 +339,7 @@ fn a_hello_with_impossible_content_is_an_error() {
 }
 
 #[test]
-fn hellos_of_other_versions_are_read_and_compared() {
+fn version_negotiation_picks_the_highest_common_version() {
     let Ok(Frame::Hello(later)) = patched(offset::VERSIONS, &[0, 1, 0, 9]) else {
         panic!("a range of versions is legal");
     };
@@ -352,14 +352,14 @@ fn hellos_of_other_versions_are_read_and_compared() {
 }
 
 #[test]
-fn a_refusal_of_a_later_version_is_read() {
+fn an_unknown_refusal_code_decodes_as_other() {
     let body = [0x12, 0x34, 0, 0, 0, 0, 0, 0, 0, 9, 0xff];
     let refuse = Refuse::from(Refusal::Other(0x1234));
     assert_eq!(decode_frame(&raw(3, &body)), Ok(Frame::Refuse(refuse)));
 }
 
 #[test]
-fn no_incarnation_is_greater_than_the_last() {
+fn incarnations_above_the_maximum_are_clamped_or_rejected() {
     let body = [0, 9, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
     let refuse = Refuse::from(Refusal::Removed(Incarnation::MAX));
     assert_eq!(decode_frame(&raw(3, &body)), Ok(Frame::Refuse(refuse)));
@@ -378,7 +378,7 @@ fn no_incarnation_is_greater_than_the_last() {
 }
 
 #[test]
-fn no_epoch_is_greater_than_the_last() {
+fn epochs_above_the_maximum_are_rejected() {
     let last = Epoch::MAX.0.to_be_bytes();
     assert!(matches!(patched(offset::EPOCH, &last), Ok(Frame::Hello(h)) if h.epoch == Epoch::MAX));
     let beyond = (Epoch::MAX.0 + 1).to_be_bytes();
@@ -390,7 +390,7 @@ fn no_epoch_is_greater_than_the_last() {
 }
 
 #[test]
-fn the_error_does_not_depend_on_where_a_frame_is_cut() {
+fn the_error_does_not_depend_on_where_a_frame_is_split() {
     // The length exceeds the limit of every kind. The kinds have different limits; 9 is a kind with
     // a payload, and 0x80 may be skipped.
     for kind in [0, 1, 2, 3, 9, 0x80] {
@@ -412,11 +412,7 @@ fn application_headers_are_checked() {
     assert_eq!(error(&[1, 1, 0xff]), DecodeError::BadHeader, "not UTF-8");
     assert_eq!(error(&[2, 1]), DecodeError::Truncated);
     assert_eq!(error(&[2, 1, 0x80]), DecodeError::Truncated);
-    assert_eq!(
-        error(&[2, 1, 0x80, 0]),
-        DecodeError::BadHeader,
-        "a number written longer than needed"
-    );
+    assert_eq!(error(&[2, 1, 0x80, 0]), DecodeError::BadHeader, "a non-canonical varint");
     let mut beyond = [0xff; 12];
     (beyond[0], beyond[1], beyond[11]) = (2, 1, 2);
     assert_eq!(error(&beyond), DecodeError::BadHeader, "more than 64 bits");
@@ -446,7 +442,7 @@ fn encoded_len_is_the_length_of_the_encoded_header() {
 }
 
 #[test]
-fn payloads_and_names_share_the_memory_of_the_read() {
+fn payloads_and_names_are_decoded_without_copying() {
     let frame = Frame::App {
         destination: Destination::name("store").unwrap(),
         payload: vec![7; 1_000].into(),
@@ -460,21 +456,22 @@ fn payloads_and_names_share_the_memory_of_the_read() {
     assert!(read.contains(&destination.as_name().unwrap().as_ptr()));
 }
 
-/// An encoded spec. Its fields are not checked.
+/// Encodes a `NodeSpec` without validating its fields.
 fn spec_bytes(name: &str, host: &str, port: u16) -> Vec<u8> {
     #[derive(serde::Serialize)]
-    enum Loose<'a> {
-        #[expect(dead_code, reason = "keeps the place of the variant")]
+    enum UncheckedHost<'a> {
+        #[expect(dead_code, reason = "gives `Name` the same variant index as in `Host`")]
         Ip(()),
         Name(&'a str),
     }
-    let addresses = vec![(Loose::Name(host), port)];
-    let (channels, tags): (Vec<(&str, u8)>, Vec<&str>) = (Vec::new(), Vec::new());
+    let addresses = vec![(UncheckedHost::Name(host), port)];
+    let channels: Vec<(&str, u8)> = Vec::new();
+    let tags: Vec<&str> = Vec::new();
     postcard::to_allocvec(&(name, addresses, channels, tags)).unwrap()
 }
 
-/// A `Confirm` without proof that introduces this node.
-fn introduce(name: &str, host: &str, port: u16) -> Result<Frame, DecodeError> {
+/// Decodes a `Confirm` that has no proof and whose spec has this name and address.
+fn decode_confirm(name: &str, host: &str, port: u16) -> Result<Frame, DecodeError> {
     let mut body = vec![0, 0, 1];
     body.extend(spec_bytes(name, host, port));
     body.push(0);
@@ -482,9 +479,9 @@ fn introduce(name: &str, host: &str, port: u16) -> Result<Frame, DecodeError> {
 }
 
 #[test]
-fn names_and_hosts_are_checked_on_arrival() {
+fn names_and_hosts_are_validated_when_decoded() {
     let bad = Err(DecodeError::BadControl);
-    let fine = introduce("a@h", "db-1.example", 9_000).unwrap();
+    let fine = decode_confirm("a@h", "db-1.example", 9_000).unwrap();
     let Frame::Control(ControlMessage::Confirm(confirm)) = fine else {
         panic!("no confirm");
     };
@@ -492,17 +489,17 @@ fn names_and_hosts_are_checked_on_arrival() {
     assert_eq!(spec.id(), NodeName::new("a@h").unwrap().id());
     assert_eq!(spec.addresses()[0].host, Host::Name("db-1.example".into()));
 
-    assert_eq!(introduce("a h", "h", 1), bad, "white space in a name");
-    assert_eq!(introduce("", "h", 1), bad, "an empty name");
-    assert_eq!(introduce("_", "h", 1), bad, "a reserved name");
-    assert_eq!(introduce(&"x".repeat(NAME_LIMIT + 1), "h", 1), bad, "too long a name");
-    assert!(introduce(&"x".repeat(NAME_LIMIT), "h", 1).is_ok());
-    assert_eq!(introduce("a", "h", 0), bad, "no port");
-    assert_eq!(introduce("a", "", 1), bad, "an empty host");
-    assert_eq!(introduce("a", "a b", 1), bad, "white space in a host");
-    assert_eq!(introduce("a", "1.2.3", 1), bad, "an incomplete IP address");
-    assert_eq!(introduce("a", &"h".repeat(254), 1), bad, "too long a host");
-    assert!(introduce("a", &"h".repeat(253), 1).is_ok());
+    assert_eq!(decode_confirm("a h", "h", 1), bad, "white space in a name");
+    assert_eq!(decode_confirm("", "h", 1), bad, "an empty name");
+    assert_eq!(decode_confirm("_", "h", 1), bad, "a reserved name");
+    assert_eq!(decode_confirm(&"x".repeat(NAME_LIMIT + 1), "h", 1), bad, "too long a name");
+    assert!(decode_confirm(&"x".repeat(NAME_LIMIT), "h", 1).is_ok());
+    assert_eq!(decode_confirm("a", "h", 0), bad, "no port");
+    assert_eq!(decode_confirm("a", "", 1), bad, "an empty host");
+    assert_eq!(decode_confirm("a", "a b", 1), bad, "white space in a host");
+    assert_eq!(decode_confirm("a", "1.2.3", 1), bad, "an incomplete IP address");
+    assert_eq!(decode_confirm("a", &"h".repeat(254), 1), bad, "too long a host");
+    assert!(decode_confirm("a", &"h".repeat(253), 1).is_ok());
 }
 
 #[test]
@@ -544,15 +541,9 @@ fn the_longest_hello_leaves_room_for_later_versions() {
 
 #[test]
 fn the_longest_summary_and_request_fit_into_a_control_frame() {
-    let (node, entry) = (
-        crate::types::NodeId::from_u64(u64::MAX),
-        SummaryEntry {
-            node: crate::types::NodeId::from_u64(u64::MAX),
-            hash: u64::MAX,
-            removed: Incarnation::MAX,
-            present: Incarnation::MAX,
-        },
-    );
+    let node = crate::types::NodeId::from_u64(u64::MAX);
+    let entry =
+        SummaryEntry { node, hash: u64::MAX, removed: Incarnation::MAX, present: Incarnation::MAX };
     let summary = Gossip::Summary(Summary {
         first: node,
         last: node,
@@ -578,7 +569,7 @@ fn messages_are_small() {
 }
 
 #[test]
-fn the_stable_hash_is_the_same_everywhere() {
+fn the_stable_hash_is_platform_independent() {
     use core::hash::Hasher;
     let hash = |feed: &dyn Fn(&mut StableHasher)| {
         let mut hasher = StableHasher::default();
@@ -596,7 +587,7 @@ fn the_stable_hash_is_the_same_everywhere() {
 }
 
 #[test]
-fn an_empty_payload_keeps_no_memory_of_its_frame() {
+fn an_empty_payload_does_not_pin_the_read_buffer() {
     let body = Bytes::from(vec![app::INBOX]);
     let (_, payload) = AppHeader::decode(&body).unwrap();
     assert!(payload.is_empty() && body.is_unique());

@@ -1,4 +1,4 @@
-//! What drivers say to each other within TLS: which hellos they saw, and renewed certificates.
+//! TLS support for drivers: binding the plaintext hellos to the handshake, and certificate renewal.
 
 use alloc::vec::Vec;
 
@@ -7,20 +7,20 @@ use sha2::{Digest, Sha256};
 
 use super::{Bounded, Hello, Role};
 
-/// The most certificates in a [`RenewedCertificate`].
+/// The maximum number of certificates in a [`RenewedCertificate`].
 pub const MAX_CHAIN: usize = 7;
-/// The longest certificate in a [`RenewedCertificate`], in bytes. The longest chain fits into a
-/// control frame.
+/// The maximum length of a certificate in a [`RenewedCertificate`], in bytes. A chain of maximum
+/// size fits into a control frame.
 pub const MAX_CERTIFICATE: usize = 8 << 10;
-/// The longest signature in a [`RenewedCertificate`], in bytes: that of RSA with 8,192 bits.
+/// The maximum length of the signature in a [`RenewedCertificate`], in bytes (8,192-bit RSA).
 pub const MAX_SIGNATURE: usize = 1 << 10;
 
-/// The name of the application protocol (ALPN, RFC 7301) for a connection that turns to TLS after
-/// these hellos. It contains their hash.
+/// The ALPN protocol name (RFC 7301) for a connection that upgrades to TLS after these hellos. It
+/// contains their hash.
 ///
-/// The TLS handshake covers the name. So it fails if the two sides saw different hellos, and nobody
-/// on the path can remove the name. A side that knows no name ignores that of the other side. Then
-/// only the proofs of a secret cover the hellos.
+/// The TLS handshake authenticates the name, so it fails if the two sides saw different hellos, and
+/// an on-path attacker cannot strip the name. A side that does not use ALPN ignores its peer's
+/// name. In that case only the proofs of a shared secret authenticate the hellos.
 ///
 /// Drivers that agree on the name also understand [`RenewedCertificate`].
 #[must_use]
@@ -31,8 +31,8 @@ pub fn tls_protocol(connector: &Hello, acceptor: &Hello) -> Vec<u8> {
     [b"partisan/1 ", &Sha256::digest(&hellos)[..]].concat()
 }
 
-/// A certificate that replaces the one of the TLS handshake, so that the connection outlasts that
-/// one. TLS 1.3 itself has no such message for servers.
+/// A certificate that replaces the one from the TLS handshake, so that the connection can outlive
+/// the original certificate. TLS 1.3 itself has no such message for servers.
 ///
 /// Drivers exchange it on each open connection whose sides agreed on [`tls_protocol`]. The core
 /// ignores it.
@@ -48,8 +48,8 @@ pub struct RenewedCertificate {
 }
 
 impl RenewedCertificate {
-    /// What the sender signs: its side, the `tls-exporter` of the session, and its certificate. So the
-    /// message is of no use on another connection, or in the other direction.
+    /// The bytes that the sender signs: its role, the session's `tls-exporter` channel binding, and
+    /// its certificate. This prevents replay on another connection or in the other direction.
     #[must_use]
     pub fn signed_bytes(sender: Role, binding: &[u8; 32], certificate: &[u8]) -> Vec<u8> {
         let side = match sender {
@@ -74,7 +74,8 @@ mod tests {
             let channel = "membership".parse().unwrap();
             Hello::of_stranger(cluster, name.parse().unwrap(), channel, [7; 32])
         };
-        let (a, b) = (hello("a"), hello("b"));
+        let a = hello("a");
+        let b = hello("b");
         let later = |hello: &Hello| Hello { incarnation: Incarnation(2), ..hello.clone() };
         let name = tls_protocol(&a, &b);
         for (first, second) in [(&b, &a), (&later(&a), &b), (&a, &later(&b))] {

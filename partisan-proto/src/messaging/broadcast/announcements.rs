@@ -1,8 +1,8 @@
-//! The announcements that wait for one neighbor, and the frames that carry them.
+//! The lazy push queue: the IHAVE announcements that are pending for one neighbor.
 //!
-//! A long run is sent as the announcement of its last message, followed by its range in a
-//! [`Holdings`]. Nodes of all versions understand both, and request what they lack. So a run costs
-//! the same however long it is.
+//! A long run (consecutive messages of one origin) is sent as an IHAVE for its last message,
+//! followed by a [`Holdings`] with the whole range, so its cost does not depend on its length.
+//! Nodes of all versions understand both messages, and request what they are missing.
 
 use alloc::vec::Vec;
 
@@ -20,7 +20,7 @@ const MAX_SEARCHED: usize = 64;
 pub(super) struct Announcements {
     /// The first announcement of each run, and the length of the run.
     runs: Vec<(Announcement, usize)>,
-    /// How many runs were there at the end of the last [`Announcements::take`].
+    /// How many of `runs` were already queued when the last [`Announcements::take`] returned.
     older: usize,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Announcements {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Age {
     Any,
-    /// Those that were left the last time.
+    /// Only those that the previous call of [`Announcements::take`] left in the queue.
     Older,
 }
 
@@ -38,7 +38,7 @@ impl Announcements {
         self.runs.len()
     }
 
-    /// Adds a run of `count` messages. At `max` runs, the older half is dropped.
+    /// Queues a run of `count` messages. If `max` runs are queued, drops the older half first.
     pub(super) fn add(&mut self, next: Announcement, count: usize, max: usize) {
         if let Some((first, known)) = self.runs[self.older..].last_mut()
             && first.id.origin == next.id.origin
@@ -58,13 +58,14 @@ impl Announcements {
         self.runs.push((next, count));
     }
 
-    /// Removes the announcement of a message that the neighbor has, if it begins a recent run.
+    /// Cancels the IHAVE for a message that the neighbor already has. This works only for the first
+    /// message of a recently queued run.
     pub(super) fn retract(&mut self, id: MessageId) {
         let mut recent = self.runs.iter_mut().enumerate().rev().take(MAX_SEARCHED);
         match recent.find(|(_, (first, _))| first.id == id) {
-            Some((place, (_, 1))) => {
-                self.runs.remove(place);
-                self.older -= usize::from(place < self.older);
+            Some((index, (_, 1))) => {
+                self.runs.remove(index);
+                self.older -= usize::from(index < self.older);
             }
             Some((_, (first, count))) => (first.id, *count) = (id_after(id, 1), *count - 1),
             None => {}
@@ -86,7 +87,7 @@ impl Announcements {
             if count >= MIN_RANGE {
                 ranges.push(Range { origin, first: sequence, last: last.sequence });
             } else {
-                let nth = |place| Announcement { id: id_after(first.id, place), ..first.clone() };
+                let nth = |index| Announcement { id: id_after(first.id, index), ..first.clone() };
                 list.extend((0..count - 1).map(nth));
             }
             list.push(Announcement { id: last, ..first });
@@ -95,8 +96,8 @@ impl Announcements {
         while list.peek().is_some() {
             send(PlumtreeMessage::IHave(Bounded::from_first(list.by_ref().take(MAX_ANNOUNCED))));
         }
-        for part in ranges.chunks(MAX_HOLDINGS) {
-            let ranges = Bounded::from_first(part.iter().copied());
+        for chunk in ranges.chunks(MAX_HOLDINGS) {
+            let ranges = Bounded::from_first(chunk.iter().copied());
             send(PlumtreeMessage::Holdings(Holdings { answer: false, ranges }));
         }
         messages
@@ -113,7 +114,7 @@ mod tests {
         Announcement { id: message(1, sequence).id, hops: 1, own: false, subject: None }
     }
 
-    /// The numbers that are announced one by one, and the ranges.
+    /// Flushes the queue. Returns the sequence numbers in the IHAVEs, and the ranges.
     fn take(all: &mut Announcements, age: Age) -> (Vec<u64>, Vec<(u64, u64)>) {
         let mut numbers = Vec::new();
         let mut ranges = Vec::new();

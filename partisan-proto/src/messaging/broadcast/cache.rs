@@ -1,8 +1,8 @@
-//! The messages that a node keeps for neighbors that lack them.
+//! The payload cache, from which a node serves its neighbors' GRAFT requests.
 //!
-//! Short messages of a run that arrive at the same time share one entry and one buffer, so keeping one
-//! costs no allocation. The price: they also leave together, so a full cache may be short of its limits
-//! by one entry ([`ENTRY_SHARE`]).
+//! Small consecutive messages that arrive at the same time share one entry and one buffer, which
+//! avoids an allocation per message. They are also evicted together, so a full cache may be below
+//! its limits by up to one entry (see [`MAX_ENTRY_DIVISOR`]).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -16,17 +16,17 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instant, MessageId, NodeId};
 use crate::wire::{BroadcastMessage, Range};
 
-/// Payloads shorter than this are copied before they are kept, in bytes. A slice would keep the
-/// whole read buffer alive.
+/// Payloads below this size, in bytes, are copied before they are cached, because a slice would
+/// keep the whole read buffer alive.
 const COPY_BELOW: usize = 16 << 10;
-/// An entry of several messages takes at most one part in this many of the cache, by number and by
-/// bytes.
-const ENTRY_SHARE: usize = 64;
+/// An entry with several messages is limited to the cache's capacity divided by this, both in
+/// messages and in bytes.
+const MAX_ENTRY_DIVISOR: usize = 64;
 
-/// Kept messages, bounded by number, bytes and age. The oldest are removed first.
+/// A FIFO cache of messages, bounded by count, bytes and age.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    /// By their first messages. No message is in two entries.
+    /// Keyed by the ID of each entry's first message. Entries do not overlap.
     entries: OrderedMap<MessageId, Entry>,
     /// The entries in the order of arrival.
     order: VecDeque<(Instant, MessageId)>,
@@ -38,7 +38,7 @@ pub(super) struct Cache {
 #[derive(Debug)]
 struct Entry {
     first: BroadcastMessage,
-    /// The keys and payloads of the later messages, one after the other.
+    /// The keys and payloads of the messages after `first`, concatenated.
     contents: Vec<u8>,
     /// Where the key and the payload of each later message end in `contents`.
     ends: Vec<(usize, usize)>,
@@ -47,7 +47,7 @@ struct Entry {
 }
 
 impl Cache {
-    /// Keeps a run. Returns how many messages were removed before their age limit to make room.
+    /// Caches a run. Returns how many messages had to be evicted before their age limit.
     pub(super) fn insert(
         &mut self,
         mut run: &Run,
@@ -73,8 +73,8 @@ impl Cache {
         (before - self.messages) as u64
     }
 
-    /// Adds the beginning of a run to the newest entry, if it goes on with that. Returns how many
-    /// messages were added.
+    /// Appends as much of `run` as fits to the newest entry, if `run` continues that entry. Returns
+    /// how many messages were appended.
     fn append(
         &mut self,
         run: &Run,
@@ -83,17 +83,17 @@ impl Cache {
         config: &CacheConfig,
     ) -> usize {
         let Some(&(_, newest)) = self.order.back().filter(|(at, _)| *at == now) else { return 0 };
-        let is_kept = self.entries.range(run[0].id..=run[run.len() - 1].id).next().is_some();
-        let goes_on = |entry: &&mut Entry| {
-            !is_kept && entry.via == via && follows(&entry.first, entry.len(), &run[0])
+        let is_cached = self.entries.range(run[0].id..=run[run.len() - 1].id).next().is_some();
+        let is_continued = |entry: &&mut Entry| {
+            !is_cached && entry.via == via && follows(&entry.first, entry.len(), &run[0])
         };
-        let Some(entry) = self.entries.get_mut(&newest).filter(goes_on) else { return 0 };
-        let room = (config.messages / ENTRY_SHARE).saturating_sub(entry.len());
+        let Some(entry) = self.entries.get_mut(&newest).filter(is_continued) else { return 0 };
+        let capacity = (config.messages / MAX_ENTRY_DIVISOR).saturating_sub(entry.len());
         let mut count = 0;
         let mut bytes = 0;
-        for message in run.iter().take(room) {
+        for message in run.iter().take(capacity) {
             let total = entry.bytes() + bytes + size(message);
-            if message.payload.len() >= COPY_BELOW || total > config.bytes / ENTRY_SHARE {
+            if message.payload.len() >= COPY_BELOW || total > config.bytes / MAX_ENTRY_DIVISOR {
                 break;
             }
             (count, bytes) = (count + 1, bytes + size(message));
@@ -133,9 +133,9 @@ impl Cache {
         let mut taken = Vec::new();
         for id in &ids {
             let Some(entry) = self.remove(*id) else { continue };
-            let mut messages = (0..entry.len()).map(|place| entry.get(place)).peekable();
+            let mut messages = (0..entry.len()).map(|index| entry.get(index)).peekable();
             taken.extend(core::iter::from_fn(|| messages.next_if(|message| message.id <= last)));
-            // The rest of the entry stays, with its place in the order.
+            // The rest of the entry stays cached, at the same position in the eviction order.
             let Some(first) = messages.next() else { continue };
             let mut rest = Entry::new(&first, entry.via);
             messages.for_each(|message| rest.push(&message));
@@ -148,39 +148,39 @@ impl Cache {
         taken
     }
 
-    /// The entry of a message, and the place of the message in it.
+    /// The entry that contains a message, and the message's index in it.
     fn find(&self, id: MessageId) -> Option<(&Entry, usize)> {
         let (first, entry) =
             self.entries.range(MessageId { sequence: 0, ..id }..=id).next_back()?;
-        let place = usize::try_from(id.sequence - first.sequence).ok()?;
-        (place < entry.len()).then_some((entry, place))
+        let index = usize::try_from(id.sequence - first.sequence).ok()?;
+        (index < entry.len()).then_some((entry, index))
     }
 
     pub(super) fn contains(&self, id: MessageId) -> bool {
         self.find(id).is_some()
     }
 
-    /// A kept message, as the next node gets it.
+    /// Returns a cached message ready for forwarding, with its hop count incremented.
     pub(super) fn get(&self, id: MessageId) -> Option<BroadcastMessage> {
-        let message = self.find(id).map(|(entry, place)| entry.get(place))?;
+        let message = self.find(id).map(|(entry, index)| entry.get(index))?;
         Some(BroadcastMessage { hops: message.hops.saturating_add(1), ..message })
     }
 
-    /// How long messages are kept at present. This is less than the age limit when the cache is
-    /// full.
-    pub(super) fn turnover(&self, now: Instant, config: &CacheConfig) -> Duration {
+    /// How long messages currently stay in the cache. This can be less than the age limit when the
+    /// cache is full.
+    pub(super) fn retention(&self, now: Instant, config: &CacheConfig) -> Duration {
         let oldest = self.order.front().filter(|_| self.is_full(config));
         oldest.map_or(config.age, |(at, _)| now.since(*at).min(config.age))
     }
 
-    /// Whether a message of average size would not fit, or the largest entry of several.
+    /// Whether the cache lacks space for an average message, or for a shared entry of maximum size.
     fn is_full(&self, config: &CacheConfig) -> bool {
-        let usual = self.bytes / self.messages.max(1);
-        self.messages + config.messages / ENTRY_SHARE >= config.messages
-            || self.bytes + usual.max(config.bytes / ENTRY_SHARE) > config.bytes
+        let average_size = self.bytes / self.messages.max(1);
+        self.messages + config.messages / MAX_ENTRY_DIVISOR >= config.messages
+            || self.bytes + average_size.max(config.bytes / MAX_ENTRY_DIVISOR) > config.bytes
     }
 
-    /// The neighbor that sent a kept message first; `Some(None)` for a message of this node.
+    /// The neighbor that first sent a cached message, or `Some(None)` if this node broadcast it.
     pub(super) fn via(&self, id: MessageId) -> Option<Option<NodeId>> {
         self.find(id).map(|(entry, _)| entry.via)
     }
@@ -189,7 +189,7 @@ impl Cache {
         self.entries.is_empty()
     }
 
-    /// All kept messages, as ranges of sequence numbers by origin.
+    /// All cached messages, as ranges of sequence numbers by origin.
     pub(super) fn ranges(&self) -> impl Iterator<Item = Range> {
         let mut ranges = self.entries.values().map(Entry::range).peekable();
         core::iter::from_fn(move || {
@@ -206,8 +206,8 @@ impl Cache {
 
 impl Entry {
     fn new(message: &BroadcastMessage, via: Option<NodeId>) -> Self {
-        let key = own_memory(&message.key);
-        let payload = own_memory(&message.payload);
+        let key = detach_from_buffer(&message.key);
+        let payload = detach_from_buffer(&message.payload);
         let first = BroadcastMessage { key, payload, ..*message };
         Self { first, contents: Vec::new(), ends: Vec::new(), via }
     }
@@ -232,12 +232,12 @@ impl Entry {
         Range { origin, first, last: first + self.ends.len() as u64 }
     }
 
-    fn get(&self, place: usize) -> BroadcastMessage {
-        let Some(later) = place.checked_sub(1) else { return self.first.clone() };
+    fn get(&self, index: usize) -> BroadcastMessage {
+        let Some(later) = index.checked_sub(1) else { return self.first.clone() };
         let start = later.checked_sub(1).map_or(0, |before| self.ends[before].1);
         let (key_end, end) = self.ends[later];
         BroadcastMessage {
-            id: id_after(self.first.id, place),
+            id: id_after(self.first.id, index),
             key: Bytes::copy_from_slice(&self.contents[start..key_end]),
             payload: Bytes::copy_from_slice(&self.contents[key_end..end]),
             ..self.first
@@ -249,7 +249,8 @@ fn size(message: &BroadcastMessage) -> usize {
     message.key.len() + message.payload.len()
 }
 
-pub(super) fn own_memory(bytes: &Bytes) -> Bytes {
+/// Copies a small slice, so that it does not keep the read buffer alive. See [`COPY_BELOW`].
+pub(super) fn detach_from_buffer(bytes: &Bytes) -> Bytes {
     if bytes.len() < COPY_BELOW { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
 }
 
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn the_messages_of_a_run_share_entries_and_come_back_unchanged() {
+    fn consecutive_messages_share_entries_and_are_returned_unchanged() {
         let config = CacheConfig { messages: 640, ..CacheConfig::default() };
         let mut cache = Cache::default();
         let all = run(1..=645);
@@ -296,12 +297,12 @@ mod tests {
             assert_eq!(cache.get(message.id), Some(onward));
         }
         assert!(!cache.contains(all[640].id));
-        let gone = cache.insert(&all[640..], None, Instant::ZERO, &config);
-        assert!((5..15).contains(&gone) && cache.messages as u64 == 645 - gone, "{gone}");
+        let evicted = cache.insert(&all[640..], None, Instant::ZERO, &config);
+        assert!((5..15).contains(&evicted) && cache.messages as u64 == 645 - evicted, "{evicted}");
     }
 
     #[test]
-    fn own_messages_are_taken_from_the_middle_of_an_entry() {
+    fn taking_local_messages_splits_a_shared_entry() {
         let mut cache = Cache::default();
         let config = CacheConfig::default();
         let all = run(1..=10);
@@ -314,20 +315,20 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_by_number_by_bytes_and_by_age() {
+    fn oldest_messages_are_evicted_by_count_bytes_and_age() {
         let config = CacheConfig { messages: 3, bytes: 100, age: Duration::from_secs(10) };
         let mut cache = Cache::default();
         let at = Instant::from_secs;
-        let kept = |cache: &Cache| cache.entries.keys().map(|id| id.sequence).collect::<Vec<_>>();
+        let cached = |cache: &Cache| cache.entries.keys().map(|id| id.sequence).collect::<Vec<_>>();
         assert_eq!(
             (1..=4).map(|n| cache.insert(&message(1, n, 10), None, at(n), &config)).sum::<u64>(),
             1
         );
-        assert_eq!(kept(&cache), [2, 3, 4]);
+        assert_eq!(cached(&cache), [2, 3, 4]);
         assert_eq!(cache.insert(&message(1, 5, 85), None, at(5), &config), 2, "by bytes");
-        assert_eq!((kept(&cache), cache.bytes), (vec![4, 5], 95));
+        assert_eq!((cached(&cache), cache.bytes), (vec![4, 5], 95));
         cache.expire(at(14), &config);
-        assert_eq!(kept(&cache), [5]);
+        assert_eq!(cached(&cache), [5]);
         assert_eq!(
             cache.insert(&message(1, 6, 1_000), None, at(15), &config),
             1,
@@ -337,20 +338,20 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_reports_how_long_it_keeps_messages() {
+    fn a_full_cache_reports_its_actual_retention_time() {
         let config = CacheConfig { messages: 3, ..CacheConfig::default() };
         let mut cache = Cache::default();
         for second in 0..6 {
-            let kept = cache.turnover(Instant::from_secs(second), &config);
+            let cached = cache.retention(Instant::from_secs(second), &config);
             let full = Duration::from_secs(3);
-            assert_eq!(kept, if second < 3 { config.age } else { full });
+            assert_eq!(cached, if second < 3 { config.age } else { full });
             cache.insert(&message(1, second, 10), None, Instant::from_secs(second), &config);
         }
-        assert_eq!(cache.turnover(Instant::from_secs(1_000), &config), config.age);
+        assert_eq!(cache.retention(Instant::from_secs(1_000), &config), config.age);
     }
 
     #[test]
-    fn kept_messages_are_listed_as_ranges() {
+    fn cached_messages_are_listed_as_ranges() {
         let mut cache = Cache::default();
         let config = CacheConfig::default();
         for (node, n) in [(1, 1), (1, 2), (2, 3), (1, 4), (1, 3), (1, 9)] {

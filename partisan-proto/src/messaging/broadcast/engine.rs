@@ -1,5 +1,4 @@
-//! All broadcast state of a node that takes part in broadcasts, and how it changes when neighbors
-//! come and go.
+//! A node's Plumtree state, and its handling of membership changes (NeighborUp, NeighborDown).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -7,13 +6,13 @@ use core::hash::{Hash, Hasher};
 
 use super::BroadcastCounters;
 use super::cache::Cache;
+use super::delay::DelayEstimator;
 use super::exchange::Exchanges;
 use super::handlers::Handlers;
 use super::heartbeat::{RootState, Sender};
-use super::lag::Lag;
 use super::links::Links;
 use super::merging::Merges;
-use super::missing::{Missing, Noted};
+use super::missing::{Missing, MissingMessage};
 use super::parents::HeldHeartbeats;
 use super::questions::Questions;
 use super::seen::Seen;
@@ -27,11 +26,11 @@ use crate::types::{
 };
 use crate::wire::{BroadcastMessage, ControlMessage, Graft, PlumtreeMessage, TreeId};
 
-/// How many requested messages are remembered after their arrival. A second copy shows that the
-/// request was unnecessary.
+/// How many requested messages are remembered after they arrive, so that a second copy can reveal
+/// a spurious GRAFT.
 const MAX_RECENT: usize = 64;
 
-/// All state of broadcasts.
+/// The Plumtree state of one node.
 #[derive(Debug)]
 pub(super) struct Engine {
     pub(super) random: Random,
@@ -43,35 +42,35 @@ pub(super) struct Engine {
     pub(super) links: Links,
     /// The tree for messages of senders that have no tree of their own.
     pub(super) shared: Tree,
-    /// The senders' own trees, by root.
+    /// The per-sender trees, keyed by root. Names and wire types call these "own" trees.
     pub(super) own: OrderedMap<Instance, Tree>,
     pub(super) root_state: RootState,
-    pub(super) held: HeldHeartbeats,
+    /// Heartbeats that are delayed while this node chooses a parent.
+    pub(super) held_heartbeats: HeldHeartbeats,
     pub(super) sender: Sender,
     pub(super) streak: Streak,
-    /// When a message was last sent here or arrived for the first time, if ever. News do not count.
-    pub(super) active: Option<Instant>,
-    /// Whether any [news](super::news) were sent here or have arrived.
-    pub(super) has_news: bool,
+    /// When this node last broadcast or received a new message, excluding control broadcasts.
+    pub(super) last_active_at: Option<Instant>,
+    /// Whether this node has sent or received a [control broadcast](super::control).
+    pub(super) has_control_traffic: bool,
     pub(super) missing: Missing,
-    /// The delay between a message's announcement and the message: first in the shared tree, then
-    /// in senders' own trees.
-    pub(super) lags: [Lag; 2],
-    /// Messages that arrived after they were requested, with what was noted of each before its
-    /// arrival.
-    pub(super) recent: VecDeque<(MessageId, Noted)>,
-    /// Connections whose queues are full at present.
+    /// Estimates of the delay from an IHAVE to the eager push of the same message. Index 0 is for
+    /// the shared tree, and index 1 for per-sender trees.
+    pub(super) eager_delays: [DelayEstimator; 2],
+    /// Messages that recently arrived in reply to a GRAFT, with their former entries in `missing`.
+    pub(super) recent: VecDeque<(MessageId, MissingMessage)>,
+    /// The connections whose send queues are at capacity.
     pub(super) congested: Vec<(ConnectionId, Room)>,
     pub(super) questions: Questions,
     pub(super) merges: Merges,
     pub(super) exchanges: Exchanges,
     /// Whether the announcement timer is set.
-    pub(super) announcing: bool,
-    /// How many messages were passed on since announcements were last sent.
-    pub(super) passed_on: usize,
-    pub(super) tidying: bool,
-    /// When this node last looked for messages that will never arrive.
-    pub(super) looked: Instant,
+    pub(super) is_ihave_timer_set: bool,
+    /// How many messages were forwarded since the IHAVE queues were last flushed.
+    pub(super) forwarded_since_flush: usize,
+    pub(super) is_cleanup_scheduled: bool,
+    /// When this node last checked for permanently lost messages.
+    pub(super) last_loss_check: Instant,
     pub(super) counters: BroadcastCounters,
 }
 
@@ -83,7 +82,7 @@ impl Engine {
     ) -> Self {
         let config = &cx.config.broadcast;
         let mut links = Links::default();
-        for node in links.choice(cx.me.instance.node, cx.neighbors, Links::most(cx.config)) {
+        for node in links.choice(cx.me.instance.node, cx.neighbors, Links::max_links(cx.config)) {
             links.insert(node);
         }
         let handlers = Handlers::new(cx.config);
@@ -98,33 +97,34 @@ impl Engine {
             links,
             own: OrderedMap::new(),
             root_state: RootState::default(),
-            held: HeldHeartbeats::default(),
+            held_heartbeats: HeldHeartbeats::default(),
             sender: Sender::default(),
             streak: Streak::default(),
-            active: None,
-            has_news: false,
+            last_active_at: None,
+            has_control_traffic: false,
             missing: Missing::default(),
-            lags: [Lag::new(config.graft_timeout); 2],
+            eager_delays: [DelayEstimator::new(config.graft_timeout); 2],
             recent: VecDeque::new(),
             congested,
             questions: Questions::default(),
             exchanges: Exchanges::default(),
-            announcing: false,
-            passed_on: 0,
-            tidying: false,
-            looked: cx.now,
+            is_ihave_timer_set: false,
+            forwarded_since_flush: 0,
+            is_cleanup_scheduled: false,
+            last_loss_check: cx.now,
             counters: BroadcastCounters::default(),
         }
     }
 
-    /// Called once, after creation. Greets the links, and tells the other neighbors that this node
-    /// takes part in broadcasts. The neighbor `by` knows already: its message caused this.
-    pub(super) fn wake(&mut self, cx: &mut Context<'_>, by: Option<NodeId>) {
+    /// Called once, after creation. Sends the initial state on each link, and `Awake` to the other
+    /// neighbors, so that they create their engines too. The neighbor `by` needs no `Awake`,
+    /// because its message caused this call.
+    pub(super) fn activate(&mut self, cx: &mut Context<'_>, by: Option<NodeId>) {
         let neighbors: Vec<_> = cx.neighbors.iter().map(|neighbor| neighbor.node).collect();
         for node in neighbors {
             if self.links.contains(node) {
                 cx.change(Change::Measure { node });
-                self.greet(cx, node);
+                self.send_initial_state(cx, node);
             } else if by != Some(node) {
                 cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Awake));
             }
@@ -134,8 +134,8 @@ impl Engine {
     /// Whether the node has seen no message for `idle_timeout`. An idle node does not maintain its
     /// trees.
     pub(super) fn is_idle(&self, cx: &Context<'_>) -> bool {
-        let most = cx.config.broadcast.idle_timeout;
-        self.active.is_none_or(|active| cx.now.since(active) >= most)
+        let timeout = cx.config.broadcast.idle_timeout;
+        self.last_active_at.is_none_or(|last_active_at| cx.now.since(last_active_at) >= timeout)
     }
 
     pub(super) fn set_timer(cx: &mut Context<'_>, timer: BroadcastTimer, after: Duration) {
@@ -147,8 +147,8 @@ impl Engine {
         self.known_tree(message.own, message.id)
     }
 
-    /// The tree along which this node forwards the message `id`. `own` says that its origin sent it
-    /// along its own tree. If this node does not know that tree, it uses the shared one.
+    /// The tree along which this node forwards the message `id`. `own` is set if the origin used
+    /// its per-sender tree. If this node does not know that tree, it falls back to the shared tree.
     pub(super) fn known_tree(&self, own: bool, id: MessageId) -> TreeId {
         match own && self.own.contains_key(&id.origin) {
             true => TreeId::Own(id.origin),
@@ -171,7 +171,7 @@ impl Engine {
     }
 
     /// Removes the trees of earlier incarnations of a node.
-    pub(super) fn forget_older_incarnations(&mut self, instance: Instance) {
+    pub(super) fn remove_older_trees(&mut self, instance: Instance) {
         let oldest = Instance { node: instance.node, incarnation: Incarnation::NONE };
         while let Some((older, _)) = self.own.range(oldest..instance).next() {
             let older = *older;
@@ -193,57 +193,57 @@ impl Engine {
         core::iter::once(TreeId::Shared).chain(own).collect()
     }
 
-    /// Whether payloads shape this tree (by prunes, as in the Plumtree paper). This is so for
-    /// senders' own trees, and for the shared tree when heartbeats are disabled.
+    /// Whether payloads and PRUNEs shape this tree, as in the paper. They do for per-sender trees,
+    /// and for the shared tree when heartbeats are disabled.
     pub(super) fn is_shaped_by_messages(cx: &Context<'_>, tree: TreeId) -> bool {
         !cx.config.broadcast.heartbeats || tree != TreeId::Shared
     }
 
     pub(super) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
-            Change::NeighborUp { instance } => self.neighbor_up(cx, instance.node),
-            Change::NeighborDown { node } => self.neighbor_down(cx, *node),
+            Change::NeighborUp { instance } => self.on_neighbor_up(cx, instance.node),
+            Change::NeighborDown { node } => self.on_neighbor_down(cx, *node),
             Change::NeighborSwapped { gone, instance } => {
-                self.neighbor_swapped(cx, *gone, instance.node);
+                self.on_neighbor_swapped(cx, *gone, instance.node);
             }
             Change::RoundTrip { node, span } => {
                 if let Some(link) = self.links.get_mut(*node) {
                     link.round_trip = Some(*span);
                 }
             }
-            Change::LaneClosed { node, .. } => self.lane_closed(cx, *node),
+            Change::LaneClosed { node, .. } => self.on_lane_closed(cx, *node),
             Change::PeerDown { instance, .. } => {
                 self.merges.on_peer_down(instance.node);
-                forget_closed(cx, &mut self.congested);
+                remove_closed(cx, &mut self.congested);
             }
             Change::Reborn { .. } => self.start_incarnation(cx),
             _ => {}
         }
     }
 
-    /// Messages may have been lost with a lane. A neighbor that has no other link would learn of them
-    /// only at the next comparison.
-    fn lane_closed(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    /// Advertises the cache to `node`, because messages may have been lost when the lane closed. A
+    /// neighbor without another link would otherwise learn of them only at the next exchange.
+    fn on_lane_closed(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.missing.on_lane_closed(node, cx.now + cx.config.broadcast.max_graft_timeout);
         self.set_graft_timer(cx);
         if self.links.contains(node) && !self.cache.is_empty() {
             self.send_holdings(cx, node, false);
         }
         if cx.neighbors.contains(node) {
-            self.look_for_lost_news(cx);
+            self.schedule_control_repair(cx);
         }
     }
 
-    fn neighbor_up(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    fn on_neighbor_up(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let me = cx.me.instance.node;
-        let most = Links::most(cx.config);
-        if self.links.wants(me, node, cx.neighbors, most) {
+        let max_links = Links::max_links(cx.config);
+        if self.links.wants(me, node, cx.neighbors, max_links) {
             self.add_link(cx, node);
         } else {
             // The neighbor may still choose this node as a link.
             cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Awake));
         }
-        self.start_exchanges_later(cx);
+        self.schedule_exchanges(cx);
     }
 
     fn add_link(&mut self, cx: &mut Context<'_>, node: NodeId) {
@@ -257,16 +257,17 @@ impl Engine {
             let eager = tree.add(node, flood);
             eager && tree.root.is_some_and(|root| root != cx.me.instance)
         });
-        self.greet(cx, node);
-        // This link may be the only way to this node, even if the neighbor has others. The grafts
-        // follow the greeting, because the greeting names no parent.
+        self.send_initial_state(cx, node);
+        // GRAFT, because this link may be the only path to this node even if the neighbor has other
+        // eager links. The GRAFTs must come after the initial heartbeats, which do not mark the
+        // neighbor as the parent and would make the link lazy again.
         for id in ids {
             Self::send_graft(cx, node, id);
         }
     }
 
-    /// Makes a neighbor a link, because it treats this node as one. Returns whether it is a link
-    /// now.
+    /// Accepts a neighbor as a link, because it treats this node as one. Returns `false` if `from`
+    /// is not a neighbor.
     pub(super) fn accept(&mut self, cx: &mut Context<'_>, from: NodeId) -> bool {
         if self.links.contains(from) {
             return true;
@@ -278,36 +279,36 @@ impl Engine {
         true
     }
 
-    fn neighbor_down(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    fn on_neighbor_down(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.end_exchanges_with(cx, node);
-        self.questions.forget_peer(node);
-        self.held.forget_peer(node);
-        self.look_for_lost_news(cx);
+        self.questions.remove_peer(node);
+        self.held_heartbeats.remove_peer(node);
+        self.schedule_control_repair(cx);
         if self.links.remove(node) {
             self.missing.retract_all(node, cx.now);
             for id in self.tree_ids() {
                 if self.tree_mut(id).is_some_and(|tree| tree.remove(node)) {
-                    self.lose_parent(cx, id, node);
+                    self.on_parent_lost(cx, id, node);
                 }
             }
         }
         // With fewer neighbors, more of them can be links, perhaps all.
         let me = cx.me.instance.node;
-        let most = Links::most(cx.config);
-        for node in self.links.choice(me, cx.neighbors, most) {
+        let max_links = Links::max_links(cx.config);
+        for node in self.links.choice(me, cx.neighbors, max_links) {
             self.add_link(cx, node);
         }
         self.set_graft_timer(cx);
     }
 
-    fn neighbor_swapped(&mut self, cx: &mut Context<'_>, gone: NodeId, node: NodeId) {
+    fn on_neighbor_swapped(&mut self, cx: &mut Context<'_>, gone: NodeId, node: NodeId) {
         if !self.links.contains(gone) || self.links.contains(node) {
-            self.neighbor_down(cx, gone);
-            return self.neighbor_up(cx, node);
+            self.on_neighbor_down(cx, gone);
+            return self.on_neighbor_up(cx, node);
         }
         self.end_exchanges_with(cx, gone);
-        self.questions.forget_peer(gone);
-        self.held.forget_peer(gone);
+        self.questions.remove_peer(gone);
+        self.held_heartbeats.remove_peer(gone);
         self.links.remove(gone);
         self.links.insert(node);
         self.missing.retract_all(gone, cx.now);
@@ -316,12 +317,13 @@ impl Engine {
                 tree.replace(gone, node);
             }
         }
-        self.greet(cx, node);
+        self.send_initial_state(cx, node);
         self.set_graft_timer(cx);
     }
 
-    /// Tells a new link the roots of the trees and the messages that this node keeps.
-    fn greet(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    /// Sends a new link the heartbeats of the trees, the ranges of cached messages, and the highest
+    /// sequence number received from that neighbor.
+    fn send_initial_state(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if !self.is_idle(cx) {
             cx.change(Change::Measure { node });
         }
@@ -332,13 +334,13 @@ impl Engine {
         self.send_last_number(cx, node);
     }
 
-    /// Tells a neighbor that this node treats the link as eager.
+    /// Sends a GRAFT that requests no messages and only makes the link eager.
     pub(super) fn send_graft(cx: &mut Context<'_>, node: NodeId, tree: TreeId) {
         let graft = Graft { tree: Some(tree), wanted: Bounded::new() };
         cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Graft(graft.into())));
     }
 
-    /// The node has left its cluster and continues alone as a new incarnation.
+    /// Resets the state after the node has left its cluster and become a new incarnation.
     fn start_incarnation(&mut self, cx: &mut Context<'_>) {
         self.end_all_exchanges(cx);
         self.questions = Questions::default();
@@ -346,21 +348,21 @@ impl Engine {
         self.seen.start_incarnation(&cx.config.broadcast);
         self.cache = Cache::default();
         self.missing = Missing::default();
-        self.held = HeldHeartbeats::default();
+        self.held_heartbeats = HeldHeartbeats::default();
         self.recent.clear();
         self.own.clear();
         self.shared = Tree::flood(&self.links);
         let heartbeats = self.root_state.last_number;
         (self.root_state, self.sender) = (RootState::default(), Sender::default());
         if cx.me.instance.incarnation == Incarnation::MAX {
-            // The previous incarnation may be the same one, so its numbers go on.
+            // The incarnation cannot increase any further, so the sequence numbers must continue.
             self.skip_heartbeats(heartbeats);
         } else {
             self.sequence = 0;
         }
     }
 
-    /// The node stops: ends all exchanges and cancels all timers.
+    /// Ends all exchanges and cancels all timers when the node shuts down.
     pub(super) fn stop(&mut self, cx: &mut Context<'_>) {
         self.end_all_exchanges(cx);
         for timer in BroadcastTimer::ALL {
@@ -369,33 +371,33 @@ impl Engine {
     }
 
     /// Remembers a requested message that has arrived.
-    pub(super) fn remember_recent(&mut self, id: MessageId, noted: Noted) {
+    pub(super) fn remember_recent(&mut self, id: MessageId, entry: MissingMessage) {
         if self.recent.len() >= MAX_RECENT {
             self.recent.pop_front();
         }
-        self.recent.push_back((id, noted));
+        self.recent.push_back((id, entry));
     }
 
-    pub(super) fn tidy_later(&mut self, cx: &mut Context<'_>) {
-        if !self.tidying {
-            self.tidying = true;
+    pub(super) fn schedule_cleanup(&mut self, cx: &mut Context<'_>) {
+        if !self.is_cleanup_scheduled {
+            self.is_cleanup_scheduled = true;
             let config = &cx.config.broadcast;
             let after = (config.cache.age / 4).min(config.idle_timeout / 4);
             Self::set_timer(cx, BroadcastTimer::Tidy, after.max(Duration::from_millis(1)));
         }
     }
 
-    /// Removes old messages and unused trees.
-    pub(super) fn tidy(&mut self, cx: &mut Context<'_>) {
+    /// Expires old messages and unused trees, and reports messages that are permanently lost.
+    pub(super) fn on_cleanup_timer(&mut self, cx: &mut Context<'_>) {
         let config = &cx.config.broadcast;
-        self.tidying = false;
+        self.is_cleanup_scheduled = false;
         self.cache.expire(cx.now, &config.cache);
         let now = cx.now;
-        let most = config.idle_timeout;
-        self.own.retain(|_, tree| now.since(tree.used) < most);
-        if now.since(self.looked) >= config.cache.age {
-            self.looked = now;
-            let missed = self.seen.look_for_losses();
+        let idle_timeout = config.idle_timeout;
+        self.own.retain(|_, tree| now.since(tree.used) < idle_timeout);
+        if now.since(self.last_loss_check) >= config.cache.age {
+            self.last_loss_check = now;
+            let missed = self.seen.detect_losses();
             self.report_missed(cx, missed, None);
         }
         self.expire_backlogs(cx);
@@ -404,12 +406,12 @@ impl Engine {
             self.recent.clear();
         }
         if busy || self.seen.may_have_losses() || !self.merges.is_empty() {
-            self.tidy_later(cx);
+            self.schedule_cleanup(cx);
         }
     }
 
-    /// Reports messages that the application will not get, and starts an exchange of the store that
-    /// lacks them. The handler of a message that never arrived is unknown, so that may be any store.
+    /// Reports lost messages to the application, and starts anti-entropy for the affected store.
+    /// `handler` is `None` for messages that never arrived, which may belong to any store.
     pub(super) fn report_missed(
         &mut self,
         cx: &mut Context<'_>,
@@ -426,8 +428,8 @@ impl Engine {
     }
 }
 
-/// Removes closed connections: no event will report that their queues have drained.
-pub(super) fn forget_closed(cx: &Context<'_>, congested: &mut Vec<(ConnectionId, Room)>) {
+/// Removes closed connections from `congested`, because no event will report them as drained.
+pub(super) fn remove_closed(cx: &Context<'_>, congested: &mut Vec<(ConnectionId, Room)>) {
     let is_open = |(connection, _): &(ConnectionId, Room)| {
         // A session on demand may enter the overlay while it is congested.
         let mut sessions = cx.routes.peers().chain(cx.routes.on_demand());
@@ -440,9 +442,9 @@ pub(super) fn forget_closed(cx: &Context<'_>, congested: &mut Vec<(ConnectionId,
 
 impl Hash for Engine {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.sequence, self.active, self.has_news, &self.counters).hash(state);
+        (self.sequence, self.last_active_at, self.has_control_traffic, &self.counters).hash(state);
         (&self.seen, &self.cache, &self.links, &self.missing).hash(state);
-        (&self.shared, &self.own, &self.lags, &self.congested).hash(state);
+        (&self.shared, &self.own, &self.eager_delays, &self.congested).hash(state);
         (&self.root_state, &self.sender, &self.streak, &self.exchanges).hash(state);
         self.merges.backlogs.hash(state);
     }

@@ -1,14 +1,15 @@
-//! Anti-entropy: regular comparisons with neighbors, which find messages that broadcasts missed.
+//! Anti-entropy: periodic *exchanges* with neighbors, which recover messages that Plumtree missed.
 //!
-//! For messages that the nodes keep in their caches, two neighbors tell each other what they hold,
-//! and each requests what it lacks. Handlers that store their messages themselves also compare
-//! their stores themselves ([`Question::Exchange`]); this module only schedules these comparisons.
+//! In a cache exchange, two neighbors send each other the ranges of their cached messages
+//! ([`Holdings`]), and each requests what it is missing. If the application stores a handler's
+//! messages, it also reconciles the stores itself ([`Question::Exchange`]), and this module only
+//! schedules that.
 
 use alloc::vec::Vec;
 use core::hash::Hash;
 
 use super::engine::Engine;
-use super::missing::News;
+use super::missing::IHaveEntry;
 use crate::config::ExchangeSelection;
 use crate::interface::{
     BroadcastTimer, Context, ExchangeId, ExchangeInfo, ExchangeOutcome, ExchangeResult,
@@ -26,20 +27,20 @@ const ANY_NEIGHBOR_EVERY: usize = 4;
 pub(super) struct Exchanges {
     running: Vec<Running>,
     last: ExchangeId,
-    /// The store considered last. Each store gets its turn, even if the previous one could not
-    /// start an exchange.
-    turn: usize,
-    waiting: bool,
-    /// How long neighbors may still keep messages that this node has given up.
+    /// The round-robin cursor over the stores. It advances even if a store could not start an
+    /// exchange, so that no store starves.
+    cursor: usize,
+    is_timer_set: bool,
+    /// Until when neighbors may still cache messages that this node has stopped requesting.
     given_up_until: Option<Instant>,
-    /// Whether news may have been lost since the last comparison of caches.
-    may_lack_news: bool,
+    /// Whether a control broadcast may have been lost since the last cache exchange.
+    may_have_lost_control: bool,
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
 struct Running {
     exchange: ExchangeId,
-    /// `None` for the messages in the nodes' caches.
+    /// `None` for a cache exchange.
     handler: Option<HandlerId>,
     peer: NodeId,
     question: Option<QuestionId>,
@@ -47,69 +48,70 @@ struct Running {
 }
 
 impl Engine {
-    /// Whether there is anything to exchange: cached messages, given up ones that neighbors may
-    /// keep, or handlers that store their messages.
+    /// Whether this node needs a cache exchange, or has a handler with an application store.
     fn has_something_to_exchange(&self, cx: &Context<'_>) -> bool {
-        self.compares_caches(cx) || self.handlers.keepers().next().is_some()
+        self.needs_cache_exchange(cx) || self.handlers.with_stores().next().is_some()
     }
 
-    /// Whether this node starts comparisons of caches.
-    fn compares_caches(&self, cx: &Context<'_>) -> bool {
+    /// Whether there is a reason for a cache exchange: recent messages in the cache, or lost ones
+    /// that a neighbor may still have.
+    fn needs_cache_exchange(&self, cx: &Context<'_>) -> bool {
         let is_recent = |at| cx.now.since(at) <= cx.config.broadcast.cache.age;
-        (!self.cache.is_empty() && self.active.is_some_and(is_recent))
-            || self.exchanges.may_lack_news
+        (!self.cache.is_empty() && self.last_active_at.is_some_and(is_recent))
+            || self.exchanges.may_have_lost_control
             || self.exchanges.given_up_until.is_some_and(|until| cx.now < until)
     }
 
-    /// Plans one comparison of caches after the loss of a neighbor or a lane, if the cluster has news.
-    pub(super) fn look_for_lost_news(&mut self, cx: &mut Context<'_>) {
-        if self.has_news {
-            self.exchanges.may_lack_news = true;
-            self.start_exchanges_later(cx);
+    /// Schedules one cache exchange after a neighbor or lane is lost, if the cluster uses control
+    /// broadcasts. Those start no periodic exchanges.
+    pub(super) fn schedule_control_repair(&mut self, cx: &mut Context<'_>) {
+        if self.has_control_traffic {
+            self.exchanges.may_have_lost_control = true;
+            self.schedule_exchanges(cx);
         }
     }
 
-    /// Notes that this node has given up a missing message. An exchange can find it again.
-    pub(super) fn note_given_up(&mut self, cx: &mut Context<'_>) {
+    /// Records that this node stopped requesting a missing message. An exchange may yet recover it.
+    pub(super) fn on_given_up(&mut self, cx: &mut Context<'_>) {
         self.counters.given_up += 1;
         self.exchanges.given_up_until = Some(cx.now + cx.config.broadcast.cache.age);
-        self.start_exchanges_later(cx);
-        self.tidy_later(cx);
+        self.schedule_exchanges(cx);
+        self.schedule_cleanup(cx);
     }
 
     /// Sets the exchange timer if there are neighbors and something to exchange.
-    pub(super) fn start_exchanges_later(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn schedule_exchanges(&mut self, cx: &mut Context<'_>) {
         let config = &cx.config.broadcast.exchange;
         let idle = cx.neighbors.is_empty() || !self.has_something_to_exchange(cx);
-        if config.enabled && !idle && !self.exchanges.waiting {
-            self.exchanges.waiting = true;
+        if config.enabled && !idle && !self.exchanges.is_timer_set {
+            self.exchanges.is_timer_set = true;
             let after = config.interval / 2 + self.random.up_to(config.interval);
             Self::set_timer(cx, BroadcastTimer::Exchange, after.max(Duration::from_millis(1)));
         }
     }
 
     /// Ends exchanges that have passed their deadline, and starts new ones up to the limit.
-    pub(super) fn exchange(&mut self, cx: &mut Context<'_>) {
-        self.exchanges.waiting = false;
+    pub(super) fn on_exchange_timer(&mut self, cx: &mut Context<'_>) {
+        self.exchanges.is_timer_set = false;
         let now = cx.now;
         self.end_exchanges(cx, ExchangeOutcome::TimedOut, |running| running.deadline <= now);
         self.cache.expire(now, &cx.config.broadcast.cache);
         let mut stores = alloc::vec![None];
-        stores.extend(self.handlers.keepers().map(|handler| Some(handler.id)));
+        stores.extend(self.handlers.with_stores().map(|handler| Some(handler.id)));
         for _ in 0..stores.len() {
             if self.exchanges.running.len() >= cx.config.broadcast.exchange.limit {
                 break;
             }
-            self.exchanges.turn = (self.exchanges.turn + 1) % stores.len();
-            self.start_exchange(cx, stores[self.exchanges.turn]);
+            self.exchanges.cursor = (self.exchanges.cursor + 1) % stores.len();
+            self.start_exchange(cx, stores[self.exchanges.cursor]);
         }
-        self.start_exchanges_later(cx);
+        self.schedule_exchanges(cx);
     }
 
     /// Starts an exchange now, within the limits: for the store of one handler, or for all stores.
     pub(super) fn repair_stores(&mut self, cx: &mut Context<'_>, only: Option<HandlerId>) {
         let config = &cx.config.broadcast.exchange;
-        let stores = self.handlers.keepers().map(|handler| handler.id);
+        let stores = self.handlers.with_stores().map(|handler| handler.id);
         let stores: Vec<_> = stores.filter(|id| only.is_none_or(|only| only == *id)).collect();
         for handler in stores {
             if config.enabled && self.exchanges.running.len() < config.limit {
@@ -119,18 +121,18 @@ impl Engine {
     }
 
     fn start_exchange(&mut self, cx: &mut Context<'_>, handler: Option<HandlerId>) {
-        let most = match handler.and_then(|id| self.handlers.get(id)) {
+        let max_running = match handler.and_then(|id| self.handlers.get(id)) {
             Some(handler) => handler.options.exchanges,
-            None if !self.compares_caches(cx) => return,
+            None if !self.needs_cache_exchange(cx) => return,
             None => 1,
         };
         let running = self.exchanges.running.iter();
-        let busy: Vec<_> =
+        let busy_peers: Vec<_> =
             running.filter(|one| one.handler == handler).map(|one| one.peer).collect();
-        if busy.len() >= most {
+        if busy_peers.len() >= max_running {
             return;
         }
-        let Some(peer) = self.choose_peer(cx, handler, &busy) else {
+        let Some(peer) = self.choose_peer(cx, handler, &busy_peers) else {
             return;
         };
         self.exchanges.last.0 += 1;
@@ -142,61 +144,63 @@ impl Engine {
         let peer = peer.node;
         self.exchanges.running.push(Running { exchange, handler, peer, question, deadline });
         if handler.is_none() {
-            self.exchanges.may_lack_news = false;
+            self.exchanges.may_have_lost_control = false;
             self.send_holdings(cx, peer, true);
         }
     }
 
-    /// Chooses a random neighbor. With [`ExchangeSelection::Optimized`], most choices are lazy
-    /// links, which deliver no payloads. Comparisons of caches use links only.
+    /// Chooses a random neighbor for an exchange. [`ExchangeSelection::Optimized`] prefers lazy
+    /// peers, because they push no payloads to this node. Cache exchanges use only links.
     fn choose_peer(
         &mut self,
         cx: &Context<'_>,
         handler: Option<HandlerId>,
-        busy: &[NodeId],
+        busy_peers: &[NodeId],
     ) -> Option<Instance> {
-        let fits = |peer: &Instance| {
+        let is_eligible = |peer: &Instance| {
             let linked = handler.is_some() || self.links.contains(peer.node);
-            linked && !busy.contains(&peer.node) && cx.is_connected(peer.node)
+            linked && !busy_peers.contains(&peer.node) && cx.is_connected(peer.node)
         };
-        let mut peers: Vec<_> = cx.neighbors.iter().filter(fits).collect();
+        let mut peers: Vec<_> = cx.neighbors.iter().filter(is_eligible).collect();
         let is_lazy = |peer: &Instance| !self.shared.is_eager(peer.node);
         let optimized = cx.config.broadcast.exchange.selection == ExchangeSelection::Optimized;
-        // If only one link into a part of the cluster remains, that link is eager. So eager links
-        // get a turn as well.
+        // Sometimes allow eager peers too, because the only remaining link into a part of the
+        // cluster is always eager.
         let any = self.random.below(ANY_NEIGHBOR_EVERY) == 0;
         if optimized && !any && peers.iter().any(is_lazy) {
             peers.retain(is_lazy);
         }
-        let place = self.random.below(peers.len());
-        peers.get(place).copied()
+        let index = self.random.below(peers.len());
+        peers.get(index).copied()
     }
 
-    /// Sends a neighbor the ranges of messages in the cache.
+    /// Sends a neighbor the ranges of cached messages. `answer` asks it to reply with its own.
     pub(super) fn send_holdings(&self, cx: &mut Context<'_>, node: NodeId, answer: bool) {
         let mut ranges = self.cache.ranges().peekable();
         let mut first = true;
         while first || ranges.peek().is_some() {
-            let part = Bounded::from_first(ranges.by_ref().take(MAX_HOLDINGS));
+            let chunk = Bounded::from_first(ranges.by_ref().take(MAX_HOLDINGS));
             let answer = answer && first;
             first = false;
-            let holdings = Holdings { answer, ranges: part };
+            let holdings = Holdings { answer, ranges: chunk };
             cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Holdings(holdings)));
         }
     }
 
     /// Handles a neighbor's list of cached messages.
-    pub(super) fn holdings(&mut self, cx: &mut Context<'_>, from: NodeId, holdings: Holdings) {
+    pub(super) fn on_holdings(&mut self, cx: &mut Context<'_>, from: NodeId, holdings: Holdings) {
         if !self.accept(cx, from) {
             return;
         }
         let Holdings { answer, ranges } = holdings;
         for range in ranges.iter() {
-            self.await_arrival(cx, MessageId { origin: range.origin, sequence: range.last }, false);
+            let last = MessageId { origin: range.origin, sequence: range.last };
+            let is_new = false;
+            self.await_arrival(cx, last, is_new);
         }
         for range in ranges {
             self.check_own_number(cx, range.origin, range.last);
-            if !self.note_range(cx, from, range) {
+            if !self.record_range(cx, from, range) {
                 break;
             }
         }
@@ -209,28 +213,29 @@ impl Engine {
         }
     }
 
-    /// Notes that a neighbor has a range of messages. Returns `false` if there was no room for all.
+    /// Records that a neighbor has a range of messages. Returns `false` if the table of missing
+    /// messages could not hold them all.
     ///
-    /// If the neighbor has announced the last of them, they are a run and count as announced with it.
-    /// Otherwise they are old, and a request for them changes no tree.
-    fn note_range(&mut self, cx: &Context<'_>, from: NodeId, range: Range) -> bool {
+    /// If the neighbor has sent an IHAVE for the last message, the range is a run, and that IHAVE
+    /// applies to all of it. Otherwise the messages are old, and requesting them changes no tree.
+    fn record_range(&mut self, cx: &Context<'_>, from: NodeId, range: Range) -> bool {
         let Range { origin, first, last } = range;
-        let run = self.missing.news(MessageId { origin, sequence: last }, from);
+        let run = self.missing.ihave_from(MessageId { origin, sequence: last }, from);
         let (hops, own, promote) =
             run.map_or((u8::MAX, false, false), |run| (run.hops, run.own, run.promote));
-        // A range can span all possible numbers, so no more are examined than `max_missing`.
-        let room = cx.config.broadcast.max_missing;
-        let missing: Vec<_> = self.seen.missing(origin, (first, last)).take(room).collect();
-        let news = |id| News { id, hops, own, promote, subject: None };
-        let is_noted = missing.into_iter().all(|id| self.note(cx, from, news(id)));
+        // A range can span all sequence numbers, so examine at most `max_missing` messages.
+        let limit = cx.config.broadcast.max_missing;
+        let missing: Vec<_> = self.seen.missing(origin, (first, last)).take(limit).collect();
+        let ihave = |id| IHaveEntry { id, hops, own, promote, subject: None };
+        let is_recorded = missing.into_iter().all(|id| self.record_ihave(cx, from, ihave(id)));
         if promote {
-            self.request_if_crowded(cx, from);
+            self.request_if_near_quota(cx, from);
         }
-        is_noted
+        is_recorded
     }
 
     /// Handles a handler's report that an exchange has ended.
-    pub(super) fn exchange_answered(
+    pub(super) fn on_exchange_result(
         &mut self,
         cx: &mut Context<'_>,
         id: QuestionId,
@@ -271,9 +276,9 @@ impl Engine {
         &mut self,
         cx: &mut Context<'_>,
         outcome: ExchangeOutcome,
-        over: impl Fn(&Running) -> bool,
+        should_end: impl Fn(&Running) -> bool,
     ) -> usize {
-        let (ended, running) = self.exchanges.running.drain(..).partition(over);
+        let (ended, running) = self.exchanges.running.drain(..).partition(should_end);
         self.exchanges.running = running;
         let ended: Vec<Running> = ended;
         for Running { exchange, handler, peer, .. } in &ended {

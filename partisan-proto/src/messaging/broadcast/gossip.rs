@@ -1,11 +1,13 @@
-//! The path of a message: received for the first time, received again, forwarded.
+//! Eager push: receiving and forwarding payloads, and pruning the links that deliver duplicates.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::control::{
+    STALE, has_reached, is_announced, is_control, is_direct, is_ephemeral, is_flooded,
+};
 use super::engine::Engine;
 use super::lazy::generation;
-use super::news::{STALE, has_reached, is_announced, is_direct, is_fleeting, is_flooded, is_news};
 use super::reused_numbers::hash_content;
 use super::run::{Run, id_after, run_len};
 use super::tree::Tree;
@@ -15,35 +17,38 @@ use crate::wire::{
     Announcement, BroadcastMessage, ControlMessage, Frame, PlumtreeMessage, Subject, TreeId,
 };
 
-/// How many duplicates a grafted link may deliver, or the parent when a grafted link is faster.
-/// Only a sender with high throughput exceeds this before the next heartbeat.
+/// How many duplicates a grafted link may deliver before it is pruned. The same limit applies to
+/// the parent if a grafted link is faster. Only a high-throughput sender exceeds it between two
+/// heartbeats.
 const MAX_DUPLICATES: u8 = 16;
 
 impl Engine {
-    /// Notes a message as seen. Returns whether it is new and of use.
-    pub(super) fn see(&mut self, cx: &Context<'_>, id: MessageId) -> bool {
+    /// Marks a message as seen. Returns whether it is new.
+    pub(super) fn mark_seen(&mut self, cx: &Context<'_>, id: MessageId) -> bool {
         self.seen.insert(id, cx.now, &cx.config.broadcast, &mut self.counters)
     }
 
-    /// As [`Engine::see`]. A run of several messages must be ahead of all that were seen.
-    pub(super) fn see_run(&mut self, cx: &Context<'_>, run: &Run) -> bool {
-        let is_new = self.see(cx, run[0].id);
+    /// Like [`Engine::mark_seen`], for a run. If the run has several messages, their sequence
+    /// numbers must be higher than any seen from that origin.
+    pub(super) fn mark_run_seen(&mut self, cx: &Context<'_>, run: &Run) -> bool {
+        let is_new = self.mark_seen(cx, run[0].id);
         if let [first, .., last] = run {
             self.seen.extend(first.id, last.id.sequence);
         }
         is_new
     }
 
-    /// Notes that a message of this handler was sent here, or has arrived for the first time.
-    pub(super) fn note_activity(&mut self, cx: &Context<'_>, handler: HandlerId) {
-        match is_news(handler) {
-            true => self.has_news = true,
-            false => self.active = Some(cx.now),
+    /// Records that this node has broadcast, or received for the first time, a message of
+    /// `handler`.
+    pub(super) fn record_activity(&mut self, cx: &Context<'_>, handler: HandlerId) {
+        match is_control(handler) {
+            true => self.has_control_traffic = true,
+            false => self.last_active_at = Some(cx.now),
         }
     }
 
-    /// The connection on which a message with a frame of this length goes to a neighbor. All messages
-    /// of one origin use the same lane, which keeps their order.
+    /// Selects the lane to `node` for a message whose frame has `frame` bytes. All messages of one
+    /// origin use the same lane, which keeps them in FIFO order.
     pub(super) fn lane(
         &self,
         routes: &Routes,
@@ -64,11 +69,12 @@ impl Engine {
         }
     }
 
-    /// Sends a run to a neighbor. Returns `false` if the lane is full or not open, or the neighbor
-    /// would take the messages for forged.
+    /// Pushes the payloads of a run to a neighbor. Returns `false` if the lane is congested or not
+    /// open, or if the neighbor would reject the messages as forged.
     pub(super) fn push(&mut self, cx: &mut Context<'_>, node: NodeId, run: &Run) -> bool {
         let BroadcastMessage { id, handler, hops, .. } = *run[0];
-        // The neighbor's clock was set back. An announcement makes it take a later incarnation.
+        // The neighbor restarted with its clock set back, so its earlier messages have a higher
+        // incarnation than it has now. An IHAVE, sent instead, makes it raise its incarnation.
         let origin = id.origin;
         if origin.node == node && cx.routes.peer(node).is_some_and(|peer| peer.instance < origin) {
             return false;
@@ -90,17 +96,17 @@ impl Engine {
         from: NodeId,
         mut messages: &[Arc<BroadcastMessage>],
     ) {
-        let linked = !messages.iter().all(|message| is_direct(message)) && self.accept(cx, from);
+        let is_link = !messages.iter().all(|message| is_direct(message)) && self.accept(cx, from);
         while !messages.is_empty() {
-            let (run, rest) = messages.split_at(self.plain_len(cx, messages).max(1));
-            self.receive_run(cx, from, run, linked);
+            let (run, rest) = messages.split_at(self.batchable_len(cx, messages).max(1));
+            self.receive_run(cx, from, run, is_link);
             messages = rest;
         }
     }
 
-    /// How many of the first messages form a run that is new, and that no neighbor has announced.
-    /// Other messages each have their own history here, so they are handled one by one.
-    fn plain_len(&self, cx: &Context<'_>, messages: &[Arc<BroadcastMessage>]) -> usize {
+    /// The length of the leading run of messages that are new and that no neighbor has announced.
+    /// Such a run is processed as a batch. Other messages have individual state, so they cannot be.
+    fn batchable_len(&self, cx: &Context<'_>, messages: &[Arc<BroadcastMessage>]) -> usize {
         let [first, _, ..] = messages else { return 0 };
         let first = first.id;
         if first.origin.node == cx.me.instance.node || !self.seen.is_ahead(first) {
@@ -111,8 +117,8 @@ impl Engine {
         announced.map_or(len, |id| (id.sequence - first.sequence) as usize)
     }
 
-    /// Handles one message, or a run of [`Engine::plain_len`].
-    fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, linked: bool) {
+    /// Handles one message, or a run whose length [`Engine::batchable_len`] has determined.
+    fn receive_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
         let id = run[0].id;
         let me = cx.me.instance;
         let forged = id.origin.node == me.node
@@ -122,87 +128,97 @@ impl Engine {
             self.counters.forged += 1;
             return;
         }
-        if linked && cx.routes.peer(from).is_some_and(|peer| peer.instance == id.origin) {
-            Self::confirm(cx, run);
+        if is_link && cx.routes.peer(from).is_some_and(|peer| peer.instance == id.origin) {
+            Self::acknowledge(cx, run);
         }
-        if id.origin == me || !self.see_run(cx, run) {
+        if id.origin == me || !self.mark_run_seen(cx, run) {
             self.check_repeated(cx, from, &run[0]);
-            return self.duplicate(cx, from, &run[0], linked);
+            return self.on_duplicate(cx, from, &run[0], is_link);
         }
-        self.fresh(cx, from, run, linked);
+        self.on_new_run(cx, from, run, is_link);
     }
 
     /// Handles a run that has arrived for the first time.
-    fn fresh(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, linked: bool) {
+    fn on_new_run(&mut self, cx: &mut Context<'_>, from: NodeId, run: &Run, is_link: bool) {
         let message = &run[0];
         let last = &run[run.len() - 1];
         self.counters.received += run.len() as u64;
-        self.note_activity(cx, message.handler);
-        self.seen.note_content_hash(last.id, hash_content(last));
-        if is_news(last.handler) && last.hops < cx.config.relay.ttl {
+        self.record_activity(cx, message.handler);
+        self.seen.record_content_hash(last.id, hash_content(last));
+        if is_control(last.handler) && last.hops < cx.config.relay.ttl {
             cx.change(Change::HeardOf { id: last.id, via: from });
         }
-        self.forget_older_incarnations(message.id.origin);
+        self.remove_older_trees(message.id.origin);
         let tree = self.tree_of(message);
-        let noted = self.forget_missing(message.id);
-        let shortest = noted.as_ref().and_then(|noted| noted.shortest());
-        let is_found = noted.as_ref().is_some_and(|it| !it.promote && it.was_asked(from));
+        let entry = self.remove_missing(message.id);
+        let shortest = entry.as_ref().and_then(|entry| entry.shortest());
+        let is_from_anti_entropy =
+            entry.as_ref().is_some_and(|it| !it.promote && it.was_requested_from(from));
         let mut known = Vec::new();
-        if let Some(noted) = noted {
-            known.extend(noted.announcers.iter().map(|announcer| announcer.node));
-            self.learn(cx, from, message.id, noted);
+        if let Some(entry) = entry {
+            known.extend(entry.announcers.iter().map(|announcer| announcer.node));
+            self.sample_delays(cx, from, message.id, entry);
         }
-        if linked {
+        if is_link {
             let me = cx.me.instance;
             let now = cx.now;
-            let shapes = Self::is_shaped_by_messages(cx, tree);
+            let is_shaped_by_messages = Self::is_shaped_by_messages(cx, tree);
             if let Some(tree) = self.tree_mut(tree) {
                 tree.used = now;
-                // If heartbeats shape the tree, a message does not make its link eager: it may have
-                // been sent before the heartbeat that made the link lazy.
-                if shapes {
+                // If heartbeats shape the tree, a message does not make its link eager, because it
+                // may have been sent before the heartbeat that made the link lazy.
+                if is_shaped_by_messages {
                     tree.promote(from);
                 }
                 if tree.is_orphan(me) {
                     tree.attach(from);
                 }
             }
-            if let Some(shortest) = shortest.filter(|_| shapes) {
+            if let Some(shortest) = shortest.filter(|_| is_shaped_by_messages) {
                 self.optimize(cx, tree, (from, message.hops), (shortest.node, shortest.hops));
             }
         }
-        if is_fleeting(message) && (is_found || message.hops == STALE) {
+        // An ephemeral message that comes from a cache is too late to deliver. Forward it anyway,
+        // marked as stale, because other nodes would otherwise report it as missed.
+        if is_ephemeral(message) && (is_from_anti_entropy || message.hops == STALE) {
             let stale =
                 |it: &Arc<_>| Arc::new(BroadcastMessage { hops: STALE, ..Clone::clone(&**it) });
-            return self.pass_on(cx, &Vec::from_iter(run.iter().map(stale)), Some(from), &known);
+            return self.forward_run(
+                cx,
+                &Vec::from_iter(run.iter().map(stale)),
+                Some(from),
+                &known,
+            );
         }
-        if !is_news(message.handler) {
+        if !is_control(message.handler) {
             self.ensure_root_timer(cx);
         }
-        if self.seen.came_before(message.id) {
-            // It was delivered then, but the cluster that this node has joined since may lack it.
-            return self.pass_on(cx, run, Some(from), &known);
+        if self.seen.was_seen_before_rejoin(message.id) {
+            // An earlier incarnation of this node delivered it. Forward it anyway, because the
+            // cluster that this node has joined since then may not have it.
+            return self.forward_run(cx, run, Some(from), &known);
         }
-        let keeps = self.handlers.get(message.handler).is_some_and(|handler| handler.keeps());
-        if keeps {
+        let has_store =
+            self.handlers.get(message.handler).is_some_and(|handler| handler.has_store());
+        if has_store {
             return run.iter().for_each(|one| self.merge(cx, one.clone(), from, known.clone()));
         }
         self.deliver(cx, run);
-        self.pass_on(cx, run, Some(from), &known);
+        self.forward_run(cx, run, Some(from), &known);
     }
 
-    /// Changes the parent if a neighbor announced the message and its way from the sender is
-    /// shorter by `optimize_threshold` hops or more (Plumtree's optimization).
+    /// Plumtree's tree optimization: switches the parent to a neighbor whose IHAVE shows a path
+    /// from the origin that is shorter by at least `optimize_threshold` hops.
     fn optimize(
         &mut self,
         cx: &mut Context<'_>,
         id: TreeId,
         (from, hops): (NodeId, u8),
-        (better, fewer): (NodeId, u8),
+        (better, better_hops): (NodeId, u8),
     ) {
         let threshold = cx.config.broadcast.optimize_threshold;
-        let worth = better != from && fewer < hops && hops - fewer >= threshold;
-        if !worth || !self.links.contains(better) {
+        let is_shorter = better != from && better_hops < hops && hops - better_hops >= threshold;
+        if !is_shorter || !self.links.contains(better) {
             return;
         }
         let Some(tree) = self.tree_mut(id) else { return };
@@ -224,9 +240,9 @@ impl Engine {
         run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
     }
 
-    /// Keeps a run, sends it on eager links and announces it on lazy ones. Skips `via`, which sent
-    /// it, and the nodes in `known`, which have it.
-    pub(super) fn pass_on(
+    /// Caches a run, and forwards it by eager push and lazy push. Skips `via`, which sent it, and
+    /// the nodes in `known`, which already have it.
+    pub(super) fn forward_run(
         &mut self,
         cx: &mut Context<'_>,
         run: &Run,
@@ -235,92 +251,96 @@ impl Engine {
     ) {
         let config = &cx.config.broadcast;
         self.counters.crowded_out += self.cache.insert(run, via, cx.now, &config.cache);
-        self.tidy_later(cx);
-        self.start_exchanges_later(cx);
+        self.schedule_cleanup(cx);
+        self.schedule_exchanges(cx);
         let tree = self.tree_of(&run[0]);
         let origin = run[0].id.origin;
-        // A later incarnation of the origin does not have the messages of earlier ones.
-        let has = cx.neighbors.iter().any(|other| other == origin).then_some(origin.node);
-        let takes_young = is_news(run[0].handler) && !Self::is_shaped_by_messages(cx, tree);
-        let takes_all = takes_young && is_flooded(&run[0]);
+        // Skip the origin, unless it has restarted: its new incarnation lacks the message.
+        let origin_node = cx.neighbors.iter().any(|other| other == origin).then_some(origin.node);
+        let pushes_on_new_links =
+            is_control(run[0].handler) && !Self::is_shaped_by_messages(cx, tree);
+        let pushes_on_all_links = pushes_on_new_links && is_flooded(&run[0]);
         let mut onward: Option<Vec<_>> = None;
-        for place in 0..self.links.len() {
-            let node = self.links.at(place);
-            let has_it = via == Some(node) || has == Some(node) || known.contains(&node);
+        for index in 0..self.links.len() {
+            let node = self.links.at(index);
+            let has_it = via == Some(node) || origin_node == Some(node) || known.contains(&node);
             if has_it || has_reached(&run[0], node) {
                 continue;
             }
-            let is_eager =
-                |tree: &Tree| tree.is_eager(node) || (takes_young && tree.is_young(node));
-            let is_eager = takes_all || self.tree(tree).is_some_and(is_eager);
+            let is_eager = |tree: &Tree| {
+                tree.is_eager(node) || (pushes_on_new_links && tree.is_new_link(node))
+            };
+            let is_eager = pushes_on_all_links || self.tree(tree).is_some_and(is_eager);
             if !is_eager && !is_announced(&run[0]) {
                 continue;
             }
             let is_sent = is_eager && {
-                let onward = onward.get_or_insert_with(|| run.iter().map(one_hop_on).collect());
+                let onward = onward.get_or_insert_with(|| run.iter().map(with_next_hop).collect());
                 self.push(cx, node, onward)
             };
             if !is_sent {
-                self.announce_later(cx, node, announcement(&run[0]), run.len());
+                self.queue_ihaves(cx, node, announcement(&run[0]), run.len());
             } else if let Some(link) = self.links.get_mut(node).filter(|_| via.is_none()) {
-                link.unconfirmed += run.len() as u64;
+                link.unacknowledged += run.len() as u64;
             }
         }
-        self.passed_on += run.len();
-        if self.passed_on >= generation(&cx.config.broadcast) {
+        self.forwarded_since_flush += run.len();
+        if self.forwarded_since_flush >= generation(&cx.config.broadcast) {
             self.end_generation(cx);
         }
     }
 
     /// Handles a message that has arrived before.
-    fn duplicate(
+    fn on_duplicate(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
         message: &BroadcastMessage,
-        linked: bool,
+        is_link: bool,
     ) {
         self.counters.duplicates += 1;
-        self.learn_from_duplicate(cx, from, message.id);
-        let Some(link) = self.links.get_mut(from).filter(|_| linked) else {
+        self.sample_duplicate_delay(cx, from, message.id);
+        let Some(link) = self.links.get_mut(from).filter(|_| is_link) else {
             return;
         };
         // The neighbor has the message, so a pending announcement to it is unnecessary.
-        link.announce.retract(message.id);
+        link.ihave_queue.retract(message.id);
         let tree = self.tree_of(message);
         if Self::is_shaped_by_messages(cx, tree) {
             self.prune(cx, from, tree, message.id);
-        } else if !is_news(message.handler) {
+        } else if !is_control(message.handler) {
             self.prune_graft(cx, from, tree, message.id);
         }
     }
 
-    /// Removes superfluous grafted links from a tree that heartbeats shape. A graft may have been
-    /// unnecessary; duplicates show it. If two links deliver many messages twice, the slower one is
-    /// pruned. With few duplicates the next heartbeat corrects the tree soon enough, and until then
-    /// two links deliver sooner.
+    /// Prunes redundant links from a tree that heartbeats shape.
     ///
-    /// If this node treats the link as lazy, the other end normally does too, unless a graft and a
-    /// prune crossed. Then another prune is sent, but only `graft_timeout` after the last
-    /// heartbeat: the neighbor may not have received that heartbeat yet.
+    /// Duplicates show that a GRAFT was unnecessary. If two links both deliver many messages, this
+    /// prunes the slower one. A few duplicates are tolerated, because the next heartbeat repairs
+    /// the tree, and until then the second link lowers latency.
+    ///
+    /// A duplicate on a lazy link can mean that a GRAFT and a PRUNE crossed, leaving the other end
+    /// eager. This repeats the PRUNE, but no sooner than `graft_timeout` after the last heartbeat,
+    /// because the neighbor may not have received that heartbeat yet.
     fn prune_graft(&mut self, cx: &mut Context<'_>, from: NodeId, id: TreeId, message: MessageId) {
         let via = self.cache.via(message).flatten();
         let Some(tree) = self.tree_mut(id) else { return };
-        let quicker = via.filter(|via| *via != from && tree.is_grafted(*via));
-        let quicker = quicker.filter(|_| tree.parent == Some(from));
-        let superfluous = if !tree.is_eager(from) {
-            let stands = cx.now.since(tree.heard) >= cx.config.broadcast.graft_timeout;
-            // Messages already under way still arrive after a prune, so it is repeated only at the
-            // duplicates 1, 2, 4, 8 and so on.
-            stands && tree.count_duplicate(from).is_power_of_two()
-        } else if tree.is_grafted(from) || quicker.is_some() {
+        let faster = via.filter(|via| *via != from && tree.is_grafted(*via));
+        let faster = faster.filter(|_| tree.parent == Some(from));
+        let is_redundant = if !tree.is_eager(from) {
+            let is_settled =
+                cx.now.since(tree.last_heartbeat_at) >= cx.config.broadcast.graft_timeout;
+            // Messages in flight still arrive after a PRUNE, so back off exponentially: repeat it
+            // only at the 1st, 2nd, 4th, 8th, ... duplicate.
+            is_settled && tree.count_duplicate(from).is_power_of_two()
+        } else if tree.is_grafted(from) || faster.is_some() {
             tree.count_duplicate(from) > MAX_DUPLICATES
         } else {
             false
         };
-        if superfluous && tree.demote(from) {
-            if let Some(quicker) = quicker {
-                tree.attach(quicker);
+        if is_redundant && tree.demote(from) {
+            if let Some(faster) = faster {
+                tree.attach(faster);
             }
             self.send_prune(cx, from, id);
         }
@@ -331,7 +351,7 @@ impl Engine {
         let own = message.origin == cx.me.instance;
         let via = self.cache.via(message);
         let Some(tree) = self.tree_mut(id) else { return };
-        let by_another = match via {
+        let came_by_another_link = match via {
             // A neighbor sent the first copy.
             Some(Some(via)) => via != from && tree.is_eager(via),
             // This node sent the message.
@@ -339,8 +359,8 @@ impl Engine {
             // The message has left the cache.
             None => false,
         };
-        // If the link is already lazy here, a prune is under way to the other end.
-        if by_another && tree.demote(from) {
+        // If the link is already lazy at this end, a PRUNE is in flight to the other end.
+        if came_by_another_link && tree.demote(from) {
             if tree.parent == Some(from) {
                 tree.parent = via.flatten();
             }
@@ -353,8 +373,8 @@ impl Engine {
         cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Prune(tree)));
     }
 
-    /// Handles a prune: the neighbor wants announcements instead of payloads.
-    pub(super) fn pruned(&mut self, cx: &mut Context<'_>, from: NodeId, id: TreeId) {
+    /// Handles PRUNE: the neighbor wants IHAVEs instead of payloads.
+    pub(super) fn on_prune(&mut self, cx: &mut Context<'_>, from: NodeId, id: TreeId) {
         if !self.links.contains(from) {
             return;
         }
@@ -370,13 +390,13 @@ impl Engine {
     }
 }
 
-/// A message as the next node gets it.
-fn one_hop_on(message: &Arc<BroadcastMessage>) -> Arc<BroadcastMessage> {
+/// Copies a message for forwarding, with its hop count incremented.
+fn with_next_hop(message: &Arc<BroadcastMessage>) -> Arc<BroadcastMessage> {
     let hops = message.hops.saturating_add(1);
     Arc::new(BroadcastMessage { hops, ..BroadcastMessage::clone(message) })
 }
 
-/// The announcement of a message to the next node.
+/// Builds the IHAVE entry for a message, with the hop count that it would have at the next node.
 fn announcement(message: &BroadcastMessage) -> Announcement {
     let BroadcastMessage { id, hops, own, stored, handler, ref key, .. } = *message;
     let subject = || Subject { handler, key: Bounded::from_first(key.iter().copied()) };

@@ -13,19 +13,19 @@ pub(super) struct Handler {
     pub(super) id: HandlerId,
     pub(super) channel: ChannelId,
     pub(super) options: HandlerOptions,
-    /// Whether each node sends only a few of its messages. Its sender then grows no own tree, whose
-    /// heartbeats would cost more than the messages.
+    /// Whether each node sends only a few messages of this handler. They do not create a per-sender
+    /// tree, because its heartbeats would cost more than the messages.
     pub(super) is_rare: bool,
 }
 
 impl Handler {
     /// Whether the application stores the messages.
-    pub(super) fn keeps(&self) -> bool {
+    pub(super) fn has_store(&self) -> bool {
         self.options.store == StoreConfig::Application
     }
 }
 
-/// The handlers, including those that every node has, sorted by identifier.
+/// The configured and built-in handlers, sorted by identifier.
 #[derive(Debug)]
 pub(super) struct Handlers(Vec<Handler>);
 
@@ -52,8 +52,8 @@ impl Handlers {
     }
 
     pub(super) fn get(&self, id: HandlerId) -> Option<&Handler> {
-        let place = self.0.binary_search_by_key(&id, |handler| handler.id).ok()?;
-        Some(&self.0[place])
+        let index = self.0.binary_search_by_key(&id, |handler| handler.id).ok()?;
+        Some(&self.0[index])
     }
 
     /// The channel for messages of a handler. Messages of handlers that this node lacks use the
@@ -63,7 +63,7 @@ impl Handlers {
     }
 
     /// The handlers whose messages the application stores.
-    pub(super) fn keepers(&self) -> impl Iterator<Item = &Handler> {
-        self.0.iter().filter(|handler| handler.keeps())
+    pub(super) fn with_stores(&self) -> impl Iterator<Item = &Handler> {
+        self.0.iter().filter(|handler| handler.has_store())
     }
 }

@@ -1,17 +1,17 @@
-//! Heartbeats: how the shared tree and the senders' own trees get their shape.
+//! Tree construction by heartbeats, for the shared tree and for per-sender trees ("own trees").
 //!
-//! A heartbeat is a message without content that the root of a tree floods over every link. Each
-//! node takes the neighbor that delivered it first as its parent, and marks this in the copy that
-//! it sends to that neighbor. A link is eager if one end is the other's parent. So both ends of a
-//! link agree on its state once their copies have crossed. The eager links form a tree of the
-//! fastest paths from the root, and each heartbeat repairs earlier errors. Payloads do not change
-//! the tree, and each node receives exactly one copy. In a full mesh a path with fewer hops may be
-//! a little slower: see [`parents`](super::parents).
+//! The root of a tree periodically floods a heartbeat, a message without payload, over every link.
+//! Each node chooses the neighbor that delivered it first as its parent, and sets the `parent` flag
+//! in the copy that it sends back to that neighbor. A link is eager if one end is the other's
+//! parent, so both ends agree on its state once they have exchanged their copies. The eager links
+//! form a tree of the fastest paths from the root, and each heartbeat repairs earlier damage.
+//! Payloads need not change the tree, and each node receives exactly one copy. In a full mesh, a
+//! slightly slower path with fewer hops is preferred: see [`parents`](super::parents).
 //!
 //! The shared tree has one *broadcast root*. A node that broadcasts becomes the root if there is
-//! none, or if the present root has been silent for too long. Of several roots, the one with the
-//! lowest identifier remains. A node that broadcasts repeatedly floods heartbeats of its own and
-//! sends its messages along that tree, unless it is the broadcast root.
+//! none, or if the current root has timed out. If several nodes do, the lowest identifier wins. Any
+//! other node that broadcasts repeatedly floods its own heartbeats, and sends its messages along
+//! the resulting per-sender tree.
 
 use alloc::vec::Vec;
 use core::hash::Hash;
@@ -27,39 +27,39 @@ use crate::wire::{ControlMessage, Heartbeat, MAX_HEARTBEATS, PlumtreeMessage, Tr
 /// How long a sender's new tree may take to form before messages use it.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// This node's part in choosing the broadcast root.
+/// This node's state in the election of the broadcast root.
 #[derive(Debug, Default, Hash)]
 pub(super) struct RootState {
     /// Whether this node is the broadcast root.
     is_root: bool,
-    /// The number of this node's last heartbeat, in the shared tree or its own.
+    /// The sequence number of this node's last heartbeat, in the shared tree or its own.
     pub(super) last_number: u64,
     /// Whether the heartbeat timer is set.
-    waiting: bool,
+    is_timer_set: bool,
 }
 
-/// This node as a sender.
+/// The state that decides whether this node has a per-sender tree.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Sender {
     /// When it sent its last message.
     last: Option<Instant>,
-    /// From when on messages use this node's own tree.
-    ready: Instant,
+    /// When this node's per-sender tree has settled and messages start to use it.
+    ready_at: Instant,
     /// Whether the timer that renews this node's own tree is set.
-    renewing: bool,
+    is_renewing: bool,
 }
 
 /// How a heartbeat compares with the newest one known of its tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Freshness {
     Older,
-    Present,
+    Current,
     Newer,
 }
 
 impl Engine {
     fn has_live_root(&self, cx: &Context<'_>) -> bool {
-        let silent = cx.now.since(self.shared.heard) >= root_timeout(cx);
+        let silent = cx.now.since(self.shared.last_heartbeat_at) >= root_timeout(cx);
         self.root_state.is_root
             || (!silent && self.shared.root.is_some_and(|r| r != cx.me.instance))
     }
@@ -72,7 +72,7 @@ impl Engine {
 
     /// Called after this node has sent a message. Makes sure that the shared tree has a root, and
     /// creates a tree for this sender if it broadcasts repeatedly.
-    pub(super) fn shape_after_send(&mut self, cx: &mut Context<'_>, handler: HandlerId) {
+    pub(super) fn maintain_trees_after_send(&mut self, cx: &mut Context<'_>, handler: HandlerId) {
         self.ensure_root(cx);
         self.ensure_root_timer(cx);
         if self.handlers.get(handler).is_some_and(|it| it.is_rare) {
@@ -85,8 +85,8 @@ impl Engine {
             OwnTrees::Repeating => last.is_some_and(|at| cx.now.since(at) < config.repeat_window),
             OwnTrees::Always => last.is_some(),
         };
-        if repeats && !self.root_state.is_root && !self.sender.renewing {
-            self.grow_own_tree(cx);
+        if repeats && !self.root_state.is_root && !self.sender.is_renewing {
+            self.build_own_tree(cx);
         }
     }
 
@@ -99,20 +99,20 @@ impl Engine {
 
     /// Whether this node's next message uses its own tree.
     pub(super) fn has_ready_tree(&self, cx: &Context<'_>) -> bool {
-        cx.now >= self.sender.ready && self.own.contains_key(&cx.me.instance)
+        cx.now >= self.sender.ready_at && self.own.contains_key(&cx.me.instance)
     }
 
-    fn grow_own_tree(&mut self, cx: &mut Context<'_>) {
+    fn build_own_tree(&mut self, cx: &mut Context<'_>) {
         let me = cx.me.instance;
         if !self.own.contains_key(&me) {
-            if !self.make_room_for_tree(cx) {
+            if !self.reserve_tree_slot(cx) {
                 return;
             }
-            self.own.insert(me, self.shared.alike());
-            self.sender.ready = cx.now + SETTLE_TIME;
+            self.own.insert(me, self.shared.copy_links());
+            self.sender.ready_at = cx.now + SETTLE_TIME;
         }
-        self.sender.renewing = true;
-        self.tidy_later(cx);
+        self.sender.is_renewing = true;
+        self.schedule_cleanup(cx);
         self.send_new_heartbeat(cx, TreeId::Own(me));
         self.set_own_timer(cx);
     }
@@ -125,14 +125,14 @@ impl Engine {
     /// Sends the next heartbeat of this node's own tree, or removes the tree if it is unused.
     pub(super) fn renew_own_tree(&mut self, cx: &mut Context<'_>) {
         let config = &cx.config.broadcast;
-        let most = match config.own_trees {
+        let idle_timeout = match config.own_trees {
             OwnTrees::Always => config.idle_timeout,
             OwnTrees::Never | OwnTrees::Repeating => config.repeat_window,
         };
         let me = cx.me.instance;
-        let used = self.sender.last.is_some_and(|at| cx.now.since(at) < most);
+        let used = self.sender.last.is_some_and(|at| cx.now.since(at) < idle_timeout);
         if !used || self.root_state.is_root || !self.own.contains_key(&me) {
-            self.sender.renewing = false;
+            self.sender.is_renewing = false;
             self.own.remove(&me);
             return;
         }
@@ -144,7 +144,7 @@ impl Engine {
     fn become_root(&mut self, cx: &mut Context<'_>) {
         self.root_state.is_root = true;
         // The shared tree now starts at this node, so it needs no tree of its own.
-        self.sender.renewing = false;
+        self.sender.is_renewing = false;
         self.own.remove(&cx.me.instance);
         self.send_new_heartbeat(cx, TreeId::Shared);
         self.set_heartbeat_timer(cx, Duration::ZERO);
@@ -152,21 +152,20 @@ impl Engine {
 
     /// Sets the timer that makes sure that there is a broadcast root while messages arrive.
     pub(super) fn ensure_root_timer(&mut self, cx: &mut Context<'_>) {
-        if !self.root_state.waiting && cx.config.broadcast.heartbeats {
+        if !self.root_state.is_timer_set && cx.config.broadcast.heartbeats {
             self.set_heartbeat_timer(cx, root_timeout(cx));
         }
     }
 
-    /// The broadcast root sends a heartbeat each interval. Other nodes check after `root_timeout`
-    /// whether there is a root. A random delay spreads their checks, so that few become root at
-    /// once.
+    /// Schedules the next heartbeat if this node is the broadcast root. Otherwise schedules a check
+    /// of the root after `root_timeout`, with jitter so that few nodes become root at once.
     fn set_heartbeat_timer(&mut self, cx: &mut Context<'_>, root_timeout: Duration) {
         let interval = cx.config.broadcast.heartbeat_interval;
         let after = match self.root_state.is_root {
             true => self.jittered(interval),
             false => root_timeout + self.random.up_to(interval),
         };
-        self.root_state.waiting = true;
+        self.root_state.is_timer_set = true;
         Self::set_timer(cx, BroadcastTimer::Heartbeat, after);
     }
 
@@ -176,22 +175,22 @@ impl Engine {
 
     /// Handles the heartbeat timer.
     pub(super) fn on_heartbeat_timer(&mut self, cx: &mut Context<'_>) {
-        self.root_state.waiting = false;
+        self.root_state.is_timer_set = false;
         if self.is_idle(cx) {
             self.root_state.is_root = false;
         } else if self.root_state.is_root {
             self.send_new_heartbeat(cx, TreeId::Shared);
             self.set_heartbeat_timer(cx, Duration::ZERO);
         } else if self.has_live_root(cx) {
-            let since = cx.now.since(self.shared.heard);
+            let since = cx.now.since(self.shared.last_heartbeat_at);
             self.set_heartbeat_timer(cx, root_timeout(cx).saturating_sub(since));
         } else {
             self.become_root(cx);
         }
     }
 
-    /// Skips heartbeat numbers, so that this node's next heartbeat is newer than earlier ones that
-    /// it has forgotten.
+    /// Advances the heartbeat sequence number, so that the next heartbeat supersedes any that this
+    /// node sent before it lost its state.
     pub(super) fn skip_heartbeats(&mut self, count: u64) {
         self.root_state.last_number = self.root_state.last_number.saturating_add(count);
     }
@@ -204,15 +203,15 @@ impl Engine {
         let now = cx.now;
         if let Some(tree) = self.tree_mut(id) {
             tree.lead(me, number);
-            (tree.heard, tree.used) = (now, now);
+            (tree.last_heartbeat_at, tree.used) = (now, now);
         }
         self.flood(cx, id);
     }
 
     /// Sends the current heartbeat of a tree on every link.
     fn flood(&mut self, cx: &mut Context<'_>, id: TreeId) {
-        for place in 0..self.links.len() {
-            let node = self.links.at(place);
+        for index in 0..self.links.len() {
+            let node = self.links.at(index);
             if let Some(heartbeat) = self.heartbeat(id, node) {
                 self.send_heartbeats(cx, node, [heartbeat]);
             }
@@ -241,9 +240,9 @@ impl Engine {
         cx.send(node, ControlMessage::Plumtree(PlumtreeMessage::Heartbeats(list)));
     }
 
-    /// Sends a new link the heartbeat of every tree whose root renews it. A tree that is not
-    /// renewed is removed soon, and must not return to nodes that have already removed it. An empty
-    /// list still tells the neighbor that this node uses the link.
+    /// Sends a new link the current heartbeat of every live tree. A tree whose root has stopped
+    /// sending heartbeats is skipped, because it must not spread back to nodes that have already
+    /// expired it. Even an empty list is sent, to tell the neighbor that this node uses the link.
     pub(super) fn send_all_heartbeats(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let renewed = |id: &TreeId| match id {
             TreeId::Shared => self.has_live_root(cx),
@@ -256,13 +255,13 @@ impl Engine {
         if all.is_empty() {
             return self.send_heartbeats(cx, node, []);
         }
-        for part in all.chunks(MAX_HEARTBEATS) {
-            self.send_heartbeats(cx, node, part.iter().copied());
+        for chunk in all.chunks(MAX_HEARTBEATS) {
+            self.send_heartbeats(cx, node, chunk.iter().copied());
         }
     }
 
     /// Handles heartbeats from a neighbor.
-    pub(super) fn heartbeats(
+    pub(super) fn on_heartbeats(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
@@ -272,7 +271,7 @@ impl Engine {
             return;
         }
         for heartbeat in list {
-            self.hear_or_hold(cx, from, heartbeat);
+            self.apply_or_hold_heartbeat(cx, from, heartbeat);
         }
         if !self.is_idle(cx) {
             self.ensure_root_timer(cx);
@@ -280,27 +279,32 @@ impl Engine {
     }
 
     /// Handles one heartbeat from a link.
-    pub(super) fn heard(&mut self, cx: &mut Context<'_>, from: NodeId, heartbeat: Heartbeat) {
+    pub(super) fn apply_heartbeat(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: NodeId,
+        heartbeat: Heartbeat,
+    ) {
         let Heartbeat { root, own, number, hops, .. } = heartbeat;
         let me = cx.me.instance;
         let id = if own { TreeId::Own(root) } else { TreeId::Shared };
         match self.freshness(cx, heartbeat) {
             Freshness::Older => {}
-            // Neighbors still pass on the heartbeats of other incarnations of this node, and those
-            // from the time when it was the root.
+            // Never follow a heartbeat that names this node as the root. Neighbors may still
+            // forward one from another incarnation, or from when this node was the root.
             Freshness::Newer if root.node == me.node => {
                 let is_forged = root == me && number > self.root_state.last_number;
                 self.counters.forged += u64::from(is_forged);
             }
             Freshness::Newer if self.is_outdated(cx, root) => {}
             Freshness::Newer => {
-                self.forget_older_incarnations(root);
+                self.remove_older_trees(root);
                 if own && !self.own.contains_key(&root) {
-                    if !self.make_room_for_tree(cx) {
+                    if !self.reserve_tree_slot(cx) {
                         return;
                     }
-                    self.own.insert(root, self.shared.alike());
-                    self.tidy_later(cx);
+                    self.own.insert(root, self.shared.copy_links());
+                    self.schedule_cleanup(cx);
                 }
                 if !own {
                     self.root_state.is_root = false;
@@ -309,15 +313,15 @@ impl Engine {
                 let now = cx.now;
                 if let Some(tree) = self.tree_mut(id) {
                     tree.follow(root, number, from, hops);
-                    (tree.heard, tree.used) = (now, now);
+                    (tree.last_heartbeat_at, tree.used) = (now, now);
                 }
                 self.flood(cx, id);
             }
-            Freshness::Present => self.heard_again(cx, from, id, heartbeat),
+            Freshness::Current => self.on_duplicate_heartbeat(cx, from, id, heartbeat),
         }
     }
 
-    /// Whether a heartbeat would give its tree a new shape.
+    /// Whether a heartbeat supersedes the current one of its tree.
     pub(super) fn is_newer(&self, cx: &Context<'_>, heartbeat: Heartbeat) -> bool {
         self.freshness(cx, heartbeat) == Freshness::Newer
     }
@@ -325,27 +329,27 @@ impl Engine {
     fn freshness(&self, cx: &Context<'_>, heartbeat: Heartbeat) -> Freshness {
         let Heartbeat { root, own, number, .. } = heartbeat;
         let tree = if own { self.own.get(&root) } else { Some(&self.shared) };
-        let Some((present, tree)) = tree.and_then(|tree| Some((tree.root?, tree))) else {
+        let Some((current, tree)) = tree.and_then(|tree| Some((tree.root?, tree))) else {
             return Freshness::Newer;
         };
-        if present == root {
+        if current == root {
             return match number.cmp(&tree.number) {
                 core::cmp::Ordering::Less => Freshness::Older,
-                core::cmp::Ordering::Equal => Freshness::Present,
+                core::cmp::Ordering::Equal => Freshness::Current,
                 core::cmp::Ordering::Greater => Freshness::Newer,
             };
         }
-        // Of several roots, the one with the lowest identifier wins, in its latest incarnation. Any
-        // other node replaces a root that is overdue.
-        let better = match present.node == root.node {
-            true => present.incarnation < root.incarnation,
-            false => root.node < present.node || self.is_overdue(cx),
+        // Among competing roots the lowest identifier wins, in its latest incarnation. If the
+        // current root has missed a heartbeat, any other node may replace it.
+        let better = match current.node == root.node {
+            true => current.incarnation < root.incarnation,
+            false => root.node < current.node || self.is_overdue(cx),
         };
         if better { Freshness::Newer } else { Freshness::Older }
     }
 
     /// Handles another neighbor's copy of the current heartbeat, or its reply to this node's copy.
-    fn heard_again(
+    fn on_duplicate_heartbeat(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
@@ -354,18 +358,18 @@ impl Engine {
     ) {
         let me = cx.me.instance;
         let Some(tree) = self.tree_mut(id) else { return };
-        tree.note(from, hops);
+        tree.set_neighbor_hops(from, hops);
         if tree.parent == Some(from) {
             if parent || hops >= tree.hops {
-                // The parent receives its messages from this node, so this node needs another
-                // parent.
+                // The parent has chosen this node as its own parent, or is no closer to the root.
+                // That may be a cycle, so choose another parent.
                 self.reattach(cx, id, from);
             }
         } else if parent {
             tree.promote(from);
         } else if tree.is_orphan(me) && hops < tree.hops {
             tree.attach(from);
-            self.tell_parent(cx, id, from);
+            self.notify_parent(cx, id, from);
         } else if let Some(first) = tree.parent.filter(|_| Bug::PrunesParent.is_planted()) {
             tree.relax(first);
             self.send_prune(cx, first, id);
@@ -380,19 +384,19 @@ impl Engine {
         tree.parent = tree.nearest(instead_of);
         if let Some(parent) = tree.parent {
             tree.attach(parent);
-            self.tell_parent(cx, id, parent);
+            self.notify_parent(cx, id, parent);
         }
     }
 
-    fn tell_parent(&mut self, cx: &mut Context<'_>, id: TreeId, parent: NodeId) {
+    fn notify_parent(&mut self, cx: &mut Context<'_>, id: TreeId, parent: NodeId) {
         if let Some(heartbeat) = self.heartbeat(id, parent) {
             self.send_heartbeats(cx, parent, [heartbeat]);
         }
     }
 
-    /// Makes room for another sender's tree, if necessary by removing one that is idle. Returns
-    /// whether there is room.
-    fn make_room_for_tree(&mut self, cx: &Context<'_>) -> bool {
+    /// Returns whether another per-sender tree can be added. At `max_own_trees`, this evicts the
+    /// least recently used tree if it has been idle for two heartbeat intervals.
+    fn reserve_tree_slot(&mut self, cx: &Context<'_>) -> bool {
         let config = &cx.config.broadcast;
         if self.own.len() < config.max_own_trees {
             return true;
@@ -408,13 +412,13 @@ impl Engine {
     }
 }
 
-/// Whether the root of a tree is late with its heartbeat: one and a half intervals have passed.
+/// Whether 1.5 heartbeat intervals have passed since the tree's last heartbeat.
 fn has_missed_heartbeat(cx: &Context<'_>, tree: &Tree) -> bool {
-    cx.now.since(tree.heard) >= cx.config.broadcast.heartbeat_interval.saturating_mul(3) / 2
+    cx.now.since(tree.last_heartbeat_at)
+        >= cx.config.broadcast.heartbeat_interval.saturating_mul(3) / 2
 }
 
-/// After this time without a heartbeat, the broadcast root counts as gone: three and a half
-/// intervals.
+/// How long the broadcast root may be silent before it is presumed dead: 3.5 heartbeat intervals.
 fn root_timeout(cx: &Context<'_>) -> Duration {
     cx.config.broadcast.heartbeat_interval.saturating_mul(7) / 2
 }

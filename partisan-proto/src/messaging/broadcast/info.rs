@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::types::NodeId;
 
-/// Counters of broadcast events since the start.
+/// Counters of broadcast events since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct BroadcastCounters {
@@ -20,15 +20,16 @@ pub struct BroadcastCounters {
     /// of this counter over all nodes, divided by the deliveries at nodes other than the origin,
     /// minus one.
     pub payloads: u64,
-    /// Payloads announced instead of sent, because the lane was full or not open.
+    /// Payloads that were announced instead of sent, because the lane was congested or not open.
+    #[doc(alias = "deferred")]
     pub held_back: u64,
     /// Payloads that had arrived before.
     pub duplicates: u64,
-    /// Messages announced to neighbors.
+    /// Messages announced to neighbors by IHAVE (lazy push).
     pub announced: u64,
-    /// Announcements received.
+    /// IHAVE entries received.
     pub announcements: u64,
-    /// Messages requested from neighbors.
+    /// Messages requested from neighbors by GRAFT.
     pub grafts: u64,
     /// Requested messages that also arrived without the request.
     pub spurious_grafts: u64,
@@ -39,9 +40,9 @@ pub struct BroadcastCounters {
     /// Messages that will never arrive
     /// ([`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed)).
     pub missed: u64,
-    /// Links removed from a tree because they delivered duplicates.
+    /// PRUNE messages sent, which remove redundant links from a tree.
     pub prunes: u64,
-    /// Links added to a tree because they are the shorter way.
+    /// Links added to a tree by Plumtree's optimization, because they offer a shorter path.
     pub optimized: u64,
     /// Heartbeats sent, one for each link.
     pub heartbeats: u64,
@@ -49,15 +50,16 @@ pub struct BroadcastCounters {
     pub forged: u64,
     /// Messages that a handler reported as invalid.
     pub invalid: u64,
-    /// Questions that a handler did not answer in time, or answered with a failure.
+    /// Queries to an application store that timed out or failed.
     pub failed_questions: u64,
-    /// Messages removed from the cache before their age limit, to make room.
+    /// Messages evicted from the cache before their age limit, because it was full.
+    #[doc(alias = "evicted")]
     pub crowded_out: u64,
-    /// Senders whose records were removed, to make room.
+    /// Senders whose deduplication state was evicted because of `max_origins`.
     pub forgotten_origins: u64,
-    /// Gaps in the sequence numbers of senders that were given up, to make room.
+    /// Gaps in senders' sequence numbers that are no longer tracked because of `max_gaps`.
     pub forgotten_gaps: u64,
-    /// Exchanges started.
+    /// Anti-entropy exchanges started.
     pub exchanges: u64,
     /// Exchanges that succeeded.
     pub exchanges_done: u64,
@@ -65,7 +67,7 @@ pub struct BroadcastCounters {
     pub exchanges_failed: u64,
 }
 
-/// How the messages of one sender travel through a node.
+/// One node's view of the tree that carries a sender's messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BroadcastTree {
     /// Whether this is the sender's own tree; otherwise it is the shared one.
@@ -76,8 +78,8 @@ pub struct BroadcastTree {
     pub parent: Option<NodeId>,
     /// The distance to the root, in hops.
     pub hops: u8,
-    /// The neighbors that receive the messages themselves.
+    /// The eager push peers, which receive payloads.
     pub eager: Vec<NodeId>,
-    /// The neighbors that receive announcements.
+    /// The lazy push peers, which receive IHAVE announcements.
     pub lazy: Vec<NodeId>,
 }

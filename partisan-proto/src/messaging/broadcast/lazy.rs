@@ -1,25 +1,26 @@
-//! The lazy side of Plumtree: batches of announcements, missing messages, and requests for them.
+//! Lazy push and tree repair: batching IHAVEs, and requesting missing messages with GRAFT.
 //!
-//! An announcement is sent once, since a session loses nothing. A new link is told what is kept,
-//! and of the trees that are still renewed. How long an answer may take is learned for each link,
-//! as in TCP.
+//! Each IHAVE is sent only once, because sessions are reliable. A new link instead gets the ranges
+//! of all cached messages and the heartbeats of the live trees. The timeout for the reply to a
+//! GRAFT adapts to each link, like TCP's retransmission timeout.
 //!
-//! A large message may take far longer than that, and announcements give no size. So a node that answers a
-//! request with one first announces it again, with [`IN_TRANSIT`] hops. The other node then waits for it, and
-//! asks nobody else. Nodes before 0.1.5 take that for a repeated announcement.
+//! A large message may take far longer than that timeout, and an IHAVE carries no size. So before a
+//! node replies to a GRAFT with a large payload, it sends another IHAVE whose hop count is
+//! [`IN_TRANSIT`]. The requester then keeps waiting instead of asking another neighbor. Nodes
+//! before 0.1.5 treat it as a duplicate IHAVE.
 //!
-//! In a fast stream, messages would leave the cache before `announce_interval` has passed. Then the
-//! number of messages takes the place of the time: see [`generation`].
+//! At high throughput, messages would be evicted from the cache before `announce_interval` has
+//! passed. So a message count also triggers IHAVEs and GRAFTs: see [`generation`].
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::announcements::Age;
+use super::control::replayed;
 use super::engine::Engine;
-use super::missing::{Choice, Missing, News, Noted};
-use super::news::replayed;
-use super::questions::Asked;
+use super::missing::{Choice, IHaveEntry, Missing, MissingMessage};
+use super::questions::Query;
 use super::tree::Tree;
 use crate::config::BroadcastConfig;
 use crate::interface::{BroadcastTimer, Context, Question, Timer};
@@ -31,60 +32,61 @@ use crate::wire::{
     TreeId, Wanted,
 };
 
-/// The minimum wait for an answer to a graft.
+/// The minimum timeout for the reply to a GRAFT.
 const MIN_WAIT: Duration = Duration::from_millis(20);
 
 /// The size from which a requested message is announced as in transit, in bytes.
 const LARGE_PAYLOAD: usize = 32 << 10;
-/// The hop count of an announcement that says that the message is on its way. Others count at least one hop.
+/// The hop count that marks an IHAVE as "payload in transit". Regular IHAVEs have at least one hop.
 const IN_TRANSIT: u8 = 0;
 
-/// How many missing messages one neighbor may have announced. The limit leaves room for others.
-fn share_of_missing(config: &BroadcastConfig) -> usize {
+/// The quota of missing messages per announcer, so that one neighbor cannot fill the whole table.
+fn max_missing_per_neighbor(config: &BroadcastConfig) -> usize {
     (config.max_missing / 4).max(1)
 }
 
-/// After this many messages a node sends the announcements of the generation before, and requests
-/// what it lacks, even if their time has not come. So a message has one generation to arrive by the
-/// tree, and is requested within three, while caches hold four. The minimum limits the number of
-/// frames with a small cache.
+/// The number of messages in a *generation*. Each time a node has forwarded this many, it flushes
+/// the previous generation's IHAVEs and requests its missing messages without waiting for the
+/// timers. A message thus has one generation to arrive by eager push and is requested within three,
+/// while caches hold four. The lower bound limits the number of frames when the cache is small.
 pub(super) fn generation(config: &BroadcastConfig) -> usize {
     (config.cache.messages / 4).max(1024)
 }
 
 impl Engine {
     pub(super) fn set_announce_timer(&mut self, cx: &mut Context<'_>) {
-        if !self.announcing {
-            self.announcing = true;
+        if !self.is_ihave_timer_set {
+            self.is_ihave_timer_set = true;
             let after = cx.config.broadcast.announce_interval;
             Self::set_timer(cx, BroadcastTimer::Announce, after);
         }
     }
 
-    /// Called when this node has passed on a [`generation`] of messages.
+    /// Called when this node has forwarded a [`generation`] of messages.
     pub(super) fn end_generation(&mut self, cx: &mut Context<'_>) {
-        self.announce(cx, Age::Older);
+        self.flush_ihaves(cx, Age::Older);
         self.missing.make_due(cx.now, |_, _| true);
         self.set_graft_timer(cx);
     }
 
-    /// Sends pending announcements. Those that remain get a new interval.
-    pub(super) fn announce(&mut self, cx: &mut Context<'_>, age: Age) {
-        (self.announcing, self.passed_on) = (false, 0);
+    /// Sends the queued IHAVEs that `age` selects, and restarts the timer if any remain.
+    pub(super) fn flush_ihaves(&mut self, cx: &mut Context<'_>, age: Age) {
+        self.is_ihave_timer_set = false;
+        self.forwarded_since_flush = 0;
         let mut remaining = 0;
         for link in self.links.iter_mut() {
             let node = link.node;
             let send = |message| _ = cx.send(node, ControlMessage::Plumtree(message));
-            self.counters.announced += link.announce.take(age, send);
-            remaining += link.announce.len();
+            self.counters.announced += link.ihave_queue.take(age, send);
+            remaining += link.ihave_queue.len();
         }
         if remaining > 0 {
             self.set_announce_timer(cx);
         }
     }
 
-    /// Handles a neighbor's announcements.
-    pub(super) fn announced(
+    /// Handles IHAVE.
+    pub(super) fn on_ihave(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
@@ -97,30 +99,31 @@ impl Engine {
         for Announcement { id, hops, own, subject } in list {
             self.check_own_number(cx, id.origin, id.sequence);
             if id.origin == cx.me.instance {
-                self.on_confirmed(from, id.sequence);
+                self.on_acknowledged(from, id.sequence);
             }
-            // Three quarters of the time in the caches remain for other neighbors.
+            // Wait for at most a quarter of the cache's age limit, so that other neighbors still
+            // have the message if this transfer fails.
             let deadline = cx.now + cx.config.broadcast.cache.age / 4;
             if hops == IN_TRANSIT && self.missing.on_in_transit(id, from, deadline) {
                 continue;
             }
-            self.note(cx, from, News { id, hops, own, promote: true, subject });
+            self.record_ihave(cx, from, IHaveEntry { id, hops, own, promote: true, subject });
         }
-        self.request_if_crowded(cx, from);
+        self.request_if_near_quota(cx, from);
         self.set_graft_timer(cx);
     }
 
-    /// Makes the missing messages due now, if there will soon be no room to note more announcements
-    /// of this neighbor.
-    pub(super) fn request_if_crowded(&mut self, cx: &Context<'_>, from: NodeId) {
-        let share = share_of_missing(&cx.config.broadcast);
-        if self.links.get(from).is_some_and(|link| link.missing > share / 2) {
+    /// Makes the missing messages due now if this neighbor has used more than half of its quota,
+    /// because IHAVEs beyond the quota would be dropped.
+    pub(super) fn request_if_near_quota(&mut self, cx: &Context<'_>, from: NodeId) {
+        let quota = max_missing_per_neighbor(&cx.config.broadcast);
+        if self.links.get(from).is_some_and(|link| link.missing > quota / 2) {
             self.missing.make_due(cx.now, |_, _| true);
         }
     }
 
-    /// Returns whether this node lacks a message that a neighbor has. If so, its loss will be reported,
-    /// even if there is no room to note who has it.
+    /// Returns whether this node is missing a message that a neighbor has. If so, records that it
+    /// exists, so that its loss is reported even if the table of missing messages is full.
     pub(super) fn await_arrival(&mut self, cx: &Context<'_>, id: MessageId, is_new: bool) -> bool {
         let me = cx.me.instance;
         let is_own = id.origin.node == me.node && id.origin.incarnation >= me.incarnation;
@@ -131,23 +134,28 @@ impl Engine {
         is_missing
     }
 
-    /// Notes that a neighbor has a message that this node lacks. Returns `false` if there was no
-    /// room.
-    pub(super) fn note(&mut self, cx: &Context<'_>, from: NodeId, news: News) -> bool {
-        let id = news.id;
+    /// Records that a neighbor has a message, if this node is missing it. Returns `false` if the
+    /// neighbor's quota or the table of missing messages is full.
+    pub(super) fn record_ihave(
+        &mut self,
+        cx: &Context<'_>,
+        from: NodeId,
+        ihave: IHaveEntry,
+    ) -> bool {
+        let id = ihave.id;
         let config = &cx.config.broadcast;
-        if !self.await_arrival(cx, id, news.promote) {
+        if !self.await_arrival(cx, id, ihave.promote) {
             return true;
         }
         let known = self.missing.get_mut(id).is_some();
         let Some(link) = self.links.get_mut(from) else { return false };
-        if link.missing >= share_of_missing(config)
+        if link.missing >= max_missing_per_neighbor(config)
             || (!known && self.missing.len() >= config.max_missing)
         {
             return false;
         }
-        let due = cx.now + self.patience(cx, from, id, news.own);
-        if self.missing.note(news, from, cx.now, due)
+        let due = cx.now + self.ihave_timeout(cx, from, id, ihave.own);
+        if self.missing.note(ihave, from, cx.now, due)
             && let Some(link) = self.links.get_mut(from)
         {
             link.missing += 1;
@@ -155,92 +163,98 @@ impl Engine {
         true
     }
 
-    /// How long to wait for an announced message before requesting it (the first timeout of the
-    /// Plumtree paper). This is the time that such messages usually take, and at least a round trip
-    /// to the announcer, but at most half the time for which messages are kept.
+    /// How long to wait after an IHAVE before sending GRAFT (the paper's first timeout). This is
+    /// the estimated delay of the eager push, capped at half the cache's retention time, but at
+    /// least one round trip to the announcer. It never exceeds `max_graft_timeout`.
     ///
-    /// Zero if this node has no parent in the tree. Also zero if the announcer was grafted in the
-    /// parent's place: it sent the announcement before the graft reached it, so it will not send
-    /// the message unasked.
-    fn patience(&self, cx: &Context<'_>, from: NodeId, id: MessageId, own: bool) -> Duration {
+    /// The timeout is zero if this node has no parent in the tree. It is also zero if the announcer
+    /// is already grafted: its IHAVE crossed the GRAFT, so it will not push this message.
+    fn ihave_timeout(&self, cx: &Context<'_>, from: NodeId, id: MessageId, own: bool) -> Duration {
         let config = &cx.config.broadcast;
-        let lost = |tree: &Tree| tree.is_orphan(cx.me.instance) || tree.is_grafted(from);
-        if self.tree(self.known_tree(own, id)).is_some_and(lost) {
+        let has_no_eager_path =
+            |tree: &Tree| tree.is_orphan(cx.me.instance) || tree.is_grafted(from);
+        if self.tree(self.known_tree(own, id)).is_some_and(has_no_eager_path) {
             return Duration::ZERO;
         }
-        let usual = self.lags[usize::from(own)].timeout();
-        let least = self.links.round_trip(from).unwrap_or_default();
-        let kept = self.cache.turnover(cx.now, &config.cache);
-        usual.min(kept / 2).max(least).min(config.max_graft_timeout)
+        let estimate = self.eager_delays[usize::from(own)].timeout();
+        let round_trip = self.links.round_trip(from).unwrap_or_default();
+        let retention = self.cache.retention(cx.now, &config.cache);
+        estimate.min(retention / 2).max(round_trip).min(config.max_graft_timeout)
     }
 
-    /// Removes a message from the missing ones, because it has arrived or is of no use.
-    pub(super) fn forget_missing(&mut self, id: MessageId) -> Option<Noted> {
-        let noted = self.missing.remove(id)?;
-        for announcer in &noted.announcers {
+    /// Stops tracking a missing message, because it has arrived or is no longer wanted.
+    pub(super) fn remove_missing(&mut self, id: MessageId) -> Option<MissingMessage> {
+        let entry = self.missing.remove(id)?;
+        for announcer in &entry.announcers {
             if let Some(link) = self.links.get_mut(announcer.node) {
                 link.missing = link.missing.saturating_sub(1);
             }
         }
-        Some(noted)
+        Some(entry)
     }
 
-    /// Updates the estimates after a message that was announced before it arrived.
-    pub(super) fn learn(&mut self, cx: &Context<'_>, from: NodeId, id: MessageId, noted: Noted) {
-        let lag = cx.now.since(noted.since);
-        if !noted.was_any_asked() {
-            return self.lags[usize::from(noted.own)].learn(lag);
+    /// Updates the delay estimates when a message arrives that was announced earlier.
+    pub(super) fn sample_delays(
+        &mut self,
+        cx: &Context<'_>,
+        from: NodeId,
+        id: MessageId,
+        entry: MissingMessage,
+    ) {
+        let delay = cx.now.since(entry.since);
+        if !entry.was_requested() {
+            return self.eager_delays[usize::from(entry.own)].add_sample(delay);
         }
-        if !noted.was_asked(from) {
-            // It arrived by itself, although other neighbors were asked.
+        if !entry.was_requested_from(from) {
+            // It arrived by eager push, so the GRAFTs to other neighbors were spurious.
             self.counters.spurious_grafts += 1;
-            self.lags[usize::from(noted.own)].learn(lag);
+            self.eager_delays[usize::from(entry.own)].add_sample(delay);
             return;
         }
-        if let Some(at) = noted.asked_once(from) {
-            self.links.learn_answer_time(from, cx.now.since(at));
+        if let Some(at) = entry.sole_request_time(from) {
+            self.links.sample_reply_time(from, cx.now.since(at));
         }
-        self.remember_recent(id, noted);
+        self.remember_recent(id, entry);
     }
 
-    /// Updates the estimates when a requested message arrives again. Either it also came unasked,
-    /// or a neighbor answered after the wait for it had ended.
-    pub(super) fn learn_from_duplicate(&mut self, cx: &Context<'_>, from: NodeId, id: MessageId) {
-        let Some(place) = self.recent.iter().position(|(recent, _)| *recent == id) else {
+    /// Updates the delay estimates when a second copy of a requested message arrives. The copy is
+    /// either a late eager push, or a reply to a GRAFT that had timed out.
+    pub(super) fn sample_duplicate_delay(&mut self, cx: &Context<'_>, from: NodeId, id: MessageId) {
+        let Some(index) = self.recent.iter().position(|(recent, _)| *recent == id) else {
             return;
         };
-        let noted = &self.recent[place].1;
-        if noted.was_asked(from) {
-            if let Some(at) = noted.asked_once(from) {
-                self.links.learn_answer_time(from, cx.now.since(at));
+        let entry = &self.recent[index].1;
+        if entry.was_requested_from(from) {
+            if let Some(at) = entry.sole_request_time(from) {
+                self.links.sample_reply_time(from, cx.now.since(at));
             }
             return;
         }
         let own = self.own.contains_key(&id.origin);
-        self.lags[usize::from(own)].learn(cx.now.since(noted.since));
+        self.eager_delays[usize::from(own)].add_sample(cx.now.since(entry.since));
         self.counters.spurious_grafts += 1;
-        self.recent.remove(place);
+        self.recent.remove(index);
     }
 
     pub(super) fn set_graft_timer(&self, cx: &mut Context<'_>) {
-        match self.missing.next_due().into_iter().chain(self.held.next_due()).min() {
+        match self.missing.next_due().into_iter().chain(self.held_heartbeats.next_due()).min() {
             Some(due) => cx.timers.set(Timer::Broadcast(BroadcastTimer::Graft), due.max(cx.now)),
             None => _ = cx.timers.cancel(Timer::Broadcast(BroadcastTimer::Graft)),
         }
     }
 
-    /// Requests the messages that are due, from each neighbor in as few frames as possible.
-    pub(super) fn graft(&mut self, cx: &mut Context<'_>) {
+    /// Sends GRAFTs for the missing messages that are due, batched by neighbor.
+    pub(super) fn request_due_messages(&mut self, cx: &mut Context<'_>) {
         let mut batches: OrderedMap<(NodeId, Option<TreeId>), Vec<Wanted>> = OrderedMap::new();
         let due = self.missing.due(cx.now);
-        self.learn_from_missing_answers(cx, &due);
+        self.sample_graft_timeouts(cx, &due);
         let mut loads = self.missing.loads(&due);
         for id in due {
             if self.is_paused_for(id) {
                 self.missing.set_due(id, cx.now + cx.config.broadcast.max_graft_timeout);
                 continue;
             }
-            if self.ask_whether_stale(cx, id) {
+            if self.query_staleness(cx, id) {
                 continue;
             }
             match self.missing.choose(id, &self.links, cx.now, &loads) {
@@ -249,14 +263,14 @@ impl Engine {
                 }
                 Choice::Ask(node, times) => {
                     loads.entry(node).or_default().add();
-                    let wait = self.wait_for_answer(cx, node, times);
+                    let wait = self.graft_deadline(cx, node, times);
                     self.missing.set_due(id, wait);
                     let (tree, subject) = self.graft_details(id);
                     batches.entry((node, tree)).or_default().push(Wanted { id, subject });
                 }
                 Choice::GiveUp => {
-                    self.forget_missing(id);
-                    self.note_given_up(cx);
+                    self.remove_missing(id);
+                    self.on_given_up(cx);
                 }
             }
         }
@@ -266,47 +280,49 @@ impl Engine {
         self.set_graft_timer(cx);
     }
 
-    /// Raises the estimates for neighbors that have not answered in time. Each neighbor counts
-    /// once, however many answers it owes.
-    fn learn_from_missing_answers(&mut self, cx: &Context<'_>, due: &[MessageId]) {
+    /// Raises the delay estimates of neighbors whose GRAFTs have timed out. Each neighbor gets one
+    /// sample, however many of its replies are overdue.
+    fn sample_graft_timeouts(&mut self, cx: &Context<'_>, due: &[MessageId]) {
         let mut silent: OrderedMap<NodeId, Instant> = OrderedMap::new();
         for (node, at) in due.iter().filter_map(|id| self.missing.overdue(*id)) {
             let since = silent.entry(node).or_insert(at);
             *since = at.min(*since);
         }
         for (node, since) in silent {
-            self.links.learn_answer_time(node, cx.now.since(since));
+            self.links.sample_reply_time(node, cx.now.since(since));
         }
     }
 
-    /// Asks the handler that stores a missing message whether the message is stale, at most once.
-    /// Returns whether to wait for the answer.
-    fn ask_whether_stale(&mut self, cx: &mut Context<'_>, id: MessageId) -> bool {
-        let Some(noted) = self.missing.get_mut(id) else { return false };
-        let judged = core::mem::replace(&mut noted.judged, true);
-        let subject = &noted.subject;
-        let Some(subject) = subject.as_ref().filter(|_| !judged) else {
+    /// Asks the application's store whether a missing message is stale, at most once per message.
+    /// Returns whether the GRAFT should wait for the response.
+    fn query_staleness(&mut self, cx: &mut Context<'_>, id: MessageId) -> bool {
+        let Some(entry) = self.missing.get_mut(id) else { return false };
+        let is_staleness_checked = core::mem::replace(&mut entry.is_staleness_checked, true);
+        let subject = &entry.subject;
+        let Some(subject) = subject.as_ref().filter(|_| !is_staleness_checked) else {
             return false;
         };
-        let keeps = self.handlers.get(subject.handler).is_some_and(|handler| handler.keeps());
-        // The question would wait behind the merges, and the answer only saves a transfer.
-        if !keeps || self.questions.is_full(cx) || self.merges.is_busy(subject.handler) {
+        let has_store =
+            self.handlers.get(subject.handler).is_some_and(|handler| handler.has_store());
+        // Skip the query if the store is busy, because it would queue behind the merges, and the
+        // response can only save one transfer.
+        if !has_store || self.questions.is_full(cx) || self.merges.is_busy(subject.handler) {
             return false;
         }
         let handler = subject.handler;
         let key = subject.key.to_vec().into();
         let question = cx.ask(Question::IsStale { handler, id, key });
-        self.await_answer(cx, question, Asked::IsStale(id));
+        self.track_query(cx, question, Query::IsStale(id));
         self.missing.set_due(id, cx.now + cx.config.broadcast.question_timeout);
         true
     }
 
-    /// Handles a handler's answer whether a missing message is stale.
-    pub(super) fn judged(&mut self, cx: &mut Context<'_>, id: MessageId, stale: bool) {
+    /// Handles the store's response to whether a missing message is stale.
+    pub(super) fn on_is_stale(&mut self, cx: &mut Context<'_>, id: MessageId, stale: bool) {
         if stale {
-            if let Some(noted) = self.forget_missing(id) {
-                self.see(cx, id);
-                self.announce_stored(cx, id, &noted);
+            if let Some(entry) = self.remove_missing(id) {
+                self.mark_seen(cx, id);
+                self.announce_stored(cx, id, &entry);
             }
         } else {
             self.missing.set_due(id, cx.now);
@@ -314,23 +330,23 @@ impl Engine {
         self.set_graft_timer(cx);
     }
 
-    /// Announces a message that the store of this node got in another way, such as a comparison of
-    /// stores. Other neighbors may lack it, and can request it from the store.
-    fn announce_stored(&mut self, cx: &mut Context<'_>, id: MessageId, noted: &Noted) {
-        let hops = noted.shortest().map_or(0, |announcer| announcer.hops).saturating_add(1);
-        let own = noted.own;
-        let subject = &noted.subject;
-        for place in 0..self.links.len() {
-            let node = self.links.at(place);
-            if !noted.has(node) && node != id.origin.node {
+    /// Announces a message that the local store obtained by other means, such as anti-entropy.
+    /// Other neighbors may be missing it, and this node can serve it from the store.
+    fn announce_stored(&mut self, cx: &mut Context<'_>, id: MessageId, entry: &MissingMessage) {
+        let hops = entry.shortest().map_or(0, |announcer| announcer.hops).saturating_add(1);
+        let own = entry.own;
+        let subject = &entry.subject;
+        for index in 0..self.links.len() {
+            let node = self.links.at(index);
+            if !entry.has(node) && node != id.origin.node {
                 let subject = subject.clone();
-                self.announce_later(cx, node, Announcement { id, hops, own, subject }, 1);
+                self.queue_ihaves(cx, node, Announcement { id, hops, own, subject }, 1);
             }
         }
     }
 
-    /// Adds a run of `count` announcements to the next ones for a neighbor.
-    pub(super) fn announce_later(
+    /// Queues IHAVEs to a neighbor for a run of `count` messages.
+    pub(super) fn queue_ihaves(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -338,32 +354,31 @@ impl Engine {
         count: usize,
     ) {
         let Some(link) = self.links.get_mut(node) else { return };
-        // Neighbors cannot get a message that has left the cache, so the oldest announcements are
-        // dropped.
-        link.announce.add(first, count, cx.config.broadcast.cache.messages);
+        // Bound the queue by the cache size, because an evicted message cannot be requested anyway.
+        link.ihave_queue.add(first, count, cx.config.broadcast.cache.messages);
         self.set_announce_timer(cx);
     }
 
-    /// Until when to wait for the answer to a graft (the second timeout of the Plumtree paper). The
-    /// wait is twice the round trip to the neighbor, and at least the time that its answers usually
-    /// take. It doubles each time that the same neighbor is asked again.
-    fn wait_for_answer(&self, cx: &Context<'_>, node: NodeId, times: u8) -> Instant {
+    /// The deadline for the reply to a GRAFT (the paper's second timeout). The timeout is two round
+    /// trips, or the neighbor's usual reply time if that is longer. It doubles with each retry to
+    /// the same neighbor, up to `max_graft_timeout`.
+    fn graft_deadline(&self, cx: &Context<'_>, node: NodeId, times: u8) -> Instant {
         let config = &cx.config.broadcast;
-        let usual = self.links.round_trip(node).map(|span| span * 2);
-        let answers = self.links.get(node).map(|link| link.answers.timeout());
-        let usual = usual.unwrap_or(config.graft_timeout / 2).max(MIN_WAIT);
-        let usual = usual.max(answers.unwrap_or_default());
-        let longer = 1 << u32::from(times.saturating_sub(1)).min(8);
-        cx.now + usual.saturating_mul(longer).min(config.max_graft_timeout.max(MIN_WAIT))
+        let estimate = self.links.round_trip(node).map(|span| span * 2);
+        let reply_delay = self.links.get(node).map(|link| link.reply_delay.timeout());
+        let estimate = estimate.unwrap_or(config.graft_timeout / 2).max(MIN_WAIT);
+        let estimate = estimate.max(reply_delay.unwrap_or_default());
+        let backoff = 1 << u32::from(times.saturating_sub(1)).min(8);
+        cx.now + estimate.saturating_mul(backoff).min(config.max_graft_timeout.max(MIN_WAIT))
     }
 
-    /// The tree in which the neighbor that is asked for a message becomes an eager link, if any,
-    /// and the handler's key of the message.
+    /// The fields of the GRAFT for a missing message: the tree in which the link becomes eager, if
+    /// any, and the message's handler and key.
     fn graft_details(&mut self, id: MessageId) -> (Option<TreeId>, Option<Box<Subject>>) {
-        let Some(noted) = self.missing.get_mut(id) else { return (None, None) };
-        let promote = noted.promote;
-        let own = noted.own;
-        let subject = noted.subject.clone();
+        let Some(entry) = self.missing.get_mut(id) else { return (None, None) };
+        let promote = entry.promote;
+        let own = entry.own;
+        let subject = entry.subject.clone();
         (promote.then(|| self.known_tree(own, id)), subject)
     }
 
@@ -386,27 +401,27 @@ impl Engine {
         }
     }
 
-    /// Makes the neighbor that is asked for missing messages an eager link. The parent stays eager
-    /// too, unless it has only announced these messages: then its lane is full, and the neighbor
-    /// replaces it.
+    /// Makes the link to `node` eager, because this node is sending it a GRAFT. The parent normally
+    /// stays eager too. But if the parent sent only IHAVEs for these messages, its lane is
+    /// congested, so `node` replaces it.
     fn make_eager(&mut self, cx: &mut Context<'_>, node: NodeId, id: TreeId, wanted: &[Wanted]) {
         let me = cx.me.instance;
         let Some(parent) = self.tree(id).map(|tree| tree.parent) else { return };
-        let full = parent.filter(|parent| {
+        let congested_parent = parent.filter(|parent| {
             *parent != node && wanted.iter().any(|one| self.missing.has(one.id, *parent))
         });
         let Some(tree) = self.tree_mut(id) else { return };
         tree.graft(node);
-        if full.is_some() || tree.is_orphan(me) {
+        if congested_parent.is_some() || tree.is_orphan(me) {
             tree.attach(node);
         }
-        if let Some(full) = full.filter(|full| tree.demote(*full)) {
-            self.send_prune(cx, full, id);
+        if let Some(parent) = congested_parent.filter(|parent| tree.demote(*parent)) {
+            self.send_prune(cx, parent, id);
         }
     }
 
-    /// Handles a neighbor's request for messages.
-    pub(super) fn grafted(&mut self, cx: &mut Context<'_>, from: NodeId, graft: Graft) {
+    /// Handles GRAFT: makes the link eager if a tree is named, and sends the requested messages.
+    pub(super) fn on_graft(&mut self, cx: &mut Context<'_>, from: NodeId, graft: Graft) {
         if !self.accept(cx, from) {
             return;
         }
@@ -428,7 +443,7 @@ impl Engine {
         self.send_not_found(cx, from, lacking);
     }
 
-    /// Sends a message that a neighbor has requested. If the lane is full, the neighbor asks again later.
+    /// Sends a requested message. If the lane is congested, the neighbor retries later.
     pub(super) fn send_requested(
         &mut self,
         cx: &mut Context<'_>,
@@ -436,7 +451,8 @@ impl Engine {
         message: BroadcastMessage,
     ) {
         let BroadcastMessage { id, handler, hops, own, .. } = message;
-        // The announcement goes first, because the two connections may share one slow link.
+        // Send the in-transit IHAVE first, because its connection may share a slow network link
+        // with the lane of the payload.
         if message.payload.len() >= LARGE_PAYLOAD
             && self.lane(cx.routes, node, (id, handler), hops, message.frame_len()).is_ok()
         {
@@ -460,9 +476,9 @@ impl Engine {
         }
     }
 
-    /// Handles the answer that a neighbor lacks messages that it announced: another announcer is
-    /// asked.
-    pub(super) fn not_found(
+    /// Handles a neighbor's reply that it does not have the requested messages, by trying another
+    /// announcer. For a message of this node, `NotFound` instead reports a reused sequence number.
+    pub(super) fn on_not_found(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
@@ -482,13 +498,13 @@ impl Engine {
 
     /// Looks for another parent in a tree after the loss of one, and requests the messages that it
     /// would have delivered.
-    pub(super) fn lose_parent(&mut self, cx: &mut Context<'_>, id: TreeId, gone: NodeId) {
+    pub(super) fn on_parent_lost(&mut self, cx: &mut Context<'_>, id: TreeId, gone: NodeId) {
         self.reattach(cx, id, gone);
         let Self { missing, own, .. } = self;
         let missing: &mut Missing = missing;
-        missing.make_due(cx.now, |message, noted| match id {
-            TreeId::Own(root) => noted.own && message.origin == root,
-            TreeId::Shared => !(noted.own && own.contains_key(&message.origin)),
+        missing.make_due(cx.now, |message, entry| match id {
+            TreeId::Own(root) => entry.own && message.origin == root,
+            TreeId::Shared => !(entry.own && own.contains_key(&message.origin)),
         });
     }
 }

@@ -1,25 +1,26 @@
-//! The links that broadcasts use: all neighbors, or some of them if there are many.
+//! Links: the neighbors that Plumtree uses. In a large full mesh, they are only a subset.
 //!
 //! In a full mesh of a thousand nodes, each node has 999 neighbors. Announcing every message to all
 //! of them would cost a million announcements. So a node with more than `max_links` neighbors
 //! chooses half of `max_links` as links, and also accepts the neighbors that choose it. The choice
 //! depends on a hash of the two identifiers, so it hardly changes when other nodes come and go. The
-//! result is a random graph of about `max_links` links a node, which is almost certainly connected.
+//! result is a random graph with about `max_links` links per node, which is almost certainly
+//! connected.
 //!
-//! In every other overlay, a neighbor may be the only way to a part of the cluster, so all
-//! neighbors are links.
+//! In every other overlay all neighbors are links, because any of them may be the only path to a
+//! part of the cluster.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::announcements::Announcements;
-use super::lag::Lag;
+use super::delay::DelayEstimator;
 use crate::config::Config;
 use crate::interface::Neighbors;
 use crate::types::{Duration, NodeId};
 use crate::wire::StableHasher;
 
-/// One link.
+/// The state of the link to one neighbor, shared by all trees.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) node: NodeId,
@@ -27,20 +28,20 @@ pub(super) struct Link {
     pub(super) round_trip: Option<Duration>,
     /// How long requested messages take to arrive. This is longer than the round trip if the
     /// connection is saturated.
-    pub(super) answers: Lag,
-    /// The announcements to send to it.
-    pub(super) announce: Announcements,
+    pub(super) reply_delay: DelayEstimator,
+    /// The IHAVEs queued for this neighbor.
+    pub(super) ihave_queue: Announcements,
     /// How many of the messages that it announced are missing here.
     pub(super) missing: usize,
-    /// How many of this node's own messages were sent to it after the last one that it confirmed.
-    pub(super) unconfirmed: u64,
+    /// How many of this node's own broadcasts the neighbor has not acknowledged yet.
+    pub(super) unacknowledged: u64,
 }
 
 impl Link {
     fn new(node: NodeId) -> Self {
-        let answers = Lag::default();
-        let announce = Announcements::default();
-        Self { node, round_trip: None, answers, announce, missing: 0, unconfirmed: 0 }
+        let reply_delay = DelayEstimator::default();
+        let ihave_queue = Announcements::default();
+        Self { node, round_trip: None, reply_delay, ihave_queue, missing: 0, unacknowledged: 0 }
     }
 }
 
@@ -49,8 +50,8 @@ impl Link {
 pub(super) struct Links(Vec<Link>);
 
 impl Links {
-    /// Up to how many neighbors all of them are links.
-    pub(super) fn most(config: &Config) -> usize {
+    /// The maximum number of neighbors at which every neighbor is still a link.
+    pub(super) fn max_links(config: &Config) -> usize {
         if config.manager.is_full_mesh() { config.broadcast.max_links } else { usize::MAX }
     }
 
@@ -62,24 +63,24 @@ impl Links {
         self.0.iter().map(|link| link.node)
     }
 
-    pub(super) fn at(&self, place: usize) -> NodeId {
-        self.0[place].node
+    pub(super) fn at(&self, index: usize) -> NodeId {
+        self.0[index].node
     }
 
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn index(&self, node: NodeId) -> Result<usize, usize> {
         self.0.binary_search_by_key(&node, |link| link.node)
     }
 
     pub(super) fn contains(&self, node: NodeId) -> bool {
-        self.place(node).is_ok()
+        self.index(node).is_ok()
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<&Link> {
-        self.place(node).ok().map(|place| &self.0[place])
+        self.index(node).ok().map(|index| &self.0[index])
     }
 
     pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Link> {
-        self.place(node).ok().map(|place| &mut self.0[place])
+        self.index(node).ok().map(|index| &mut self.0[index])
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
@@ -90,19 +91,19 @@ impl Links {
         self.get(node)?.round_trip
     }
 
-    /// Notes how long a requested message took, or has taken so far.
-    pub(super) fn learn_answer_time(&mut self, node: NodeId, span: Duration) {
+    /// Adds a sample of how long the reply to a GRAFT took, or has taken so far.
+    pub(super) fn sample_reply_time(&mut self, node: NodeId, span: Duration) {
         if let Some(link) = self.get_mut(node) {
-            link.answers.learn(span);
+            link.reply_delay.add_sample(span);
         }
     }
 
     /// Adds a link. Returns whether it is new.
     pub(super) fn insert(&mut self, node: NodeId) -> bool {
-        match self.place(node) {
+        match self.index(node) {
             Ok(_) => false,
-            Err(place) => {
-                self.0.insert(place, Link::new(node));
+            Err(index) => {
+                self.0.insert(index, Link::new(node));
                 true
             }
         }
@@ -110,11 +111,11 @@ impl Links {
 
     /// Removes a link. Returns whether there was one.
     pub(super) fn remove(&mut self, node: NodeId) -> bool {
-        let place = self.place(node);
-        if let Ok(place) = place {
-            self.0.remove(place);
+        let index = self.index(node);
+        if let Ok(index) = index {
+            self.0.remove(index);
         }
-        place.is_ok()
+        index.is_ok()
     }
 
     /// Whether a new neighbor should be a link.
@@ -123,22 +124,27 @@ impl Links {
         me: NodeId,
         node: NodeId,
         neighbors: &Neighbors,
-        most: usize,
+        max_links: usize,
     ) -> bool {
-        if neighbors.len() <= most || self.len() < most / 2 {
+        if neighbors.len() <= max_links || self.len() < max_links / 2 {
             return true;
         }
         let mine = rank(me, node);
-        self.0.iter().filter(|link| rank(me, link.node) < mine).count() < most / 2
+        self.0.iter().filter(|link| rank(me, link.node) < mine).count() < max_links / 2
     }
 
     /// The neighbors that should become links.
-    pub(super) fn choice(&self, me: NodeId, neighbors: &Neighbors, most: usize) -> Vec<NodeId> {
+    pub(super) fn choice(
+        &self,
+        me: NodeId,
+        neighbors: &Neighbors,
+        max_links: usize,
+    ) -> Vec<NodeId> {
         let others = neighbors.iter().map(|other| other.node);
         let mut others: Vec<_> = others.filter(|node| !self.contains(*node)).collect();
-        if neighbors.len() > most {
+        if neighbors.len() > max_links {
             others.sort_unstable_by_key(|node| rank(me, *node));
-            others.truncate((most / 2).saturating_sub(self.len()));
+            others.truncate((max_links / 2).saturating_sub(self.len()));
         }
         others
     }
@@ -147,8 +153,8 @@ impl Links {
 impl Hash for Links {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for link in &self.0 {
-            (link.node, link.round_trip, link.answers).hash(state);
-            (link.announce.len(), link.missing, link.unconfirmed).hash(state);
+            (link.node, link.round_trip, link.reply_delay).hash(state);
+            (link.ihave_queue.len(), link.missing, link.unacknowledged).hash(state);
         }
     }
 }
@@ -173,11 +179,11 @@ mod tests {
     }
 
     /// The links of each node in a full mesh of `nodes` nodes. A link is one that either end chose.
-    fn chosen(nodes: u64, most: usize) -> Vec<BTreeSet<usize>> {
+    fn chosen(nodes: u64, max_links: usize) -> Vec<BTreeSet<usize>> {
         let mut graph = alloc::vec![BTreeSet::new(); nodes as usize];
         for a in 0..nodes {
             let neighbors = Neighbors::of((0..nodes).filter(|b| *b != a).map(node));
-            let links = Links::default().choice(node(a), &neighbors, most);
+            let links = Links::default().choice(node(a), &neighbors, max_links);
             for b in (0..nodes).filter(|b| links.contains(&node(*b))) {
                 graph[a as usize].insert(b as usize);
                 graph[b as usize].insert(a as usize);

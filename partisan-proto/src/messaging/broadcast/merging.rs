@@ -1,10 +1,12 @@
-//! The way of a message into a store of the application: the store takes it, or the application is told.
+//! Delivery to application stores: each message is either merged or reported as missed.
 //!
-//! Each store has a [`Backlog`]. While that is long, neighbors announce the handler's messages instead of
-//! sending them, as they do for a full subscription, and this node requests them later.
+//! Each store has a [`Backlog`]. While it is long, this node applies backpressure, as it does for a
+//! full subscription: neighbors send IHAVEs instead of the handler's payloads, and this node
+//! requests the payloads later.
 //!
-//! A message is forwarded after the store's first answer, because invalid messages must not spread. But
-//! other nodes wait for that answer only for `question_timeout`, and only `max_questions` messages do.
+//! A message is forwarded only after the store's first response, because invalid messages must not
+//! spread. To bound the delay for other nodes, it is forwarded anyway after `question_timeout`, or
+//! when more than `max_questions` messages are waiting.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -41,9 +43,10 @@ struct Unforwarded {
 impl Merges {
     /// The stores share half of `max_questions` equally, so that one cannot starve another.
     pub(super) fn new(cx: &Context<'_>, handlers: &Handlers) -> Self {
-        let stores = handlers.keepers().count().max(1);
+        let stores = handlers.with_stores().count().max(1);
         let window = (cx.config.broadcast.max_questions / 2 / stores).max(1);
-        let backlogs = handlers.keepers().map(|it| Backlog::new(it.id, window, cx.now)).collect();
+        let backlogs =
+            handlers.with_stores().map(|it| Backlog::new(it.id, window, cx.now)).collect();
         Self { backlogs, unforwarded: OrderedMap::new(), last_serial: 0 }
     }
 
@@ -51,9 +54,9 @@ impl Merges {
         self.backlogs.iter().all(Backlog::is_empty)
     }
 
-    /// Whether a store has a merge to answer.
+    /// Whether a store has a merge query in flight.
     pub(super) fn is_busy(&self, handler: HandlerId) -> bool {
-        self.place(handler).is_some_and(|place| self.backlogs[place].is_busy())
+        self.index(handler).is_some_and(|index| self.backlogs[index].is_busy())
     }
 
     pub(super) fn next_due(&self, config: &BroadcastConfig) -> Option<Instant> {
@@ -61,17 +64,18 @@ impl Merges {
         self.backlogs.iter().filter_map(|backlog| backlog.next_due(config)).chain(forward).min()
     }
 
-    /// A pause ends with its session.
+    /// Removes a peer from the paused neighbors, because flow control state ends with the session.
     pub(super) fn on_peer_down(&mut self, node: NodeId) {
         self.backlogs.iter_mut().for_each(|backlog| backlog.paused.retain(|other| *other != node));
     }
 
-    /// The stores still get their messages, but a new cluster does not.
+    /// Drops the messages that await forwarding, so that they do not reach a new cluster. The local
+    /// stores still get them.
     pub(super) fn start_incarnation(&mut self) {
         self.unforwarded.clear();
     }
 
-    fn place(&self, handler: HandlerId) -> Option<usize> {
+    fn index(&self, handler: HandlerId) -> Option<usize> {
         self.backlogs.iter().position(|backlog| backlog.handler == handler)
     }
 }
@@ -85,10 +89,10 @@ impl Engine {
         via: NodeId,
         known: Vec<NodeId>,
     ) {
-        let Some(place) = self.merges.place(message.handler) else { return };
+        let Some(index) = self.merges.index(message.handler) else { return };
         self.merges.last_serial += 1;
         let serial = self.merges.last_serial;
-        let backlog = &mut self.merges.backlogs[place];
+        let backlog = &mut self.merges.backlogs[index];
         backlog.push(cx, serial, message.clone());
         backlog.ask(cx);
         if backlog.should_pause(cx) && !backlog.paused.contains(&via) {
@@ -103,12 +107,12 @@ impl Engine {
         self.set_questions_timer(cx);
     }
 
-    /// Handles a store's answer to a merge.
+    /// Handles a store's response to a merge query.
     pub(super) fn on_merged(&mut self, cx: &mut Context<'_>, question: QuestionId, merged: Merged) {
         let mut backlogs = self.merges.backlogs.iter_mut().enumerate();
         let found =
-            backlogs.find_map(|(place, it)| Some((place, it.on_answer(cx, question, merged)?)));
-        let Some((place, serial)) = found else { return };
+            backlogs.find_map(|(index, it)| Some((index, it.on_response(cx, question, merged)?)));
+        let Some((index, serial)) = found else { return };
         match merged {
             Merged::New => self.counters.delivered += 1,
             Merged::Stale => {}
@@ -119,44 +123,45 @@ impl Engine {
         if let Some(unforwarded) = unforwarded.filter(|_| merged != Merged::Invalid) {
             self.forward(cx, &unforwarded);
         }
-        self.feed_store(cx, place);
+        self.drive_store(cx, index);
         self.set_questions_timer(cx);
     }
 
-    /// Does all that is due for the stores.
+    /// Forwards overdue messages, times out merge queries, reports losses, and sends due retries.
     pub(super) fn on_merge_timer(&mut self, cx: &mut Context<'_>) {
         self.forward_overdue(cx);
-        for place in 0..self.merges.backlogs.len() {
-            let backlog = &mut self.merges.backlogs[place];
+        for index in 0..self.merges.backlogs.len() {
+            let backlog = &mut self.merges.backlogs[index];
             self.counters.failed_questions += backlog.time_out(cx);
             if let Some(missed) = backlog.take_missed(cx.now) {
                 let handler = backlog.handler;
                 self.report_missed(cx, missed.into_iter().collect(), Some(handler));
             }
-            self.feed_store(cx, place);
+            self.drive_store(cx, index);
         }
     }
 
     /// Drops the old messages of failing stores.
     pub(super) fn expire_backlogs(&mut self, cx: &mut Context<'_>) {
-        for place in 0..self.merges.backlogs.len() {
-            self.merges.backlogs[place].expire(cx);
-            self.feed_store(cx, place);
+        for index in 0..self.merges.backlogs.len() {
+            self.merges.backlogs[index].expire(cx);
+            self.drive_store(cx, index);
         }
         self.set_questions_timer(cx);
     }
 
-    /// Whether a missing message is for a store whose neighbors are paused. A request would be in vain.
+    /// Whether a missing message is for a store that has paused its neighbors. They would not reply
+    /// to a GRAFT.
     pub(super) fn is_paused_for(&mut self, id: MessageId) -> bool {
-        let subject = self.missing.get_mut(id).and_then(|noted| noted.subject.as_ref());
-        let place = subject.and_then(|subject| self.merges.place(subject.handler));
-        place.is_some_and(|place| !self.merges.backlogs[place].paused.is_empty())
+        let subject = self.missing.get_mut(id).and_then(|entry| entry.subject.as_ref());
+        let index = subject.and_then(|subject| self.merges.index(subject.handler));
+        index.is_some_and(|index| !self.merges.backlogs[index].paused.is_empty())
     }
 
-    /// Asks a store its next questions. If it has caught up, resumes its neighbors, and requests what
-    /// they have announced meanwhile.
-    fn feed_store(&mut self, cx: &mut Context<'_>, place: usize) {
-        let backlog = &mut self.merges.backlogs[place];
+    /// Sends a store its next merge queries. If it has caught up, resumes the paused neighbors and
+    /// requests the messages that they have announced in the meantime.
+    fn drive_store(&mut self, cx: &mut Context<'_>, index: usize) {
+        let backlog = &mut self.merges.backlogs[index];
         backlog.ask(cx);
         if backlog.paused.is_empty() || !backlog.should_resume(cx) {
             return;
@@ -165,13 +170,13 @@ impl Engine {
         for node in mem::take(&mut backlog.paused) {
             let resume = FlowMessage::Resume(ReceiverId::of_handler(handler));
             cx.send_in_session(node, ControlMessage::Flow(resume));
-            // The neighbor may have announced more than this node could note.
+            // Start a cache exchange, because IHAVEs beyond the neighbor's quota were dropped.
             if self.links.contains(node) {
                 self.send_holdings(cx, node, true);
             }
         }
-        self.missing.make_due(cx.now, |_, noted| {
-            noted.subject.as_ref().is_some_and(|subject| subject.handler == handler)
+        self.missing.make_due(cx.now, |_, entry| {
+            entry.subject.as_ref().is_some_and(|subject| subject.handler == handler)
         });
         self.set_graft_timer(cx);
     }
@@ -188,6 +193,6 @@ impl Engine {
 
     fn forward(&mut self, cx: &mut Context<'_>, unforwarded: &Unforwarded) {
         let Unforwarded { message, via, known, .. } = unforwarded;
-        self.pass_on(cx, slice::from_ref(message), Some(*via), known);
+        self.forward_run(cx, slice::from_ref(message), Some(*via), known);
     }
 }

@@ -1,4 +1,4 @@
-//! Messages that neighbors announced and that have not arrived.
+//! The paper's `missing` set: messages that were announced by IHAVE and have not arrived yet.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,34 +9,34 @@ use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Duration, Instant, MessageId, NodeId};
 use crate::wire::Subject;
 
-/// How often one announcer is asked for one message, at most.
+/// The maximum number of GRAFTs for one message to one announcer.
 const MAX_REQUESTS: u8 = 6;
 
-/// The missing messages, each with the time of the next action for it.
+/// The missing messages, each with the deadline of its next GRAFT.
 #[derive(Debug, Default)]
 pub(super) struct Missing {
-    messages: OrderedMap<MessageId, Noted>,
+    messages: OrderedMap<MessageId, MissingMessage>,
     due: OrderedSet<(Instant, MessageId)>,
-    /// How many messages await an answer of each neighbor.
+    /// The number of outstanding requests per neighbor.
     awaited: OrderedMap<NodeId, usize>,
 }
 
 /// One missing message.
 #[derive(Debug)]
-pub(super) struct Noted {
+pub(super) struct MissingMessage {
     /// When it was first announced.
     pub(super) since: Instant,
     due: Instant,
     /// Whether it uses its origin's own tree.
     pub(super) own: bool,
-    /// Whether the neighbor that is asked for it becomes an eager link. This is `false` for old
-    /// messages that a comparison of caches found.
+    /// Whether the GRAFT for it makes the link eager. This is `false` for old messages that
+    /// anti-entropy discovered.
     pub(super) promote: bool,
-    /// The handler and its key of the message.
+    /// The message's handler and key, if the application stores it.
     pub(super) subject: Option<Box<Subject>>,
     /// Whether the handler was asked if the message is stale.
-    pub(super) judged: bool,
-    /// The neighbor that was asked last and has not answered.
+    pub(super) is_staleness_checked: bool,
+    /// The neighbor that got the latest GRAFT and has not replied.
     awaited: Option<NodeId>,
     pub(super) announcers: Vec<Announcer>,
 }
@@ -45,17 +45,17 @@ pub(super) struct Noted {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Announcer {
     pub(super) node: NodeId,
-    /// The number of hops on the way through this neighbor.
+    /// The length of the path from the origin through this neighbor, in hops.
     pub(super) hops: u8,
-    /// How often this neighbor was asked for it.
+    /// How many GRAFTs for the message were sent to this neighbor.
     asked: u8,
-    /// When this neighbor was asked last; before that, when it announced the message.
+    /// The time of the last GRAFT to this neighbor, or of its IHAVE if there was no GRAFT.
     at: Instant,
 }
 
-/// An announcement.
+/// What an IHAVE or a cache exchange says about one message. See [`MissingMessage`] for the fields.
 #[derive(Debug)]
-pub(super) struct News {
+pub(super) struct IHaveEntry {
     pub(super) id: MessageId,
     pub(super) hops: u8,
     pub(super) own: bool,
@@ -63,38 +63,38 @@ pub(super) struct News {
     pub(super) subject: Option<Box<Subject>>,
 }
 
-/// How many messages a neighbor may owe before other neighbors are preferred.
+/// With this many outstanding requests to a neighbor, other announcers are preferred.
 const SMALL_LOAD: usize = 256;
 
-/// The requests to each neighbor.
+/// The outstanding requests per neighbor, used to balance GRAFTs across announcers.
 pub(super) type Loads = OrderedMap<NodeId, Load>;
 
 /// The requests to one neighbor.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     /// How many requested messages it has not sent yet.
-    owed: usize,
-    /// Whether the batch in preparation has requests for it.
+    outstanding: usize,
+    /// Whether the batch of GRAFTs that is being built already includes this neighbor.
     asked: bool,
 }
 
 impl Load {
-    /// Adds a request to the batch in preparation.
+    /// Counts a request in the batch that is being built.
     pub(super) const fn add(&mut self) {
-        (self.owed, self.asked) = (self.owed + 1, true);
+        (self.outstanding, self.asked) = (self.outstanding + 1, true);
     }
 }
 
 /// The neighbor to ask for a message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// Ask this neighbor. The number counts the requests for this message to it, from 1.
+    /// Send a GRAFT to this neighbor. The number is the attempt with this neighbor, starting at 1.
     Ask(NodeId, u8),
-    /// No neighbor has it, or each was asked as often as allowed.
+    /// No announcer is left, or each has reached [`MAX_REQUESTS`].
     GiveUp,
 }
 
-impl Noted {
+impl MissingMessage {
     fn announcer(&self, node: NodeId) -> Option<&Announcer> {
         self.announcers.iter().find(|announcer| announcer.node == node)
     }
@@ -105,18 +105,18 @@ impl Noted {
     }
 
     /// Whether this neighbor was asked for it.
-    pub(super) fn was_asked(&self, node: NodeId) -> bool {
+    pub(super) fn was_requested_from(&self, node: NodeId) -> bool {
         self.announcer(node).is_some_and(|announcer| announcer.asked > 0)
     }
 
-    /// When this neighbor was asked for it, if it was asked exactly once. After several requests,
-    /// it is unclear which one an answer belongs to (Karn 1987).
-    pub(super) fn asked_once(&self, node: NodeId) -> Option<Instant> {
+    /// The time of the GRAFT to this neighbor, if there was exactly one. After a retry it is
+    /// ambiguous which GRAFT a reply belongs to (Karn's algorithm).
+    pub(super) fn sole_request_time(&self, node: NodeId) -> Option<Instant> {
         let once = self.announcer(node).filter(|announcer| announcer.asked == 1);
         once.map(|announcer| announcer.at)
     }
 
-    pub(super) fn was_any_asked(&self) -> bool {
+    pub(super) fn was_requested(&self) -> bool {
         self.announcers.iter().any(|announcer| announcer.asked > 0)
     }
 
@@ -125,16 +125,16 @@ impl Noted {
         self.announcers.iter().copied().min_by_key(|announcer| announcer.hops)
     }
 
-    /// Chooses the neighbor to ask next. In this order: the fewest requests for this message, few
-    /// owed messages, other requests in the same batch, the fewest hops to the origin, the shortest
-    /// round trip.
+    /// Chooses the announcer for the next GRAFT. The criteria, in order of priority: fewest
+    /// attempts for this message, few outstanding requests, already in the current batch, fewest
+    /// hops to the origin, and shortest round trip.
     fn choose(&mut self, links: &Links, now: Instant, loads: &Loads) -> Choice {
         let unknown = Duration::MAX;
         let best = self.announcers.iter_mut().min_by_key(|announcer| {
             let node = announcer.node;
             let span = links.round_trip(node).unwrap_or(unknown);
-            let Load { owed, asked } = loads.get(&node).copied().unwrap_or_default();
-            (announcer.asked, owed / SMALL_LOAD, !asked, announcer.hops, span, node)
+            let Load { outstanding, asked } = loads.get(&node).copied().unwrap_or_default();
+            (announcer.asked, outstanding / SMALL_LOAD, !asked, announcer.hops, span, node)
         });
         match best {
             Some(announcer) if announcer.asked < MAX_REQUESTS => {
@@ -153,7 +153,7 @@ impl Missing {
         self.messages.len()
     }
 
-    pub(super) fn get_mut(&mut self, id: MessageId) -> Option<&mut Noted> {
+    pub(super) fn get_mut(&mut self, id: MessageId) -> Option<&mut MissingMessage> {
         self.messages.get_mut(&id)
     }
 
@@ -162,38 +162,48 @@ impl Missing {
         self.messages.range(first..=last).next().map(|(id, _)| *id)
     }
 
-    /// What a neighbor has announced of a missing message, without the handler's key.
-    pub(super) fn news(&self, id: MessageId, from: NodeId) -> Option<News> {
-        let noted = self.messages.get(&id)?;
-        let hops = noted.announcer(from)?.hops;
-        let Noted { own, promote, .. } = noted;
-        Some(News { id, hops, own: *own, promote: *promote, subject: None })
+    /// Reconstructs a neighbor's IHAVE for a missing message, without the handler and key.
+    pub(super) fn ihave_from(&self, id: MessageId, from: NodeId) -> Option<IHaveEntry> {
+        let entry = self.messages.get(&id)?;
+        let hops = entry.announcer(from)?.hops;
+        let MissingMessage { own, promote, .. } = entry;
+        Some(IHaveEntry { id, hops, own: *own, promote: *promote, subject: None })
     }
 
-    /// Notes that a neighbor has a message. For the first announcer, `due` is the time of the next
-    /// action. Returns whether this neighbor had not announced it before.
-    pub(super) fn note(&mut self, news: News, from: NodeId, now: Instant, due: Instant) -> bool {
-        let News { id, hops, own, promote, subject } = news;
-        let noted = self.messages.entry(id).or_insert_with(|| {
+    /// Records that a neighbor has a message. If it is the first announcer, the GRAFT is scheduled
+    /// for `due`. Returns whether this neighbor is a new announcer of the message.
+    pub(super) fn note(
+        &mut self,
+        ihave: IHaveEntry,
+        from: NodeId,
+        now: Instant,
+        due: Instant,
+    ) -> bool {
+        let IHaveEntry { id, hops, own, promote, subject } = ihave;
+        let entry = self.messages.entry(id).or_insert_with(|| {
             self.due.insert((due, id));
-            let promote = false;
-            let subject = None;
-            let judged = false;
-            let awaited = None;
-            let announcers = Vec::new();
-            Noted { since: now, due, own, promote, subject, judged, awaited, announcers }
+            MissingMessage {
+                since: now,
+                due,
+                own,
+                promote: false,
+                subject: None,
+                is_staleness_checked: false,
+                awaited: None,
+                announcers: Vec::new(),
+            }
         });
-        noted.promote |= promote;
-        noted.own |= own;
-        noted.subject = noted.subject.take().or(subject);
-        let known = noted.announcers.iter_mut().find(|announcer| announcer.node == from);
+        entry.promote |= promote;
+        entry.own |= own;
+        entry.subject = entry.subject.take().or(subject);
+        let known = entry.announcers.iter_mut().find(|announcer| announcer.node == from);
         match known {
             Some(announcer) => {
                 announcer.hops = announcer.hops.min(hops);
                 false
             }
             None => {
-                noted.announcers.push(Announcer { node: from, hops, asked: 0, at: now });
+                entry.announcers.push(Announcer { node: from, hops, asked: 0, at: now });
                 true
             }
         }
@@ -207,9 +217,9 @@ impl Missing {
         now: Instant,
         loads: &Loads,
     ) -> Choice {
-        let Some(noted) = self.messages.get_mut(&id) else { return Choice::GiveUp };
-        let before = noted.awaited;
-        let choice = noted.choose(links, now, loads);
+        let Some(entry) = self.messages.get_mut(&id) else { return Choice::GiveUp };
+        let before = entry.awaited;
+        let choice = entry.choose(links, now, loads);
         if let Choice::Ask(node, _) = choice {
             self.end_wait(before);
             *self.awaited.entry(node).or_default() += 1;
@@ -217,27 +227,30 @@ impl Missing {
         choice
     }
 
-    /// A neighbor that was asked for a message is sending it: waits for it until `deadline`. Returns `false` if
-    /// the message is not missing, or this neighbor was not asked.
+    /// Extends the wait for a requested message to `deadline`, because `from` reports that it is in
+    /// transit. Returns `false` if the message is not missing or was not requested from `from`.
     pub(super) fn on_in_transit(&mut self, id: MessageId, from: NodeId, deadline: Instant) -> bool {
-        let Some(noted) = self.messages.get_mut(&id).filter(|noted| noted.was_asked(from)) else {
+        let Some(entry) = self.messages.get_mut(&id).filter(|entry| entry.was_requested_from(from))
+        else {
             return false;
         };
-        let before = noted.awaited.replace(from);
+        let before = entry.awaited.replace(from);
         self.end_wait(before);
         *self.awaited.entry(from).or_default() += 1;
         self.set_due(id, deadline);
         true
     }
 
-    /// Waits for this neighbor's answers only until `soon`, because they may have been lost with a lane.
+    /// Shortens the wait for this neighbor's replies to `soon`, because they may have been lost
+    /// when the lane closed.
     pub(super) fn on_lane_closed(&mut self, node: NodeId, soon: Instant) {
-        let is_lost = |(_, noted): &(_, &Noted)| noted.awaited == Some(node) && noted.due > soon;
+        let is_lost =
+            |(_, entry): &(_, &MissingMessage)| entry.awaited == Some(node) && entry.due > soon;
         let ids: Vec<_> = self.messages.iter().filter(is_lost).map(|(id, _)| *id).collect();
         ids.into_iter().for_each(|id| self.set_due(id, soon));
     }
 
-    /// Counts an answer that is no longer awaited, if one was.
+    /// Decrements the count of outstanding requests to the neighbor `awaited`, if there is one.
     fn end_wait(&mut self, awaited: Option<NodeId>) {
         if let Some(node) = awaited
             && let Some(count) = self.awaited.get_mut(&node)
@@ -249,18 +262,20 @@ impl Missing {
         }
     }
 
-    /// The requests to neighbors that are still within their time. `due` are the other messages.
+    /// Counts the outstanding requests per neighbor, excluding the timed-out ones in `due`.
     pub(super) fn loads(&self, due: &[MessageId]) -> Loads {
         // With few missing messages, the load of the neighbors makes no difference.
         if self.len() <= SMALL_LOAD {
             return Loads::new();
         }
-        let load = |(node, owed): (&NodeId, &usize)| (*node, Load { owed: *owed, asked: false });
+        let load = |(node, outstanding): (&NodeId, &usize)| {
+            (*node, Load { outstanding: *outstanding, asked: false })
+        };
         let mut loads = Loads::from_iter(self.awaited.iter().map(load));
         let late = due.iter().filter_map(|id| self.messages.get(id)?.awaited);
         for node in late {
             if let Some(load) = loads.get_mut(&node) {
-                load.owed -= 1;
+                load.outstanding -= 1;
             }
         }
         loads
@@ -268,57 +283,57 @@ impl Missing {
 
     /// Whether a neighbor has a message that is missing here.
     pub(super) fn has(&self, id: MessageId, node: NodeId) -> bool {
-        self.messages.get(&id).is_some_and(|noted| noted.has(node))
+        self.messages.get(&id).is_some_and(|entry| entry.has(node))
     }
 
-    /// The neighbor whose answer is awaited for a message that is due, and when it was asked.
+    /// For a message that is due, the neighbor that has not replied, and the time of the GRAFT.
     pub(super) fn overdue(&self, id: MessageId) -> Option<(NodeId, Instant)> {
-        let noted = self.messages.get(&id)?;
-        let node = noted.awaited?;
-        Some((node, noted.announcer(node)?.at))
+        let entry = self.messages.get(&id)?;
+        let node = entry.awaited?;
+        Some((node, entry.announcer(node)?.at))
     }
 
-    /// Sets the time of the next action for a message.
+    /// Reschedules the GRAFT timer of a message.
     pub(super) fn set_due(&mut self, id: MessageId, due: Instant) {
-        if let Some(noted) = self.messages.get_mut(&id) {
-            self.due.remove(&(noted.due, id));
+        if let Some(entry) = self.messages.get_mut(&id) {
+            self.due.remove(&(entry.due, id));
             self.due.insert((due, id));
-            noted.due = due;
+            entry.due = due;
         }
     }
 
-    /// Removes a message that has arrived or is given up.
-    pub(super) fn remove(&mut self, id: MessageId) -> Option<Noted> {
-        let noted = self.messages.remove(&id)?;
-        self.due.remove(&(noted.due, id));
-        self.end_wait(noted.awaited);
-        Some(noted)
+    /// Removes a message that has arrived or is abandoned.
+    pub(super) fn remove(&mut self, id: MessageId) -> Option<MissingMessage> {
+        let entry = self.messages.remove(&id)?;
+        self.due.remove(&(entry.due, id));
+        self.end_wait(entry.awaited);
+        Some(entry)
     }
 
-    /// The time of the next action for any message.
+    /// The earliest GRAFT deadline of all messages.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// The messages whose time has come, in the order of their times.
+    /// The messages whose timers have expired, earliest first.
     pub(super) fn due(&self, now: Instant) -> Vec<MessageId> {
         self.due.iter().take_while(|(due, _)| *due <= now).map(|(_, id)| *id).collect()
     }
 
-    /// Removes a neighbor from the announcers of a message, because it lacks the message or is
-    /// gone. If its answer was awaited, another announcer is asked now. Returns whether it was an
-    /// announcer.
+    /// Removes a neighbor from the announcers of a message, because it lacks the message or has
+    /// disconnected. If a GRAFT to it was outstanding, the message becomes due now. Returns whether
+    /// the neighbor was an announcer.
     pub(super) fn retract(&mut self, id: MessageId, node: NodeId, now: Instant) -> bool {
-        let Some(noted) = self.messages.get_mut(&id) else {
+        let Some(entry) = self.messages.get_mut(&id) else {
             return false;
         };
-        let Some(place) = noted.announcers.iter().position(|announcer| announcer.node == node)
+        let Some(index) = entry.announcers.iter().position(|announcer| announcer.node == node)
         else {
             return false;
         };
-        noted.announcers.remove(place);
-        let awaited = noted.awaited.take_if(|awaited| *awaited == node);
-        let is_due = awaited.is_some() || noted.announcers.is_empty();
+        entry.announcers.remove(index);
+        let awaited = entry.awaited.take_if(|awaited| *awaited == node);
+        let is_due = awaited.is_some() || entry.announcers.is_empty();
         self.end_wait(awaited);
         if is_due {
             self.set_due(id, now);
@@ -326,7 +341,7 @@ impl Missing {
         true
     }
 
-    /// Removes a neighbor that is gone from all announcers.
+    /// Removes a disconnected neighbor from the announcers of all messages.
     pub(super) fn retract_all(&mut self, node: NodeId, now: Instant) {
         let ids: Vec<_> = self.messages.keys().copied().collect();
         for id in ids {
@@ -334,10 +349,14 @@ impl Missing {
         }
     }
 
-    /// Makes messages due now that wait for a path that is lost.
-    pub(super) fn make_due(&mut self, now: Instant, is_lost: impl Fn(MessageId, &Noted) -> bool) {
-        let waits = |(id, noted): &(&MessageId, &Noted)| {
-            noted.due > now && !noted.was_any_asked() && is_lost(**id, noted)
+    /// Makes the messages that match `is_lost` due now, unless they were already requested.
+    pub(super) fn make_due(
+        &mut self,
+        now: Instant,
+        is_lost: impl Fn(MessageId, &MissingMessage) -> bool,
+    ) {
+        let waits = |(id, entry): &(&MessageId, &MissingMessage)| {
+            entry.due > now && !entry.was_requested() && is_lost(**id, entry)
         };
         let ids: Vec<_> = self.messages.iter().filter(waits).map(|(id, _)| *id).collect();
         for id in ids {
@@ -349,9 +368,9 @@ impl Missing {
     pub(super) fn check(&self) {
         // Each message has exactly one entry in `due`.
         assert_eq!(self.due.len(), self.messages.len());
-        assert!(self.messages.iter().all(|(id, noted)| self.due.contains(&(noted.due, *id))));
+        assert!(self.messages.iter().all(|(id, entry)| self.due.contains(&(entry.due, *id))));
         let mut awaited = OrderedMap::new();
-        for node in self.messages.values().filter_map(|noted| noted.awaited) {
+        for node in self.messages.values().filter_map(|entry| entry.awaited) {
             *awaited.entry(node).or_default() += 1;
         }
         assert_eq!(self.awaited, awaited);
@@ -385,8 +404,9 @@ mod tests {
     fn announced(by: &[(u64, u8)]) -> Missing {
         let mut missing = Missing::default();
         for (from, hops) in by {
-            let news = News { id: id(1), hops: *hops, own: false, promote: true, subject: None };
-            missing.note(news, node(*from), at(0), at(100));
+            let ihave =
+                IHaveEntry { id: id(1), hops: *hops, own: false, promote: true, subject: None };
+            missing.note(ihave, node(*from), at(0), at(100));
         }
         missing
     }
@@ -398,7 +418,7 @@ mod tests {
         (1..=3).for_each(|n| _ = links.insert(node(n)));
         links.get_mut(node(3)).unwrap().round_trip = Some(Duration::from_millis(5));
         let mut ask = |preferred: u64| {
-            let loads = Loads::from_iter([(node(preferred), Load { owed: 1, asked: true })]);
+            let loads = Loads::from_iter([(node(preferred), Load { outstanding: 1, asked: true })]);
             missing.choose(id(1), &links, at(0), &loads)
         };
         assert_eq!(ask(9), Choice::Ask(node(3), 1));
@@ -411,7 +431,7 @@ mod tests {
 
     /// If the neighbor that was asked lacks the message, the next announcer is asked at once.
     #[test]
-    fn the_next_announcer_is_asked_at_once_after_a_refusal() {
+    fn the_next_announcer_is_asked_at_once_after_not_found() {
         let mut missing = announced(&[(1, 1), (2, 2)]);
         assert!(missing.retract(id(1), node(2), at(10)) && missing.due(at(50)).is_empty());
         let mut missing = announced(&[(1, 1), (2, 2)]);
@@ -449,42 +469,43 @@ mod tests {
     }
 
     #[test]
-    fn a_neighbor_that_owes_many_messages_is_asked_after_others() {
+    fn a_neighbor_with_many_outstanding_requests_is_asked_last() {
         let mut missing = announced(&[(1, 1), (2, 9)]);
-        let load = Load { owed: SMALL_LOAD, asked: true };
+        let load = Load { outstanding: SMALL_LOAD, asked: true };
         let loads = Loads::from_iter([(node(1), load)]);
         let choice = missing.choose(id(1), &Links::default(), at(100), &loads);
         assert_eq!(choice, Choice::Ask(node(2), 1));
     }
 
     #[test]
-    fn a_neighbor_owes_what_it_was_asked_for_and_still_has_time_to_send() {
+    fn load_counts_outstanding_requests_that_have_not_timed_out() {
         let mut missing = Missing::default();
         for number in 1..=300 {
-            let news = News { id: id(number), hops: 1, own: false, promote: true, subject: None };
-            missing.note(news, node(number % 2), at(0), at(100));
+            let ihave =
+                IHaveEntry { id: id(number), hops: 1, own: false, promote: true, subject: None };
+            missing.note(ihave, node(number % 2), at(0), at(100));
         }
         for number in 1..=200 {
             let asked = missing.choose(id(number), &Links::default(), at(100), &Loads::new());
             assert_eq!(asked, Choice::Ask(node(number % 2), 1));
             missing.set_due(id(number), at(if number <= 50 { 200 } else { 300 }));
         }
-        let owed = |missing: &Missing, now| {
+        let outstanding = |missing: &Missing, now| {
             let loads = missing.loads(&missing.due(at(now)));
-            [0, 1].map(|number| loads.get(&node(number)).map_or(0, |load| load.owed))
+            [0, 1].map(|number| loads.get(&node(number)).map_or(0, |load| load.outstanding))
         };
-        assert_eq!(owed(&missing, 199), [100, 100]);
-        assert_eq!(owed(&missing, 200), [75, 75]);
+        assert_eq!(outstanding(&missing, 199), [100, 100]);
+        assert_eq!(outstanding(&missing, 200), [75, 75]);
         missing.remove(id(200));
-        assert_eq!(owed(&missing, 200), [74, 75]);
-        assert_eq!(owed(&missing, 300), [0, 0]);
+        assert_eq!(outstanding(&missing, 200), [74, 75]);
+        assert_eq!(outstanding(&missing, 300), [0, 0]);
         missing.check();
     }
 
     #[test]
     fn messages_on_a_lost_path_are_requested_at_once() {
         let mut missing = announced(&[(1, 1)]);
-        missing.make_due(at(5), |_, noted| noted.own);
+        missing.make_due(at(5), |_, entry| entry.own);
         assert_eq!(missing.next_due(), Some(at(100)));
         missing.make_due(at(5), |_, _| true);
         assert_eq!(missing.next_due(), Some(at(5)));

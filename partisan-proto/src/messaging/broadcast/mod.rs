@@ -1,42 +1,57 @@
-//! Broadcasts: Plumtree trees over the overlay of any membership manager, and anti-entropy
-//! exchanges.
+//! Plumtree broadcast (Leitão, Pereira and Rodrigues, "Epidemic Broadcast Trees", 2007) over the
+//! overlay of any membership manager, with anti-entropy.
 //!
-//! Heartbeats shape the trees, not payloads. In the paper the first messages cut the tree, so other
-//! senders use a tree that is not theirs. Here a payload costs one copy for each node, with any
-//! number of senders. `broadcast.heartbeats = false` is the paper.
+//! # Algorithm
 //!
-//! A broadcast waits for no slow node. A full lane gets announcements instead of messages, and the
-//! nodes behind it ask for them where there is room. Memory is bounded, so a node that takes in
-//! less than is sent loses messages. It is told how many
-//! ([`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed)).
+//! Each link to a neighbor is either *eager* or *lazy*, and the eager links form a spanning tree.
+//! A node that receives a new message sends the payload on its eager links (eager push), and an
+//! IHAVE announcement on its lazy links (lazy push). If an announced message does not arrive in
+//! time, the node sends GRAFT, which requests the message and makes the link eager. PRUNE makes a
+//! link lazy. Neighbors also compare their caches periodically (anti-entropy), which recovers the
+//! messages that one side of a network partition has missed.
 //!
-//! A store of the application gets backpressure and retries: see `merging.rs`.
+//! The [`Engine`] holds the trees, the sequence numbers that were received, a cache of payloads for
+//! answering GRAFTs, and the messages that were announced but are still missing. It is allocated on
+//! first use, because one process may simulate a hundred thousand nodes.
 //!
-//! Each sender numbers its messages, so a node recognizes a duplicate without a cache. Neighbors
-//! compare now and then what they hold, which finds what a partition kept from one side.
+//! Invariants: every link is either eager or lazy in each tree, the link to the parent is eager,
+//! and a PRUNE never removes a node's last eager link.
 //!
-//! Consecutive messages of one sender are handled, kept and announced together, as a *run*. A sender
-//! of more than 100,000 messages a second goes only as fast as its neighbors confirm them ([`Pace`]).
+//! # Differences from the paper
 //!
-//! The broadcasts of the library's own servers are rare, and take cheaper ways: see `news.rs`.
+//! - Heartbeats build the trees (`heartbeat.rs`). In the paper the first payloads do, so later
+//!   senders use a tree that was optimized for another node. Here a payload costs one copy per
+//!   node, with any number of senders. `broadcast.heartbeats = false` restores the paper's rule.
+//! - A slow node does not block a broadcast. A congested lane gets IHAVEs instead of payloads, and
+//!   the nodes behind it request the payloads over links that have capacity. Memory is bounded, so
+//!   a node that cannot keep up loses messages, and reports how many
+//!   ([`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed)).
+//! - Each sender gives its messages sequence numbers, so a node detects duplicates even of messages
+//!   that have left its cache.
+//! - Consecutive messages of one sender form a *run*, which is processed, cached and announced as a
+//!   unit. Above 100,000 messages per second, a sender goes only as fast as its neighbors
+//!   acknowledge ([`Pace`]).
+//! - Delivery to an application's store has backpressure and retries (`merging.rs`).
+//! - The library's own servers broadcast rarely, so they use cheaper rules (`control.rs`).
 //!
-//! The state is allocated on first use, since one process may simulate a hundred thousand nodes.
+//! Erlang's Partisan repeats each IHAVE until it is acknowledged, and grafts at once. Here an IHAVE
+//! is sent once because sessions are reliable, and a GRAFT waits for a timeout, as in the paper.
 
 mod announcements;
 mod backlog;
 mod cache;
+mod control;
+mod delay;
 mod engine;
 mod exchange;
 mod gossip;
 mod handlers;
 mod heartbeat;
 mod info;
-mod lag;
 mod lazy;
 mod links;
 mod merging;
 mod missing;
-mod news;
 mod parents;
 mod questions;
 mod reused_numbers;
@@ -59,7 +74,7 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use self::announcements::Age;
-use self::engine::{Engine, forget_closed};
+use self::engine::{Engine, remove_closed};
 use self::handlers::Handlers;
 use crate::config::{Config, StoreConfig};
 use crate::interface::{
@@ -72,13 +87,13 @@ use crate::types::{
 };
 use crate::wire::{BroadcastMessage, PlumtreeMessage, TreeId};
 
-/// The broadcasts of a node. The [`Engine`] is allocated on first use; until then this holds little
+/// A node's broadcast component. Until the [`Engine`] is allocated on first use, it holds little
 /// more than a random number generator.
 #[derive(Debug)]
 pub(crate) struct Broadcasts {
     random: Random,
     engine: Option<Box<Engine>>,
-    /// Connections whose queues are full, until there is an engine that holds this list.
+    /// The congested connections. The engine takes over this list when it is created.
     congested: Vec<(ConnectionId, Room)>,
     stopped: bool,
 }
@@ -98,7 +113,8 @@ impl Broadcasts {
         }
     }
 
-    /// The engine, created on first use. `by` is the neighbor whose message caused this.
+    /// Returns the engine, which it creates on first use. `by` is the neighbor whose message is
+    /// being handled, if any.
     fn engine(&mut self, cx: &mut Context<'_>, by: Option<NodeId>) -> Option<&mut Engine> {
         if self.stopped {
             return None;
@@ -106,7 +122,7 @@ impl Broadcasts {
         if self.engine.is_none() {
             let congested = core::mem::take(&mut self.congested);
             let mut engine = Box::new(Engine::new(cx, self.random.clone(), congested));
-            engine.wake(cx, by);
+            engine.activate(cx, by);
             self.engine = Some(engine);
         }
         self.engine.as_deref_mut()
@@ -125,7 +141,7 @@ impl Broadcasts {
         self.engine(cx, None).ok_or(CommandError::Stopping)?.send(cx, broadcast)
     }
 
-    /// How the next messages of the application should be sent.
+    /// Returns whether the next broadcasts should be sent singly, in a burst, or after a wait.
     pub(crate) fn pace(
         &self,
         now: Instant,
@@ -153,12 +169,12 @@ impl Broadcasts {
         self.engine.as_mut().map_or(0, |engine| engine.cancel_exchanges(cx, which))
     }
 
-    /// Handles a change in another part of the node.
+    /// Handles a state change that another component of the node has published.
     pub(crate) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) else {
             match change {
                 Change::Stopping => self.stopped = true,
-                Change::PeerDown { .. } => forget_closed(cx, &mut self.congested),
+                Change::PeerDown { .. } => remove_closed(cx, &mut self.congested),
                 _ => {}
             }
             return;
@@ -183,12 +199,12 @@ impl Broadcasts {
         };
         let from = from.node;
         match message {
-            PlumtreeMessage::Heartbeats(list) => engine.heartbeats(cx, from, list),
-            PlumtreeMessage::Prune(tree) => engine.pruned(cx, from, tree),
-            PlumtreeMessage::IHave(list) => engine.announced(cx, from, list),
-            PlumtreeMessage::Graft(graft) => engine.grafted(cx, from, *graft),
-            PlumtreeMessage::NotFound(list) => engine.not_found(cx, from, list),
-            PlumtreeMessage::Holdings(holdings) => engine.holdings(cx, from, holdings),
+            PlumtreeMessage::Heartbeats(list) => engine.on_heartbeats(cx, from, list),
+            PlumtreeMessage::Prune(tree) => engine.on_prune(cx, from, tree),
+            PlumtreeMessage::IHave(list) => engine.on_ihave(cx, from, list),
+            PlumtreeMessage::Graft(graft) => engine.on_graft(cx, from, *graft),
+            PlumtreeMessage::NotFound(list) => engine.on_not_found(cx, from, list),
+            PlumtreeMessage::Holdings(holdings) => engine.on_holdings(cx, from, holdings),
             PlumtreeMessage::Awake => {}
         }
     }
@@ -205,7 +221,7 @@ impl Broadcasts {
         }
     }
 
-    /// Notes which shares of a connection are full.
+    /// Records which traffic classes of a connection's send queue are at capacity.
     pub(crate) fn set_room(&mut self, connection: ConnectionId, room: Room) {
         let engine = self.engine.as_mut();
         let congested = engine.map_or(&mut self.congested, |engine| &mut engine.congested);
@@ -215,29 +231,29 @@ impl Broadcasts {
         }
     }
 
-    /// Handles the answer to a question of this part.
+    /// Handles the application's response to a query from this component.
     pub(crate) fn answered(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
         if let Some(engine) = self.engine.as_mut().filter(|_| !self.stopped) {
-            engine.answered(cx, id, response);
+            engine.on_response(cx, id, response);
         }
     }
 
-    /// Handles a timer of this part.
+    /// Handles an expired broadcast timer.
     pub(crate) fn fire(&mut self, cx: &mut Context<'_>, timer: BroadcastTimer) {
         let Some(engine) = self.engine.as_mut() else {
             return;
         };
         match timer {
-            BroadcastTimer::Announce => engine.announce(cx, Age::Any),
+            BroadcastTimer::Announce => engine.flush_ihaves(cx, Age::Any),
             BroadcastTimer::Graft => {
                 engine.release_due(cx);
-                engine.graft(cx);
+                engine.request_due_messages(cx);
             }
             BroadcastTimer::Heartbeat => engine.on_heartbeat_timer(cx),
             BroadcastTimer::OwnTree => engine.renew_own_tree(cx),
-            BroadcastTimer::Exchange => engine.exchange(cx),
-            BroadcastTimer::Questions => engine.end_questions(cx),
-            BroadcastTimer::Tidy => engine.tidy(cx),
+            BroadcastTimer::Exchange => engine.on_exchange_timer(cx),
+            BroadcastTimer::Questions => engine.on_query_timer(cx),
+            BroadcastTimer::Tidy => engine.on_cleanup_timer(cx),
         }
     }
 
@@ -268,7 +284,7 @@ impl Broadcasts {
     /// Whether this node delivers the messages of a handler. It does not if the application stores
     /// them.
     pub(crate) fn delivers(config: &Config, handler: HandlerId) -> bool {
-        Handlers::new(config).get(handler).is_some_and(|handler| !handler.keeps())
+        Handlers::new(config).get(handler).is_some_and(|handler| !handler.has_store())
     }
 
     /// The channel for the messages of a handler.

@@ -1,4 +1,4 @@
-//! Questions to handlers that store their messages, and the answers. Merges are in `merging.rs`.
+//! `IsStale` and `Fetch` queries to application stores. Merge queries are in `merging.rs`.
 
 use super::engine::Engine;
 use crate::interface::{BroadcastTimer, Context, Fetched, Question, QuestionId, Response, Timer};
@@ -6,12 +6,12 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Instant, MessageId, NodeId};
 use crate::wire::{BroadcastMessage, Subject, TreeId};
 
-/// The open questions in the order of asking, which is also the order of their deadlines.
+/// The queries in flight, oldest first, which is also the order of their deadlines.
 #[derive(Debug, Default)]
-pub(super) struct Questions(OrderedMap<QuestionId, (Instant, Asked)>);
+pub(super) struct Questions(OrderedMap<QuestionId, (Instant, Query)>);
 
 #[derive(Debug)]
-pub(super) enum Asked {
+pub(super) enum Query {
     /// Asks whether a missing message is stale.
     IsStale(MessageId),
     /// Asks for the payload of a message that a neighbor requested.
@@ -19,28 +19,28 @@ pub(super) enum Asked {
 }
 
 impl Questions {
-    /// Whether there is no room for another question. The other half of the limit is for merges.
+    /// Whether these queries have used up their half of `max_questions`. Merges get the other half.
     pub(super) fn is_full(&self, cx: &Context<'_>) -> bool {
         self.0.len() >= cx.config.broadcast.max_questions.div_ceil(2)
     }
 
-    /// Removes a question that was not answered in time.
-    fn pop_due(&mut self, now: Instant) -> Option<Asked> {
+    /// Removes the oldest query if it has timed out.
+    fn pop_due(&mut self, now: Instant) -> Option<Query> {
         let (_, (deadline, _)) = self.0.first_key_value()?;
         let (_, (_, asked)) = (*deadline <= now).then(|| self.0.pop_first())??;
         Some(asked)
     }
 
-    /// Drops the requests of a neighbor that is gone.
-    pub(super) fn forget_peer(&mut self, node: NodeId) {
-        let waits = |asked: &Asked| !matches!(asked, Asked::Fetch { to, .. } if *to == node);
+    /// Drops the fetches that were made for a disconnected neighbor.
+    pub(super) fn remove_peer(&mut self, node: NodeId) {
+        let waits = |asked: &Query| !matches!(asked, Query::Fetch { to, .. } if *to == node);
         self.0.retain(|_, (_, asked)| waits(asked));
     }
 }
 
 impl Engine {
-    /// Notes a question that was just asked.
-    pub(super) fn await_answer(&mut self, cx: &mut Context<'_>, id: QuestionId, asked: Asked) {
+    /// Tracks a query that was just sent, and starts its timeout.
+    pub(super) fn track_query(&mut self, cx: &mut Context<'_>, id: QuestionId, asked: Query) {
         let deadline = cx.now + cx.config.broadcast.question_timeout;
         self.questions.0.insert(id, (deadline, asked));
         self.set_questions_timer(cx);
@@ -55,18 +55,18 @@ impl Engine {
         }
     }
 
-    /// Handles a handler's answer.
-    pub(super) fn answered(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
+    /// Handles a store's response. Ignores it unless a query of the same kind is in flight.
+    pub(super) fn on_response(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
         let response = match response {
-            Response::ExchangeEnded(result) => return self.exchange_answered(cx, id, result),
+            Response::ExchangeEnded(result) => return self.on_exchange_result(cx, id, result),
             Response::Merge(merged) => return self.on_merged(cx, id, merged),
             response => response,
         };
         let fits = self.questions.0.get(&id).is_some_and(|(_, asked)| {
             matches!(
                 (asked, &response),
-                (Asked::IsStale(_), Response::IsStale(_))
-                    | (Asked::Fetch { .. }, Response::Fetch(_))
+                (Query::IsStale(_), Response::IsStale(_))
+                    | (Query::Fetch { .. }, Response::Fetch(_))
             )
         });
         if !fits {
@@ -75,27 +75,28 @@ impl Engine {
         let asked = self.questions.0.remove(&id);
         self.set_questions_timer(cx);
         match (asked, response) {
-            (Some((_, Asked::IsStale(id))), Response::IsStale(stale)) => {
-                self.judged(cx, id, stale);
+            (Some((_, Query::IsStale(id))), Response::IsStale(stale)) => {
+                self.on_is_stale(cx, id, stale);
             }
-            (Some((_, Asked::Fetch { to, message })), Response::Fetch(fetched)) => {
-                self.fetched(cx, to, message, fetched);
+            (Some((_, Query::Fetch { to, message })), Response::Fetch(fetched)) => {
+                self.on_fetched(cx, to, message, fetched);
             }
             _ => {}
         }
     }
 
-    /// Ends the questions that were not answered in time.
-    pub(super) fn end_questions(&mut self, cx: &mut Context<'_>) {
+    /// Fails the queries that have timed out.
+    pub(super) fn on_query_timer(&mut self, cx: &mut Context<'_>) {
         while let Some(asked) = self.questions.pop_due(cx.now) {
             match asked {
-                Asked::IsStale(id) => {
+                Query::IsStale(id) => {
                     self.counters.failed_questions += 1;
-                    self.judged(cx, id, false);
+                    let is_stale = false;
+                    self.on_is_stale(cx, id, is_stale);
                 }
-                Asked::Fetch { to, message } => {
+                Query::Fetch { to, message } => {
                     self.counters.failed_questions += 1;
-                    self.fetched(cx, to, message, Fetched::Missing);
+                    self.on_fetched(cx, to, message, Fetched::Missing);
                 }
             }
         }
@@ -116,10 +117,10 @@ impl Engine {
         let Some(Subject { handler, key }) = subject else {
             return false;
         };
-        let keeps = self.handlers.get(*handler).is_some_and(|handler| handler.keeps());
+        let has_store = self.handlers.get(*handler).is_some_and(|handler| handler.has_store());
         // The message must have arrived here before. Otherwise the handler may never have merged
         // it.
-        if !keeps || !self.seen.contains(id) || self.questions.is_full(cx) {
+        if !has_store || !self.seen.contains(id) || self.questions.is_full(cx) {
             return false;
         }
         let handler = *handler;
@@ -127,13 +128,13 @@ impl Engine {
         let question = cx.ask(Question::Fetch { handler, id, key: key.clone() });
         let own = matches!(tree, Some(TreeId::Own(_)));
         let payload = bytes::Bytes::new();
-        // The real hop count is not kept; 1 is its minimum.
+        // The store does not record the hop count, so use the minimum, 1.
         let message = BroadcastMessage { id, hops: 1, own, stored: true, handler, key, payload };
-        self.await_answer(cx, question, Asked::Fetch { to, message });
+        self.track_query(cx, question, Query::Fetch { to, message });
         true
     }
 
-    fn fetched(
+    fn on_fetched(
         &mut self,
         cx: &mut Context<'_>,
         to: NodeId,

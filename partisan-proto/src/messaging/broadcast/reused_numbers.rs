@@ -1,16 +1,15 @@
-//! Broadcast numbers that are used twice.
+//! Recovery from reused sequence numbers.
 //!
-//! A virtual machine that is restored from a snapshot continues with old memory. Its next
-//! broadcasts get the numbers of broadcasts that it sent after the snapshot, so other nodes take
-//! them for duplicates.
+//! A virtual machine that is restored from a snapshot resumes with an old sequence counter. Its
+//! next broadcasts reuse the numbers of broadcasts that it sent after the snapshot, so other nodes
+//! drop them as duplicates. Two checks detect this:
 //!
-//! - Each neighbor tells a new link the highest number that it has of it. If that number is higher
-//!   than the node's own, the node continues after it.
-//! - A neighbor that receives a known number with other content answers that it does not have the
-//!   message.
+//! - On a new link, each node reports the highest sequence number that it has received from the
+//!   other. If that is ahead of the origin's counter, the origin advances its counter.
+//! - A neighbor that receives a known sequence number with different content replies `NotFound`.
 //!
-//! In both cases the node sends its cached messages up to that number again, with new numbers.
-//! Messages from before the snapshot may arrive twice.
+//! In both cases the origin rebroadcasts its cached messages up to that number, with new sequence
+//! numbers. Messages from before the snapshot may therefore arrive twice.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -21,15 +20,15 @@ use crate::messaging::delivery::hash_payload;
 use crate::types::{Bounded, Instance, MessageId, NodeId, Refusal};
 use crate::wire::{BroadcastMessage, ControlMessage, Holdings, PlumtreeMessage, Range};
 
-/// Higher numbers are forged: no node can send so many messages.
-const MAX_NUMBER: u64 = 1 << 62;
-/// How many heartbeat numbers are skipped. Other nodes ignore heartbeats with known numbers, and do
-/// not report which numbers they know.
+/// Sequence numbers from here on must be forged, because no node can send so many messages.
+const MAX_SEQUENCE: u64 = 1 << 62;
+/// How far the heartbeat counter jumps after a restore. It must be a guess, because other nodes
+/// ignore heartbeats with old numbers and do not report which numbers they have seen.
 const SKIPPED_HEARTBEATS: u64 = 1 << 20;
 
 impl Engine {
-    /// Tells a new link the highest number that this node has of it. The list of cached messages
-    /// already shows the number if the message is cached.
+    /// Sends a new link the highest sequence number that this node has received from it. This is
+    /// unnecessary if that message is cached, because the cache's ranges then include it.
     pub(super) fn send_last_number(&self, cx: &mut Context<'_>, node: NodeId) {
         let origin = cx.neighbors.iter().find(|neighbor| neighbor.node == node);
         let last = origin.and_then(|origin| Some((origin, self.seen.last(origin)?)));
@@ -42,8 +41,8 @@ impl Engine {
         }
     }
 
-    /// Checks a number of `origin` that a neighbor knows. It may be higher than this node's own
-    /// last number.
+    /// Recovers if a neighbor reports a message of this node with a higher incarnation or sequence
+    /// number than this node has used.
     pub(super) fn check_own_number(&mut self, cx: &mut Context<'_>, origin: Instance, last: u64) {
         if origin.node == cx.me.instance.node && origin > cx.me.instance {
             // This node lost its state and its clock was set back, so its incarnation is lower than
@@ -51,7 +50,7 @@ impl Engine {
             let refusal = Refusal::StaleIncarnation(origin.incarnation);
             return cx.change(Change::Outdated { refusal });
         }
-        if origin != cx.me.instance || last <= self.sequence || last >= MAX_NUMBER {
+        if origin != cx.me.instance || last <= self.sequence || last >= MAX_SEQUENCE {
             return;
         }
         let lost = self.cache.take_own(MessageId { origin, sequence: last });
@@ -61,7 +60,7 @@ impl Engine {
         self.resend(cx, lost);
     }
 
-    /// A neighbor has another message under the number of one of this node's messages.
+    /// Rebroadcasts after a neighbor reports that it has a different message with the ID `id`.
     pub(super) fn on_number_conflict(&mut self, cx: &mut Context<'_>, id: MessageId) {
         let lost = self.cache.take_own(id);
         if !lost.is_empty() {
@@ -74,15 +73,15 @@ impl Engine {
         for message in messages {
             self.sequence += 1;
             let id = MessageId { origin: cx.me.instance, sequence: self.sequence };
-            self.see(cx, id);
+            self.mark_seen(cx, id);
             let message = BroadcastMessage { id, hops: 0, ..message };
-            self.pass_on(cx, &[Arc::new(message)], None, &[]);
+            self.forward_run(cx, &[Arc::new(message)], None, &[]);
         }
     }
 
-    /// Checks a message whose number is known. If the content differs from the known one, this
-    /// tells the origin. Messages that handlers store are not checked: the content may change, and
-    /// exchanges bring it anyway.
+    /// Notifies the origin if a duplicate that it sent differs from the known message with that ID.
+    /// Messages of application stores are not checked, because their content may change and
+    /// anti-entropy recovers them anyway.
     pub(super) fn check_repeated(
         &self,
         cx: &mut Context<'_>,
@@ -102,7 +101,7 @@ impl Engine {
     }
 }
 
-/// A hash that distinguishes messages with the same number.
+/// A hash that distinguishes messages with the same sequence number.
 pub(super) fn hash_content(message: &BroadcastMessage) -> u64 {
     hash_payload(hash_payload(message.handler.as_u64(), &message.key), &message.payload)
 }

@@ -1,5 +1,5 @@
-//! The messages that have arrived. The record is exact and costs one range of memory for each
-//! gap.
+//! Deduplication and loss detection. The sequence numbers received from each origin are stored
+//! exactly, as ranges, so memory grows only with the number of gaps.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -20,24 +20,24 @@ struct Origin {
     /// The messages that arrived in an earlier incarnation of this node and may be missing in this
     /// one.
     before: Ranges,
-    /// The hash of the message with the highest number.
+    /// The hash of the message with the highest sequence number, to detect reuse of that number.
     content_hash: Option<u64>,
     /// When a message of this origin last arrived.
-    used: Instant,
+    last_active: Instant,
     losses: Losses,
 }
 
-/// The messages of a sender that will never arrive. Nodes keep messages for a limited time, so a
-/// message that has been missing for longer cannot be obtained.
+/// Loss detection for one origin. Caches have an age limit, so a message that has been missing for
+/// longer than that is permanently lost.
 #[derive(Debug, Default, Hash)]
 struct Losses {
     /// Losses up to this number are already reported, or precede the first message that arrived.
-    told: u64,
-    /// The highest number at the last check.
-    looked: u64,
+    reported_up_to: u64,
+    /// The highest known sequence number at the last loss check.
+    newest_at_last_check: u64,
     /// The highest number that a neighbor has announced while it was missing.
     announced: u64,
-    /// Messages given up to make room and not reported yet.
+    /// The number of messages in gaps that were dropped because of `max_gaps`, not yet reported.
     dropped: u64,
 }
 
@@ -49,15 +49,15 @@ impl Origin {
 }
 
 impl Losses {
-    /// Gives up the messages from `first` to `last`.
-    fn give_up(&mut self, (first, last): (u64, u64)) {
+    /// Counts the messages from `first` to `last` as lost, except those already reported.
+    fn count_as_lost(&mut self, (first, last): (u64, u64)) {
         let count = last.checked_sub(first.max(self.first())).map_or(0, |n| n.saturating_add(1));
         self.dropped = self.dropped.saturating_add(count);
     }
 
     /// The first number whose loss is not reported yet.
     const fn first(&self) -> u64 {
-        self.told.saturating_add(1)
+        self.reported_up_to.saturating_add(1)
     }
 }
 
@@ -66,8 +66,8 @@ impl Seen {
         self.0.get(&id.origin).is_some_and(|origin| origin.numbers.contains(id.sequence))
     }
 
-    /// Adds a message. Returns whether it is new. If there is no room, this forgets other origins,
-    /// or fills the lowest gaps.
+    /// Adds a message, and returns whether it is new. At `max_origins` this evicts other origins,
+    /// and at `max_gaps` it counts the lowest gaps as lost.
     pub(super) fn insert(
         &mut self,
         id: MessageId,
@@ -76,12 +76,12 @@ impl Seen {
         counters: &mut BroadcastCounters,
     ) -> bool {
         if self.0.len() >= config.max_origins && !self.0.contains_key(&id.origin) {
-            counters.forgotten_origins += self.make_room();
+            counters.forgotten_origins += self.evict_origins();
         }
         let origin = self.0.entry(id.origin).or_default();
-        origin.used = now;
+        origin.last_active = now;
         if origin.newest() == 0 {
-            origin.losses.told = id.sequence;
+            origin.losses.reported_up_to = id.sequence;
         }
         if origin.numbers.last().is_none_or(|last| last < id.sequence) {
             origin.content_hash = None;
@@ -89,15 +89,15 @@ impl Seen {
         let new = origin.numbers.insert(id.sequence);
         while origin.numbers.len() > config.max_gaps + 1 {
             if let Some(gap) = origin.numbers.fill_lowest_gap() {
-                origin.losses.give_up(gap);
+                origin.losses.count_as_lost(gap);
             }
             counters.forgotten_gaps += 1;
         }
         new
     }
 
-    /// Notes that a neighbor has a message, so that it counts as lost unless it arrives. Nothing is
-    /// expected of an origin until one of its messages arrives, or is announced as new.
+    /// Records that a neighbor has a message, so that it counts as lost unless it arrives. Loss
+    /// detection for an origin starts only when one of its messages arrives or is announced as new.
     pub(super) fn await_arrival(
         &mut self,
         id: MessageId,
@@ -106,19 +106,21 @@ impl Seen {
         max_origins: usize,
     ) {
         if is_new && self.0.len() < max_origins {
-            self.0.entry(id.origin).or_insert_with(|| Origin { used: now, ..Origin::default() });
+            self.0
+                .entry(id.origin)
+                .or_insert_with(|| Origin { last_active: now, ..Origin::default() });
         }
         let Some(origin) = self.0.get_mut(&id.origin) else { return };
         match origin.newest() {
             0 if !is_new => return,
-            0 => origin.losses.told = id.sequence.saturating_sub(1),
+            0 => origin.losses.reported_up_to = id.sequence.saturating_sub(1),
             _ => {}
         }
         origin.losses.announced = origin.losses.announced.max(id.sequence);
     }
 
-    /// Adds the messages that follow `first` in a run, up to the number `last`. `first` is the highest
-    /// message of its origin so far.
+    /// Adds the rest of a run, up to the sequence number `last`. `first` must have the highest
+    /// sequence number received from its origin.
     pub(super) fn extend(&mut self, first: MessageId, last: u64) {
         if let Some(origin) = self.0.get_mut(&first.origin) {
             origin.numbers.insert_range(first.sequence, last);
@@ -132,22 +134,22 @@ impl Seen {
         last.unwrap_or_default() < id.sequence
     }
 
-    /// How many messages of each sender have been missing since the last check. The caller waits
-    /// between checks for longer than messages are kept.
-    pub(super) fn look_for_losses(&mut self) -> Vec<(Instance, u64)> {
+    /// Returns how many messages of each origin have been missing since the last check. Checks must
+    /// be at least `cache.age` apart, so that these messages can no longer be recovered.
+    pub(super) fn detect_losses(&mut self) -> Vec<(Instance, u64)> {
         let lost = |(id, origin): (&Instance, &mut Origin)| {
             let newest = origin.newest();
             let losses = &mut origin.losses;
-            let missing = origin.numbers.count_missing(losses.first(), losses.looked);
+            let missing = origin.numbers.count_missing(losses.first(), losses.newest_at_last_check);
             let count = core::mem::take(&mut losses.dropped).saturating_add(missing);
-            losses.told = losses.told.max(losses.looked);
-            losses.looked = newest;
+            losses.reported_up_to = losses.reported_up_to.max(losses.newest_at_last_check);
+            losses.newest_at_last_check = newest;
             (count > 0).then_some((*id, count))
         };
         self.0.iter_mut().filter_map(lost).collect()
     }
 
-    /// Whether a later check may find losses.
+    /// Whether there are unreported losses or gaps, which a later check may report.
     pub(super) fn may_have_losses(&self) -> bool {
         self.0.values().any(|origin| {
             origin.losses.dropped > 0
@@ -161,7 +163,7 @@ impl Seen {
     }
 
     /// Records the hash of a new message, if it has the highest number.
-    pub(super) fn note_content_hash(&mut self, id: MessageId, content_hash: u64) {
+    pub(super) fn record_content_hash(&mut self, id: MessageId, content_hash: u64) {
         if let Some(origin) = self.0.get_mut(&id.origin)
             && origin.numbers.last() == Some(id.sequence)
         {
@@ -184,11 +186,11 @@ impl Seen {
     }
 
     /// Whether a message arrived in an earlier incarnation of this node, in the same process.
-    pub(super) fn came_before(&self, id: MessageId) -> bool {
+    pub(super) fn was_seen_before_rejoin(&self, id: MessageId) -> bool {
         self.0.get(&id.origin).is_some_and(|origin| origin.before.contains(id.sequence))
     }
 
-    /// Starts a new incarnation, in which no message has arrived yet.
+    /// Resets deduplication for a new incarnation, and moves the received numbers to `before`.
     pub(super) fn start_incarnation(&mut self, config: &BroadcastConfig) {
         for origin in self.0.values_mut() {
             let numbers = core::mem::take(&mut origin.numbers);
@@ -212,16 +214,17 @@ impl Seen {
         numbers.missing(first, last).map(move |sequence| MessageId { origin, sequence })
     }
 
-    /// Forgets an eighth of the origins, those that have been silent for longest. Returns how many.
-    /// It removes many at once because each call examines all of them.
-    fn make_room(&mut self) -> u64 {
-        let mut used: Vec<_> = self.0.iter().map(|(id, origin)| (origin.used, *id)).collect();
-        used.sort_unstable();
-        used.truncate((used.len() / 8).max(1));
-        for (_, id) in &used {
+    /// Evicts the least recently active eighth of the origins, and returns how many. Evicting in
+    /// bulk amortizes the cost of sorting them all.
+    fn evict_origins(&mut self) -> u64 {
+        let mut oldest: Vec<_> =
+            self.0.iter().map(|(id, origin)| (origin.last_active, *id)).collect();
+        oldest.sort_unstable();
+        oldest.truncate((oldest.len() / 8).max(1));
+        for (_, id) in &oldest {
             self.0.remove(id);
         }
-        used.len() as u64
+        oldest.len() as u64
     }
 
     #[cfg(test)]
@@ -277,13 +280,17 @@ mod tests {
         assert!(insert(&mut seen, 1));
         seen.start_incarnation(&config);
         assert!(insert(&mut seen, 1) && insert(&mut seen, 2) && !insert(&mut seen, 2));
-        assert!(seen.came_before(id(1, 1)) && !seen.came_before(id(1, 2)));
+        assert!(seen.was_seen_before_rejoin(id(1, 1)) && !seen.was_seen_before_rejoin(id(1, 2)));
         seen.start_incarnation(&config);
-        assert!([1, 2].into_iter().all(|n| seen.came_before(id(1, n)) && !seen.contains(id(1, n))));
+        assert!(
+            [1, 2]
+                .into_iter()
+                .all(|n| seen.was_seen_before_rejoin(id(1, n)) && !seen.contains(id(1, n)))
+        );
     }
 
     #[test]
-    fn the_origins_silent_for_longest_are_removed_first() {
+    fn least_recently_active_origins_are_evicted_first() {
         let mut seen = Seen::default();
         let mut counters = BroadcastCounters::default();
         let config = config(16, 4);
@@ -296,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_beyond_the_limit_are_given_up() {
+    fn gaps_beyond_the_limit_are_reported_as_lost() {
         let mut seen = Seen::default();
         let mut counters = BroadcastCounters::default();
         let config = config(16, 4);
@@ -308,12 +315,12 @@ mod tests {
         assert_eq!(missing, [14, 16, 18, 20].map(|n| id(1, n)));
         assert_eq!(seen.missing(id(2, 1).origin, (5, 6)).count(), 2);
         assert_eq!(
-            seen.look_for_losses(),
+            seen.detect_losses(),
             [(id(1, 1).origin, 6)],
             "dropped gaps are reported at once"
         );
-        assert_eq!(seen.look_for_losses(), [(id(1, 1).origin, 4)]);
-        assert!(seen.look_for_losses().is_empty() && !seen.may_have_losses());
+        assert_eq!(seen.detect_losses(), [(id(1, 1).origin, 4)]);
+        assert!(seen.detect_losses().is_empty() && !seen.may_have_losses());
     }
 
     /// A peer can send any number, so the counts must not overflow.
@@ -328,9 +335,9 @@ mod tests {
                 seen.insert(id(node, n), Instant::ZERO, &config, &mut counters);
             }
         }
-        let told = [seen.look_for_losses(), seen.look_for_losses()].concat();
+        let reported = [seen.detect_losses(), seen.detect_losses()].concat();
         let expected = [(2, 1), (3, 1), (2, u64::MAX - 4), (3, u64::MAX - 4)];
-        assert_eq!(told, expected.map(|(node, count)| (id(node, 1).origin, count)));
+        assert_eq!(reported, expected.map(|(node, count)| (id(node, 1).origin, count)));
         assert!(!seen.may_have_losses());
     }
 
@@ -345,11 +352,11 @@ mod tests {
         // Messages from before the first one to arrive do not count: this node may have joined
         // later.
         [7, 8, 12, 15].iter().for_each(|n| insert(&mut seen, 1, *n));
-        assert!(seen.look_for_losses().is_empty() && seen.may_have_losses());
+        assert!(seen.detect_losses().is_empty() && seen.may_have_losses());
         insert(&mut seen, 1, 10);
         insert(&mut seen, 1, 18);
-        assert_eq!(seen.look_for_losses(), [(id(1, 1).origin, 4)], "9, 11, 13 and 14");
-        assert_eq!(seen.look_for_losses(), [(id(1, 1).origin, 2)], "16 and 17");
-        assert!(seen.look_for_losses().is_empty() && !seen.may_have_losses());
+        assert_eq!(seen.detect_losses(), [(id(1, 1).origin, 4)], "9, 11, 13 and 14");
+        assert_eq!(seen.detect_losses(), [(id(1, 1).origin, 2)], "16 and 17");
+        assert!(seen.detect_losses().is_empty() && !seen.may_have_losses());
     }
 }

@@ -1,17 +1,18 @@
-//! The broadcasts of this node: single ones, bursts, and the pace of a fast sender.
+//! Originating broadcasts: single messages, bursts, and flow control for fast senders.
 //!
-//! **Bursts.** A driver with several threads would pass each broadcast to its event loop and wait for
-//! the answer, which costs more than all the rest. But the node does not change between two turns of
-//! the loop. So after a turn it can say which identifiers come next and that there is room, and
-//! senders fill a [`Burst`] without it. The price: a sender's own subscribers may get a message of a
-//! burst after the sender has gone on. Bursts begin only after [`MIN_STREAK`] broadcasts in short
-//! succession.
+//! **Bursts.** A multi-threaded driver would have to pass each broadcast to its event loop and wait
+//! for the reply, which costs more than the broadcast itself. But the node does not change between
+//! two iterations of the loop. So after an iteration it can hand out the next message IDs and
+//! confirm that it has capacity, and senders fill a [`Burst`] without involving the node. The cost
+//! is that local subscribers may receive a message only after the send call has returned. Bursts
+//! begin only after [`MIN_STREAK`] broadcasts in quick succession.
 //!
-//! **Pace.** Queues and sockets hold several times as many short messages as a cache. A sender that
-//! filled them would leave its neighbors too far apart to repair each other's losses. So neighbors
-//! confirm what they get from the origin, and a sender stays within a window of that. It waits only
-//! while it is ahead of one message in [`MIN_INTERVAL`], so a slow neighbor cannot hold it below that
-//! rate. A confirmation is the announcement of the origin's own message. Nodes before 0.1.2 ignore it,
+//! **Flow control.** Send queues and sockets hold several times as many small messages as a cache.
+//! If a sender filled them, one neighbor could lag so far behind another that they could not repair
+//! each other's losses. So neighbors acknowledge the messages that they get directly from the
+//! origin, and the origin limits unacknowledged messages to a window. It waits only while it sends
+//! faster than one message per [`MIN_INTERVAL`], so a slow neighbor cannot throttle it below that
+//! rate. An acknowledgment is an IHAVE for the origin's own message. Nodes before 0.1.2 ignore it,
 //! and send none.
 
 use alloc::sync::Arc;
@@ -19,9 +20,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::control::is_control;
 use super::engine::Engine;
 use super::lazy::generation;
-use super::news::is_news;
 use super::run::{Run, id_after};
 use crate::config::Config;
 use crate::interface::{Action, Broadcast, Context, Routes};
@@ -32,24 +33,24 @@ use crate::wire::{
     Announcement, BroadcastMessage, ControlMessage, MAX_BROADCAST_HEADER, MAX_KEY, PlumtreeMessage,
 };
 
-/// The pace applies after this many broadcasts, each within [`MAX_GAP`] of the last. Bursts begin if
-/// all of them were for one handler.
+/// Flow control starts after this many broadcasts, each within [`MAX_GAP`] of the previous one.
+/// Bursts start too if all of them were for the same handler.
 const MIN_STREAK: usize = 16;
 const MAX_GAP: Duration = Duration::from_millis(50);
 /// A burst is full at this many messages, or at this many bytes of their keys and payloads.
-const BURST_MESSAGES: usize = 512;
-const BURST_BYTES: usize = 48 << 10;
+const MAX_BURST_MESSAGES: usize = 512;
+const MAX_BURST_BYTES: usize = 48 << 10;
 /// The longest payload in a burst, in bytes.
 const MAX_BURST_PAYLOAD: usize = 8 << 10;
-/// A neighbor confirms the messages whose numbers are multiples of this.
-const CONFIRM_EVERY: u64 = 512;
-/// The time for each message of a sender that waits for a neighbor: 100,000 messages a second.
+/// A neighbor acknowledges the messages whose sequence numbers are multiples of this.
+const ACK_EVERY: u64 = 512;
+/// The interval between messages of a throttled sender, which is 100,000 messages per second.
 const MIN_INTERVAL: Duration = Duration::from_micros(10);
-/// The shortest wait of a sender, since timers are no finer, and the longest.
+/// The bounds on a throttled sender's wait. The minimum is the resolution of timers.
 const MIN_WAIT: Duration = Duration::from_millis(1);
 const MAX_WAIT: Duration = Duration::from_millis(20);
 
-/// How the next broadcasts of a node should be sent: the answer of
+/// How the next broadcasts of a node should be sent, as returned by
 /// [`Node::broadcast_pace`](crate::Node::broadcast_pace).
 #[derive(Debug)]
 #[non_exhaustive]
@@ -58,18 +59,18 @@ pub enum Pace {
     Single,
     /// One by one, or together in this burst.
     Burst(Burst),
-    /// Later, because this node sends faster than a neighbor takes its messages in.
+    /// Later, because this node sends faster than a neighbor can receive (backpressure).
     Wait {
         /// The neighbor.
         node: NodeId,
-        /// The end of the wait. Each event may end it sooner.
+        /// When the wait ends at the latest. Any event may end it sooner.
         until: Instant,
     },
 }
 
-/// Broadcasts for one handler that get their identifiers without the node.
+/// A batch of broadcasts for one handler, which assigns message IDs without access to the node.
 ///
-/// The identifiers hold if the driver passes the burst to
+/// The IDs are valid only if the driver passes the burst to
 /// [`Node::send_burst`](crate::Node::send_burst) before any other command, frame or timer.
 #[derive(Debug)]
 pub struct Burst {
@@ -82,8 +83,8 @@ pub struct Burst {
 }
 
 impl Burst {
-    /// Whether this broadcast can be part of a burst like this one. Otherwise it needs a command, which
-    /// also tells what is wrong with it.
+    /// Whether a broadcast meets this burst's handler and size limits. If not, send it as a
+    /// command, which also returns an error if the broadcast is invalid.
     #[must_use]
     pub fn fits(&self, Broadcast { handler, key, payload }: &Broadcast) -> bool {
         *handler == self.handler && key.len() <= MAX_KEY && payload.len() <= self.max_payload
@@ -101,7 +102,7 @@ impl Burst {
     /// The broadcast itself, if it does not [fit](Self::fits) or the burst is full.
     pub fn add(&mut self, broadcast: Broadcast) -> Result<MessageId, Broadcast> {
         let count = self.contents.len();
-        if count >= BURST_MESSAGES || self.bytes >= BURST_BYTES || !self.fits(&broadcast) {
+        if count >= MAX_BURST_MESSAGES || self.bytes >= MAX_BURST_BYTES || !self.fits(&broadcast) {
             return Err(broadcast);
         }
         self.bytes += broadcast.key.len() + broadcast.payload.len();
@@ -110,29 +111,32 @@ impl Burst {
     }
 }
 
-/// The recent broadcasts of this node.
+/// Tracks this node's broadcasts in quick succession, to decide on bursts and flow control.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Streak {
     /// The handler of the last one, and its time.
     last: Option<(HandlerId, Instant)>,
-    /// How many followed each other closely, and how many of the last ones were for that handler.
+    /// The length of the streak, up to [`MIN_STREAK`].
     count: usize,
-    alike: usize,
-    /// When a sender with one message in [`MIN_INTERVAL`] would have sent them all.
+    /// How many of the latest broadcasts were for the handler in `last`, up to [`MIN_STREAK`].
+    same_handler_count: usize,
+    /// When a sender limited to one message per [`MIN_INTERVAL`] would have sent them all.
     due: Instant,
 }
 
 impl Streak {
-    /// The handler, if the next broadcast would go on with the streak.
+    /// The handler of the last broadcast, if a broadcast at `now` would continue the streak.
     fn handler(&self, now: Instant) -> Option<HandlerId> {
         self.last.filter(|(_, at)| now.since(*at) <= MAX_GAP).map(|(handler, _)| handler)
     }
 
     fn on_sent(&mut self, now: Instant, handler: HandlerId, count: usize) {
         let last = self.handler(now);
-        let add = |before, goes_on| MIN_STREAK.min(if goes_on { before + count } else { count });
+        let add = |before, is_continued| {
+            MIN_STREAK.min(if is_continued { before + count } else { count })
+        };
         self.count = add(self.count, last.is_some());
-        self.alike = add(self.alike, last == Some(handler));
+        self.same_handler_count = add(self.same_handler_count, last == Some(handler));
         self.last = Some((handler, now));
         self.due = (self.due.max(now) + MIN_INTERVAL * count as u32).min(now + MAX_WAIT);
     }
@@ -146,7 +150,7 @@ impl Engine {
         Broadcast { handler, key, payload }: Broadcast,
     ) -> Result<MessageId, CommandError> {
         let found = self.handlers.get(handler).ok_or(CommandError::UnknownHandler(handler))?;
-        let stored = found.keeps();
+        let stored = found.has_store();
         let most = found.options.max_payload as usize;
         if key.len() > MAX_KEY {
             return Err(CommandError::KeyTooLong { bytes: key.len(), limit: MAX_KEY });
@@ -154,16 +158,16 @@ impl Engine {
         if payload.len() > most {
             return Err(CommandError::BroadcastTooLarge { bytes: payload.len(), most });
         }
-        let own = self.has_ready_tree(cx) && !is_news(handler);
+        let own = self.has_ready_tree(cx) && !is_control(handler);
         let id = MessageId { origin: cx.me.instance, sequence: self.sequence + 1 };
         let message = BroadcastMessage { id, hops: 0, own, stored, handler, key, payload };
         let most = cx.config.connections.max_frame as usize;
         if message.frame_len() > most {
             return Err(CommandError::PayloadTooLarge { bytes: message.frame_len(), most });
         }
-        self.check_pressure(cx.routes, (id, handler), message.frame_len())?;
+        self.check_backpressure(cx.routes, (id, handler), message.frame_len())?;
         let message = self.send_directly(cx, message);
-        self.spread(cx, &[Arc::new(message)]);
+        self.originate(cx, &[Arc::new(message)]);
         Ok(id)
     }
 
@@ -172,37 +176,37 @@ impl Engine {
         let Burst { handler, contents, .. } = burst;
         let first = MessageId { origin: cx.me.instance, sequence: self.sequence + 1 };
         let own = self.has_ready_tree(cx);
-        let message = |(place, (key, payload))| {
-            let id = id_after(first, place);
+        let message = |(index, (key, payload))| {
+            let id = id_after(first, index);
             Arc::new(BroadcastMessage { id, hops: 0, own, stored: false, handler, key, payload })
         };
         let run: Vec<_> = contents.into_iter().enumerate().map(message).collect();
         if !run.is_empty() {
-            self.spread(cx, &run);
+            self.originate(cx, &run);
         }
     }
 
-    /// Sends a run with the next numbers of this node.
-    fn spread(&mut self, cx: &mut Context<'_>, run: &Run) {
+    /// Broadcasts a run that has this node's next sequence numbers.
+    fn originate(&mut self, cx: &mut Context<'_>, run: &Run) {
         let BroadcastMessage { handler, stored, .. } = *run[0];
         self.sequence += run.len() as u64;
         self.counters.sent += run.len() as u64;
-        self.note_activity(cx, handler);
-        self.see_run(cx, run);
+        self.record_activity(cx, handler);
+        self.mark_run_seen(cx, run);
         if !stored && self.handlers.get(handler).is_some_and(|it| it.options.deliver_to_sender) {
             self.counters.delivered += run.len() as u64;
             run.iter().for_each(|message| cx.act(Action::DeliverBroadcast(message.clone())));
         }
-        self.pass_on(cx, run, None, &[]);
-        match is_news(handler) {
-            true => self.shape_after_news(cx, &run[0]),
-            false => self.shape_after_send(cx, handler),
+        self.forward_run(cx, run, None, &[]);
+        match is_control(handler) {
+            true => self.repair_tree_after_control(cx, &run[0]),
+            false => self.maintain_trees_after_send(cx, handler),
         }
         self.streak.on_sent(cx.now, handler, run.len());
     }
 
-    /// Back-pressure: refuses a message if every link's lane is full.
-    fn check_pressure(
+    /// Applies backpressure: rejects a message if the lanes of all links are congested.
+    fn check_backpressure(
         &self,
         routes: &Routes,
         message: (MessageId, HandlerId),
@@ -233,13 +237,15 @@ impl Engine {
         let first = MessageId { origin: me, sequence: self.sequence + 1 };
         let until = self.streak.due;
         if until.since(now) > MIN_WAIT
-            && let Some(node) = self.link_behind(config, routes, (first, handler.id))
+            && let Some(node) = self.lagging_link(config, routes, (first, handler.id))
         {
             return Pace::Wait { node, until };
         }
-        // A handler that stores its messages answers for each of them, and news form no runs.
-        let is_single = self.streak.alike < MIN_STREAK || handler.keeps() || is_news(handler.id);
-        if is_single || self.check_pressure(routes, (first, handler.id), 0).is_err() {
+        // Messages of application stores and control broadcasts form no runs.
+        let is_single = self.streak.same_handler_count < MIN_STREAK
+            || handler.has_store()
+            || is_control(handler.id);
+        if is_single || self.check_backpressure(routes, (first, handler.id), 0).is_err() {
             return Pace::Single;
         }
         let in_frame =
@@ -254,27 +260,28 @@ impl Engine {
         })
     }
 
-    /// An eager link whose lane is full, or whose neighbor has not confirmed a whole window of this
-    /// node's messages. The window and one more burst fit into a [`generation`], so messages arrive
-    /// before other neighbors announce them.
-    fn link_behind(
+    /// Finds an eager link that is congested or has a full window of unacknowledged messages. The
+    /// window plus one burst fits into a [`generation`], so the eager push arrives before other
+    /// neighbors send their IHAVEs.
+    fn lagging_link(
         &self,
         config: &Config,
         routes: &Routes,
         next: (MessageId, HandlerId),
     ) -> Option<NodeId> {
-        let window = (generation(&config.broadcast) - BURST_MESSAGES) as u64;
+        let window = (generation(&config.broadcast) - MAX_BURST_MESSAGES) as u64;
         let tree = self.tree(self.known_tree(true, next.0))?;
         tree.nodes(true).find(|node| match self.lane(routes, *node, next, 1, 0) {
-            Ok(_) => self.links.get(*node).is_some_and(|link| link.unconfirmed >= window),
+            Ok(_) => self.links.get(*node).is_some_and(|link| link.unacknowledged >= window),
             Err(error) => matches!(error, CommandError::QueueFull(_)),
         })
     }
 
-    /// Tells the origin of a run how far its messages have arrived, if a confirmation is due.
-    pub(super) fn confirm(cx: &mut Context<'_>, run: &Run) {
+    /// Sends the origin a cumulative acknowledgment, if the run includes a multiple of
+    /// [`ACK_EVERY`].
+    pub(super) fn acknowledge(cx: &mut Context<'_>, run: &Run) {
         let BroadcastMessage { id: first, hops, own, .. } = *run[0];
-        let sequence = id_after(first, run.len() - 1).sequence / CONFIRM_EVERY * CONFIRM_EVERY;
+        let sequence = id_after(first, run.len() - 1).sequence / ACK_EVERY * ACK_EVERY;
         if sequence >= first.sequence {
             let id = MessageId { sequence, ..first };
             let list = Bounded::from_first([Announcement { id, hops, own, subject: None }]);
@@ -282,10 +289,10 @@ impl Engine {
         }
     }
 
-    /// Handles a neighbor's confirmation of this node's message with this number.
-    pub(super) fn on_confirmed(&mut self, from: NodeId, sequence: u64) {
+    /// Handles a neighbor's acknowledgment of this node's messages up to `sequence`.
+    pub(super) fn on_acknowledged(&mut self, from: NodeId, sequence: u64) {
         if let Some(link) = self.links.get_mut(from) {
-            link.unconfirmed = link.unconfirmed.min(self.sequence.saturating_sub(sequence));
+            link.unacknowledged = link.unacknowledged.min(self.sequence.saturating_sub(sequence));
         }
     }
 }

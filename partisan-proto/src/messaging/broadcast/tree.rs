@@ -8,7 +8,7 @@ use crate::types::{Instance, Instant, NodeId};
 /// The distance of a neighbor that has not sent the current heartbeat.
 const UNKNOWN: u8 = u8::MAX;
 
-/// A tree. Messages are sent on its eager links and announced on its lazy ones.
+/// A tree. Eager links carry payloads, and lazy links carry IHAVEs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Tree {
     /// The node whose heartbeats shape the tree; `None` before the first heartbeat.
@@ -21,24 +21,25 @@ pub(super) struct Tree {
     /// has lost its parent.
     pub(super) parent: Option<NodeId>,
     /// When the last heartbeat arrived.
-    pub(super) heard: Instant,
+    pub(super) last_heartbeat_at: Instant,
     /// When the tree was last used.
     pub(super) used: Instant,
-    /// Sorted by identifier. These are the same nodes as the links.
+    /// One entry per link, sorted by node ID.
     branches: Vec<Branch>,
 }
 
+/// The state of one link in one tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Branch {
     node: NodeId,
     eager: bool,
-    /// Whether it is eager only because there is no other eager link. The other end treats it as
-    /// lazy.
-    spare: bool,
-    /// Whether it is eager because one end requested messages from the other.
+    /// Whether the link is eager only because this node has no other eager link. The other end
+    /// treats it as lazy.
+    is_fallback: bool,
+    /// Whether a GRAFT from either end made it eager.
     grafted: bool,
     /// Whether the link was added after the last heartbeat.
-    is_young: bool,
+    is_new_link: bool,
     /// How many duplicates it has delivered since the last heartbeat or the graft.
     duplicates: u8,
     /// The distance from the other end to the root, according to its last heartbeat.
@@ -50,49 +51,49 @@ impl Branch {
         Self {
             node,
             eager,
-            spare: false,
+            is_fallback: false,
             grafted: false,
-            is_young: true,
+            is_new_link: true,
             duplicates: 0,
             hops: UNKNOWN,
         }
     }
 
-    /// Resets the fields that belong to one heartbeat, because a new one spreads.
-    const fn forget(&mut self) {
-        (self.hops, self.duplicates, self.is_young) = (UNKNOWN, 0, false);
+    /// Resets the per-heartbeat state when a new heartbeat starts.
+    const fn reset(&mut self) {
+        (self.hops, self.duplicates, self.is_new_link) = (UNKNOWN, 0, false);
     }
 }
 
 impl Tree {
-    /// A tree without a shape: every link is eager.
+    /// Creates the initial tree, in which every link is eager.
     pub(super) fn flood(links: &Links) -> Self {
         let branches = links.nodes().map(|node| Branch::new(node, true)).collect();
         Self { branches, ..Self::default() }
     }
 
     /// A new tree with the same eager and lazy links, and no root.
-    pub(super) fn alike(&self) -> Self {
+    pub(super) fn copy_links(&self) -> Self {
         let branch = |branch: &Branch| Branch { hops: UNKNOWN, ..*branch };
         Self { branches: self.branches.iter().map(branch).collect(), ..Self::default() }
     }
 
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn index(&self, node: NodeId) -> Result<usize, usize> {
         self.branches.binary_search_by_key(&node, |branch| branch.node)
     }
 
     fn branch_mut(&mut self, node: NodeId) -> Option<&mut Branch> {
-        self.place(node).ok().map(|place| &mut self.branches[place])
+        self.index(node).ok().map(|index| &mut self.branches[index])
     }
 
     pub(super) fn is_eager(&self, node: NodeId) -> bool {
-        self.place(node).is_ok_and(|place| self.branches[place].eager)
+        self.index(node).is_ok_and(|index| self.branches[index].eager)
     }
 
-    /// The nodes at the other end of eager links, or of lazy ones.
+    /// The eager push peers if `eager` is set, and otherwise the lazy push peers.
     pub(super) fn nodes(&self, eager: bool) -> impl Iterator<Item = NodeId> {
-        let alike = move |branch: &&Branch| branch.eager == eager;
-        self.branches.iter().filter(alike).map(|branch| branch.node)
+        let has_mode = move |branch: &&Branch| branch.eager == eager;
+        self.branches.iter().filter(has_mode).map(|branch| branch.node)
     }
 
     /// Whether the tree has another node as its root, but this node has no parent in it. Missing
@@ -102,29 +103,31 @@ impl Tree {
     }
 
     /// Whether a link was added after the last heartbeat.
-    pub(super) fn is_young(&self, node: NodeId) -> bool {
-        self.place(node).is_ok_and(|place| self.branches[place].is_young)
+    pub(super) fn is_new_link(&self, node: NodeId) -> bool {
+        self.index(node).is_ok_and(|index| self.branches[index].is_new_link)
     }
 
-    /// Whether this node's place in the tree has changed since the last heartbeat, or there was none.
-    pub(super) fn is_worn(&self, me: Instance) -> bool {
-        self.is_orphan(me) || self.branches.iter().any(|branch| branch.is_young || branch.grafted)
+    /// Whether this node has lost its parent, or a link was added or grafted since the last
+    /// heartbeat. Before the first heartbeat, all links count as added.
+    pub(super) fn is_damaged(&self, me: Instance) -> bool {
+        self.is_orphan(me)
+            || self.branches.iter().any(|branch| branch.is_new_link || branch.grafted)
     }
 
     /// Makes a link eager. Links that were eager only for lack of another become lazy. Returns
     /// whether the link was lazy.
     pub(super) fn promote(&mut self, node: NodeId) -> bool {
         let Some(branch) = self.branch_mut(node) else { return false };
-        let fresh = !core::mem::replace(&mut branch.eager, true);
-        (branch.spare, branch.grafted, branch.duplicates) = (false, false, 0);
-        for other in self.branches.iter_mut().filter(|other| other.spare) {
-            (other.eager, other.spare) = (false, false);
+        let was_lazy = !core::mem::replace(&mut branch.eager, true);
+        (branch.is_fallback, branch.grafted, branch.duplicates) = (false, false, 0);
+        for other in self.branches.iter_mut().filter(|other| other.is_fallback) {
+            (other.eager, other.is_fallback) = (false, false);
         }
-        fresh
+        was_lazy
     }
 
-    /// As [`Tree::promote`], after a request for missing messages. Until the next heartbeat,
-    /// duplicates on this link show that it is superfluous.
+    /// Like [`Tree::promote`], but marks a lazy link as grafted. Duplicates on a grafted link show
+    /// that it is redundant.
     pub(super) fn graft(&mut self, node: NodeId) {
         if self.promote(node)
             && let Some(branch) = self.branch_mut(node)
@@ -133,9 +136,9 @@ impl Tree {
         }
     }
 
-    /// Whether a link is eager because one end requested messages from the other.
+    /// Whether a GRAFT from either end made a link eager.
     pub(super) fn is_grafted(&self, node: NodeId) -> bool {
-        self.place(node).is_ok_and(|place| self.branches[place].grafted)
+        self.index(node).is_ok_and(|index| self.branches[index].grafted)
     }
 
     /// Counts a duplicate that arrived on a link. Returns the count since the last heartbeat.
@@ -152,7 +155,7 @@ impl Tree {
         if !self.demote(node)
             && let Some(branch) = self.branch_mut(node)
         {
-            branch.spare = true;
+            branch.is_fallback = true;
         }
     }
 
@@ -170,20 +173,20 @@ impl Tree {
         }
     }
 
-    /// Adds a link. It is eager if all links are, or if it would be the only eager one. Returns
-    /// whether it is eager.
+    /// Adds a link, and returns whether it is eager. It is eager if `flood` is set, if the tree has
+    /// no root yet, or if there is no other eager link.
     pub(super) fn add(&mut self, node: NodeId, flood: bool) -> bool {
         let eager = flood || self.root.is_none() || self.nodes(true).next().is_none();
-        if let Err(place) = self.place(node) {
-            self.branches.insert(place, Branch::new(node, eager));
+        if let Err(index) = self.index(node) {
+            self.branches.insert(index, Branch::new(node, eager));
         }
         eager
     }
 
     /// Removes a link. Returns whether it led to the parent.
     pub(super) fn remove(&mut self, node: NodeId) -> bool {
-        if let Ok(place) = self.place(node) {
-            self.branches.remove(place);
+        if let Ok(index) = self.index(node) {
+            self.branches.remove(index);
         }
         let parent = self.parent == Some(node);
         if parent {
@@ -194,36 +197,36 @@ impl Tree {
 
     /// Replaces a node with another one, which inherits its role.
     pub(super) fn replace(&mut self, gone: NodeId, node: NodeId) {
-        let Ok(place) = self.place(gone) else {
+        let Ok(index) = self.index(gone) else {
             self.add(node, false);
             return;
         };
-        let eager = self.branches.remove(place).eager;
-        if let Err(place) = self.place(node) {
-            self.branches.insert(place, Branch::new(node, eager));
+        let eager = self.branches.remove(index).eager;
+        if let Err(index) = self.index(node) {
+            self.branches.insert(index, Branch::new(node, eager));
         }
         if self.parent == Some(gone) {
             self.parent = Some(node);
         }
     }
 
-    /// Follows a new heartbeat, which this neighbor delivered first.
+    /// Adopts a new heartbeat, and makes `from`, which delivered it first, the parent.
     pub(super) fn follow(&mut self, root: Instance, number: u64, from: NodeId, hops: u8) {
         (self.root, self.number) = (Some(root), number);
-        self.branches.iter_mut().for_each(Branch::forget);
+        self.branches.iter_mut().for_each(Branch::reset);
         self.attach(from);
-        self.note(from, hops);
+        self.set_neighbor_hops(from, hops);
         self.hops = hops.saturating_add(1);
     }
 
-    /// Makes this node the root, with a new heartbeat.
+    /// Makes this node the root, as the origin of the heartbeat `number`.
     pub(super) fn lead(&mut self, me: Instance, number: u64) {
         (self.root, self.number, self.hops, self.parent) = (Some(me), number, 0, None);
-        self.branches.iter_mut().for_each(Branch::forget);
+        self.branches.iter_mut().for_each(Branch::reset);
     }
 
-    /// Notes the distance from a neighbor to the root.
-    pub(super) fn note(&mut self, node: NodeId, hops: u8) {
+    /// Records a neighbor's distance to the root.
+    pub(super) fn set_neighbor_hops(&mut self, node: NodeId, hops: u8) {
         if let Some(branch) = self.branch_mut(node) {
             branch.hops = hops;
         }
@@ -235,8 +238,8 @@ impl Tree {
         self.parent = Some(node);
     }
 
-    /// The neighbor nearest to the root, if it is nearer than this node. Because it is nearer, it
-    /// does not get its messages through this node.
+    /// The neighbor closest to the root, if it is closer than this node. Such a neighbor cannot be
+    /// a descendant of this node, so making it the parent creates no cycle.
     pub(super) fn nearest(&self, except: NodeId) -> Option<NodeId> {
         let nearer = |branch: &&Branch| branch.node != except && branch.hops < self.hops;
         let nearest = self.branches.iter().filter(nearer).min_by_key(|branch| branch.hops);
@@ -274,16 +277,16 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_no_link_is_in_no_tree() {
+    fn a_node_that_is_not_a_link_cannot_be_promoted_or_demoted() {
         let mut tree = tree(2);
         assert!(!tree.promote(node(9)) && !tree.demote(node(9)) && !tree.is_eager(node(9)));
         assert_eq!(tree.nodes(true).count() + tree.nodes(false).count(), 2);
     }
 
     #[test]
-    fn a_new_link_is_lazy_once_the_tree_has_a_shape() {
+    fn a_new_link_is_lazy_once_the_tree_has_a_root() {
         let mut tree = tree(1);
-        assert!(tree.add(node(2), false), "no shape so far");
+        assert!(tree.add(node(2), false), "the tree has no root yet");
         tree.follow(root(), 1, node(1), 0);
         assert!(!tree.add(node(3), false) && !tree.is_eager(node(3)));
         assert!(tree.add(node(4), true), "without heartbeats, new links are eager");
@@ -296,9 +299,9 @@ mod tests {
         let mut tree = tree(4);
         tree.follow(root(), 1, node(1), 4);
         assert_eq!((tree.hops, tree.parent), (5, Some(node(1))));
-        tree.note(node(2), 5);
-        tree.note(node(3), 4);
-        assert!(tree.remove(node(1)) && tree.is_orphan(root_of_another()));
+        tree.set_neighbor_hops(node(2), 5);
+        tree.set_neighbor_hops(node(3), 4);
+        assert!(tree.remove(node(1)) && tree.is_orphan(local_node()));
         assert_eq!(tree.nearest(node(1)), Some(node(3)));
         assert_eq!(
             tree.nearest(node(3)),
@@ -307,7 +310,7 @@ mod tests {
         );
     }
 
-    fn root_of_another() -> Instance {
+    fn local_node() -> Instance {
         Instance { node: node(101), incarnation: Incarnation(1) }
     }
 

@@ -1,4 +1,4 @@
-//! Runs all small clusters with all orders in which copies of messages can cross.
+//! Tests every small connected topology with link delays that make messages cross in flight.
 
 use alloc::vec::Vec;
 
@@ -10,25 +10,25 @@ use crate::types::Duration;
 const DELAYS: [u64; 3] = [7, 10, 25];
 
 /// Whether the edges connect all nodes.
-fn connected(nodes: usize, edges: &[(usize, usize)]) -> bool {
-    let mut part: Vec<_> = (0..nodes).collect();
+fn is_connected(nodes: usize, edges: &[(usize, usize)]) -> bool {
+    let mut component: Vec<_> = (0..nodes).collect();
     for _ in 0..nodes {
         for (a, b) in edges {
-            let least = part[*a].min(part[*b]);
-            (part[*a], part[*b]) = (least, least);
+            let lowest = component[*a].min(component[*b]);
+            (component[*a], component[*b]) = (lowest, lowest);
         }
     }
-    part.iter().all(|part| *part == 0)
+    component.iter().all(|component| *component == 0)
 }
 
 /// Every connected graph of `nodes` nodes.
 fn graphs(nodes: usize) -> Vec<Vec<(usize, usize)>> {
     let pairs: Vec<_> = (0..nodes).flat_map(|a| (a + 1..nodes).map(move |b| (a, b))).collect();
     let chosen = |set: u32| {
-        let of = |(place, pair): (usize, &(usize, usize))| (set >> place & 1 == 1).then_some(*pair);
+        let of = |(index, pair): (usize, &(usize, usize))| (set >> index & 1 == 1).then_some(*pair);
         pairs.iter().enumerate().filter_map(of).collect::<Vec<_>>()
     };
-    (0..1 << pairs.len()).map(chosen).filter(|edges| connected(nodes, edges)).collect()
+    (0..1 << pairs.len()).map(chosen).filter(|edges| is_connected(nodes, edges)).collect()
 }
 
 fn net(nodes: usize, edges: &[(usize, usize)], delays: u64, heartbeats: bool) -> Net {
@@ -42,27 +42,28 @@ fn net(nodes: usize, edges: &[(usize, usize)], delays: u64, heartbeats: bool) ->
     net
 }
 
-/// Broadcasts from all senders, then from the first one. All nodes must receive all messages, and
-/// the tree must soon cost one payload a node.
-fn judge(mut net: Net, senders: &[usize], what: &str) {
+/// Broadcasts from all senders at once, then from the first one. All nodes must receive the
+/// messages, and the tree must converge to one payload per node.
+fn assert_converges(mut net: Net, senders: &[usize], what: &str) {
     let all = net.all();
     let ids: Vec<_> = senders.iter().map(|sender| net.broadcast(*sender)).collect();
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     for _ in 0..2 {
         net.broadcast(senders[0]);
-        net.pass(Duration::from_secs(3));
+        net.advance(Duration::from_secs(3));
     }
     net.take_log();
     let last = net.broadcast(senders[0]);
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     assert!(ids.iter().chain([&last]).all(|id| net.receivers(*id) == all), "{what}");
     assert_eq!(payloads(&net.log), all.len() - 1, "{what}: {:?}", net.log);
     net.assert_spanning(senders[0]);
 }
 
 /// Tests one sender, and two at once, in connected graphs of `nodes` nodes. The tree is shaped by
-/// heartbeats in one run and by payloads in the other. `step` thins out the combinations of delays.
-fn judge_all(nodes: usize, step: usize) {
+/// heartbeats in one run and by payloads in the other. Only every `step`-th combination of link
+/// delays is tested.
+fn check_all_graphs(nodes: usize, step: usize) {
     for (number, edges) in graphs(nodes).iter().enumerate() {
         let orders = 3_u64.pow(edges.len() as u32);
         for delays in (0..orders).skip(number % step).step_by(step) {
@@ -70,7 +71,7 @@ fn judge_all(nodes: usize, step: usize) {
                 let what = std::format!("{edges:?}, {delays}, heartbeats {heartbeats}");
                 for senders in [&[0][..], &[0, nodes - 1]] {
                     let what = std::format!("{what}, from {senders:?}");
-                    judge(net(nodes, edges, delays, heartbeats), senders, &what);
+                    assert_converges(net(nodes, edges, delays, heartbeats), senders, &what);
                 }
             }
         }
@@ -78,29 +79,29 @@ fn judge_all(nodes: usize, step: usize) {
 }
 
 #[test]
-fn two_nodes_with_crossing_messages() {
-    judge_all(2, 1);
+fn the_tree_converges_on_two_nodes_when_messages_cross() {
+    check_all_graphs(2, 1);
 }
 
 #[test]
-fn three_nodes_with_crossing_messages() {
-    judge_all(3, 1);
+fn the_tree_converges_on_three_nodes_when_messages_cross() {
+    check_all_graphs(3, 1);
 }
 
 #[test]
 #[ignore = "long tier"]
-fn four_nodes_with_crossing_messages() {
-    judge_all(4, 11);
+fn the_tree_converges_on_four_nodes_when_messages_cross() {
+    check_all_graphs(4, 11);
 }
 
-/// Two messages that cross on the only link are no duplicates, so neither end may prune it.
+/// Two different messages that cross on the only link are not duplicates, so neither end prunes.
 #[test]
 fn two_messages_that_cross_leave_the_only_link_eager() {
     let mut net = Net::new(2);
     net.connect(0, 1);
     for _ in 0..5 {
         let ids = [net.broadcast(0), net.broadcast(1)];
-        net.pass(ms(15));
+        net.advance(ms(15));
         assert!(ids.iter().all(|id| net.receivers(*id) == [0, 1]));
     }
     assert_eq!(net.counters().prunes, 0);

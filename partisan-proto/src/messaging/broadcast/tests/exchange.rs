@@ -1,4 +1,4 @@
-//! Exchanges: their order, partners, number and duration.
+//! Anti-entropy exchanges: scheduling, peer selection, concurrency limits and deadlines.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use crate::types::{Duration, HandlerName, NodeId};
 use crate::wire::{Frame, PlumtreeMessage};
 
 /// Adds handlers that store their messages, each with up to `exchanges` exchanges at once.
-fn keepers(broadcast: &mut BroadcastConfig, names: &[&str], exchanges: usize) {
+fn add_store_handlers(broadcast: &mut BroadcastConfig, names: &[&str], exchanges: usize) {
     for name in names {
         let store = StoreConfig::Application;
         let options = HandlerOptions { store, exchanges, ..HandlerOptions::default() };
@@ -32,7 +32,7 @@ fn star(neighbors: usize, change: impl Fn(&mut BroadcastConfig)) -> Net {
 }
 
 fn running(net: &Net) -> Vec<ExchangeInfo> {
-    net.peers[0].part.exchanges()
+    net.peers[0].broadcasts.exchanges()
 }
 
 /// The exchanges that node 0 asked its handlers to make since the last call.
@@ -46,12 +46,12 @@ fn asked(net: &mut Net) -> Vec<(QuestionId, ExchangeId, crate::types::HandlerId,
 }
 
 fn outcomes(net: &mut Net) -> Vec<ExchangeOutcome> {
-    let told = core::mem::take(&mut net.peers[0].notifications);
-    let outcome = |told| match told {
+    let reported = core::mem::take(&mut net.peers[0].notifications);
+    let outcome = |reported| match reported {
         Notification::ExchangeEnded { outcome, .. } => Some(outcome),
         _ => None,
     };
-    told.into_iter().filter_map(outcome).collect()
+    reported.into_iter().filter_map(outcome).collect()
 }
 
 fn done() -> Response {
@@ -60,19 +60,19 @@ fn done() -> Response {
 
 /// A handler that could not start an exchange in its turn gets another turn.
 #[test]
-fn handlers_take_turns_even_if_one_exchange_never_ends() {
+fn handlers_are_scheduled_round_robin_even_if_one_exchange_never_ends() {
     let mut net = star(3, |broadcast| {
-        keepers(broadcast, &["a", "b", "c"], 1);
+        add_store_handlers(broadcast, &["a", "b", "c"], 1);
         broadcast.exchange.limit = 2;
         broadcast.exchange.deadline = Duration::from_secs(100_000);
     });
     let mut turns = [0_usize; 3];
     for _ in 0..60 {
-        net.pass(Duration::from_secs(10));
+        net.advance(Duration::from_secs(10));
         for (id, _, which, _) in asked(&mut net) {
-            let place = ["a", "b", "c"].iter().position(|name| handler(name) == which).unwrap();
-            turns[place] += 1;
-            if place != 1 {
+            let index = ["a", "b", "c"].iter().position(|name| handler(name) == which).unwrap();
+            turns[index] += 1;
+            if index != 1 {
                 net.answer(0, id, done());
             }
         }
@@ -84,14 +84,14 @@ fn handlers_take_turns_even_if_one_exchange_never_ends() {
 }
 
 #[test]
-fn there_are_never_more_exchanges_than_allowed() {
+fn concurrent_exchanges_stay_within_the_limits() {
     let mut net = star(8, |broadcast| {
-        keepers(broadcast, &["a", "b", "c", "d", "e"], 3);
+        add_store_handlers(broadcast, &["a", "b", "c", "d", "e"], 3);
         broadcast.exchange.limit = 4;
         broadcast.exchange.deadline = Duration::from_secs(100_000);
     });
     for _ in 0..20 {
-        net.pass(Duration::from_secs(10));
+        net.advance(Duration::from_secs(10));
         let running = running(&net);
         assert!(running.len() <= 4, "{running:?}");
         for one in &running {
@@ -110,49 +110,50 @@ fn there_are_never_more_exchanges_than_allowed() {
 
 #[test]
 fn an_exchange_ends_at_its_deadline_and_when_its_neighbor_disconnects() {
-    let mut net = star(1, |broadcast| keepers(broadcast, &["a"], 1));
-    net.pass(Duration::from_secs(20));
+    let mut net = star(1, |broadcast| add_store_handlers(broadcast, &["a"], 1));
+    net.advance(Duration::from_secs(20));
     assert_eq!(running(&net).len(), 1);
-    net.pass(Duration::from_secs(75));
+    net.advance(Duration::from_secs(75));
     assert_eq!(outcomes(&mut net), [ExchangeOutcome::TimedOut]);
     let late = asked(&mut net)[0].0;
     net.answer(0, late, done());
     assert!(outcomes(&mut net).is_empty(), "too late");
-    net.pass(Duration::from_secs(20));
+    net.advance(Duration::from_secs(20));
     net.disconnect(0, 1);
     assert_eq!(outcomes(&mut net), [ExchangeOutcome::PeerDown]);
     assert!(running(&net).is_empty());
-    let counters = net.peers[0].part.counters();
+    let counters = net.peers[0].broadcasts.counters();
     assert_eq!((counters.exchanges_done, counters.exchanges_failed), (0, counters.exchanges));
 }
 
 #[test]
-fn answers_are_reported_as_outcomes() {
-    let mut net = star(1, |broadcast| keepers(broadcast, &["a"], 1));
+fn exchange_results_are_reported_as_outcomes() {
+    let mut net = star(1, |broadcast| add_store_handlers(broadcast, &["a"], 1));
     for (result, outcome) in [
         (ExchangeResult::Done, ExchangeOutcome::Done),
         (ExchangeResult::Failed, ExchangeOutcome::Failed),
         (ExchangeResult::Ignored, ExchangeOutcome::Ignored),
     ] {
-        net.pass(Duration::from_secs(20));
+        net.advance(Duration::from_secs(20));
         for (id, ..) in asked(&mut net) {
             net.answer(0, id, Response::ExchangeEnded(result));
         }
-        let told = outcomes(&mut net);
-        assert!(!told.is_empty() && told.iter().all(|one| *one == outcome), "{told:?}");
+        let reported = outcomes(&mut net);
+        assert!(!reported.is_empty() && reported.iter().all(|one| *one == outcome), "{reported:?}");
     }
 }
 
 #[test]
 fn exchanges_can_be_canceled_by_peer_handler_or_number_or_all_at_once() {
     let mut net = star(4, |broadcast| {
-        keepers(broadcast, &["a", "b"], 2);
+        add_store_handlers(broadcast, &["a", "b"], 2);
         broadcast.exchange.deadline = Duration::from_secs(1_000);
     });
-    net.pass(Duration::from_secs(60));
+    net.advance(Duration::from_secs(60));
     let first = running(&net);
     assert_eq!(first.len(), 4);
-    let cancel = |net: &mut Net, which| net.run(0, |part, cx| part.cancel_exchanges(cx, which));
+    let cancel =
+        |net: &mut Net, which| net.run(0, |broadcasts, cx| broadcasts.cancel_exchanges(cx, which));
     assert_eq!(cancel(&mut net, ExchangeSelector::Exchange(first[0].exchange)), 1);
     assert_eq!(cancel(&mut net, ExchangeSelector::Exchange(first[0].exchange)), 0);
     let of = |handler| first[1..].iter().filter(|one| one.handler == handler).count();
@@ -164,33 +165,35 @@ fn exchanges_can_be_canceled_by_peer_handler_or_number_or_all_at_once() {
     let with = rest.iter().filter(|one| one.peer == peer).count();
     assert_eq!(cancel(&mut net, ExchangeSelector::Peer(peer)), with);
     assert_eq!(cancel(&mut net, ExchangeSelector::All), rest.len() - with);
-    let told = outcomes(&mut net);
-    assert_eq!(told, [ExchangeOutcome::Cancelled; 4]);
+    let reported = outcomes(&mut net);
+    assert_eq!(reported, [ExchangeOutcome::Cancelled; 4]);
 }
 
 /// With `Optimized`, lazy neighbors get most exchanges; with `Normal`, all get about the same
 /// number.
 #[test]
 fn optimized_selection_prefers_lazy_neighbors() {
-    for (selection, least) in [(ExchangeSelection::Optimized, 20), (ExchangeSelection::Normal, 5)] {
+    for (selection, min_turns) in
+        [(ExchangeSelection::Optimized, 20), (ExchangeSelection::Normal, 5)]
+    {
         let mut net = star(3, |broadcast| {
-            keepers(broadcast, &["a"], 1);
+            add_store_handlers(broadcast, &["a"], 1);
             broadcast.exchange.selection = selection;
         });
         net.connect(1, 2);
         net.broadcast(1);
-        net.pass(Duration::from_secs(1));
+        net.advance(Duration::from_secs(1));
         let lazy: Vec<_> = net.peers[0].engine().shared.nodes(false).collect();
         assert_eq!(lazy.len(), 1);
         let mut turns = alloc::collections::BTreeMap::new();
         for _ in 0..40 {
-            net.pass(Duration::from_secs(10));
+            net.advance(Duration::from_secs(10));
             for (id, _, _, peer) in asked(&mut net) {
                 *turns.entry(peer).or_insert(0) += 1;
                 net.answer(0, id, done());
             }
         }
-        assert!(turns[&lazy[0]] >= least, "{selection:?}: {turns:?}");
+        assert!(turns[&lazy[0]] >= min_turns, "{selection:?}: {turns:?}");
         // A part of the cluster may be reachable by eager links only.
         assert_eq!(turns.len(), 3, "each neighbor has a turn: {selection:?}");
     }
@@ -205,16 +208,16 @@ fn exchanges_alone_deliver_missed_messages() {
             return matches!(plumtree(&[(0, 0, frame.clone())])[..], [(_, _, message)]
                 if !matches!(message, PlumtreeMessage::IHave(_)));
         };
-        // Only requested messages pass, which have higher numbers here.
+        // Drop the payloads of the 20 messages below, whose sequence numbers are all lower.
         message.id.sequence > 50
     });
     let ids: Vec<_> = (0..20).map(|_| net.broadcast(0)).collect();
-    net.pass(ms(500));
+    net.advance(ms(500));
     assert!(ids.iter().all(|id| net.receivers(*id) == [0]));
     net.filter = alloc::boxed::Box::new(|_, _, _| true);
-    net.pass(Duration::from_secs(16));
+    net.advance(Duration::from_secs(16));
     assert!(ids.iter().all(|id| net.receivers(*id) == [0, 1]));
-    let counters = net.peers[0].part.counters();
+    let counters = net.peers[0].broadcasts.counters();
     assert!(counters.exchanges_done >= 1 && counters.prunes == 0);
 }
 
@@ -224,8 +227,8 @@ fn a_node_with_exchanges_disabled_still_answers_them() {
     net.add(config(|_| ()).into(), 1);
     net.connect(0, 1);
     net.broadcast(1);
-    net.pass(Duration::from_secs(40));
-    let counters = |net: &Net, number: usize| net.peers[number].part.counters();
+    net.advance(Duration::from_secs(40));
+    let counters = |net: &Net, number: usize| net.peers[number].broadcasts.counters();
     assert_eq!(counters(&net, 0).exchanges, 0);
     assert!(counters(&net, 1).exchanges_done >= 1);
 }
@@ -235,24 +238,24 @@ fn exchanges_stop_when_all_caches_are_empty() {
     let mut net = Net::new(2);
     net.connect(0, 1);
     net.broadcast(0);
-    net.pass(Duration::from_secs(300));
-    let before = net.peers[0].part.counters().exchanges;
+    net.advance(Duration::from_secs(300));
+    let before = net.peers[0].broadcasts.counters().exchanges;
     assert!(before >= 5);
-    net.pass(Duration::from_secs(600));
-    assert_eq!(net.peers[0].part.counters().exchanges, before);
+    net.advance(Duration::from_secs(600));
+    assert_eq!(net.peers[0].broadcasts.counters().exchanges, before);
 }
 
-/// Its neighbor starts no exchanges.
+/// The neighbor has exchanges disabled, so the node with the empty cache must start one.
 #[test]
-fn a_node_that_has_given_up_its_first_messages_finds_them_by_an_exchange() {
+fn a_node_with_an_empty_cache_recovers_abandoned_messages_by_anti_entropy() {
     let mut net = Net::with(1, config(|broadcast| broadcast.exchange.enabled = false));
     net.add(config(|_| ()).into(), 1);
     let id = net.broadcast(0);
     net.filter = alloc::boxed::Box::new(|_, _, frame| !matches!(frame, Frame::Broadcast(_)));
     net.connect(0, 1);
-    net.pass(Duration::from_secs(100));
+    net.advance(Duration::from_secs(100));
     assert!(net.counters().given_up > 0 && net.receivers(id) == [0]);
     net.filter = alloc::boxed::Box::new(|_, _, _| true);
-    net.pass(Duration::from_secs(16));
+    net.advance(Duration::from_secs(16));
     assert_eq!(net.receivers(id), [0, 1]);
 }

@@ -1,4 +1,4 @@
-//! Despite losses, every message is delivered exactly once in the end.
+//! Every message is eventually delivered exactly once, even if frames and sessions are lost.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -32,16 +32,16 @@ fn any_single_lost_frame_is_recovered() {
             let mut ids = Vec::new();
             for sender in [0, 3, 0] {
                 ids.push(net.broadcast(sender));
-                net.pass(ms(700));
+                net.advance(ms(700));
             }
             let sent = count.get();
-            net.pass(Duration::from_secs(90));
+            net.advance(Duration::from_secs(90));
             for id in &ids {
                 assert_eq!(net.receivers(*id), net.all(), "frame {lost} was lost");
             }
-            net.pass(Duration::from_secs(600));
+            net.advance(Duration::from_secs(600));
             net.take_log();
-            net.pass(Duration::from_secs(600));
+            net.advance(Duration::from_secs(600));
             assert!(net.log.is_empty(), "idle nodes send nothing: {:?}", net.log);
             if lost >= sent {
                 break;
@@ -54,10 +54,10 @@ fn any_single_lost_frame_is_recovered() {
 fn a_message_that_was_lost_with_the_only_lane_arrives_at_once() {
     let mut net = Net::new(2);
     net.connect(0, 1);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     let id = net.broadcast(0);
     net.lose_lane(0, 1);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert_eq!(net.receivers(id), [0, 1]);
 }
 
@@ -67,15 +67,15 @@ fn a_message_that_reached_one_node_reaches_all_after_its_origin_dies() {
     let mut net = Net::new(6);
     net.connect_all(&[(0, 1), (0, 2), (1, 3), (3, 4), (4, 5), (5, 2), (1, 4)]);
     let id = net.broadcast(0);
-    net.pass(ms(10));
+    net.advance(ms(10));
     net.disconnect(0, 1);
     net.disconnect(0, 2);
-    net.pass(Duration::from_secs(30));
+    net.advance(Duration::from_secs(30));
     assert_eq!(net.receivers(id), net.all());
 }
 
-/// A message can be lost with neighbors that died unnoticed. The next neighbor learns of it from
-/// the announcement to a new link, without an exchange.
+/// A message is lost if all neighbors have crashed undetected. The next neighbor learns of it from
+/// the cache ranges that are sent on a new link, even with anti-entropy disabled.
 #[test]
 fn messages_lost_with_all_neighbors_reach_the_next_one() {
     for heartbeats in [true, false] {
@@ -88,15 +88,15 @@ fn messages_lost_with_all_neighbors_reach_the_next_one() {
         );
         net.connect_all(&[(0, 1), (0, 2), (2, 3)]);
         net.broadcast(0);
-        net.pass(Duration::from_secs(2));
+        net.advance(Duration::from_secs(2));
         net.disconnect(0, 2);
         let id = net.broadcast(0);
-        // The frames on their way to node 1 are lost.
+        // The frames in flight to node 1 are lost.
         net.disconnect(0, 1);
-        net.pass(Duration::from_secs(60));
+        net.advance(Duration::from_secs(60));
         assert_eq!(net.receivers(id), [0]);
         net.connect(0, 3);
-        net.pass(Duration::from_secs(1));
+        net.advance(Duration::from_secs(1));
         assert_eq!(net.receivers(id), [0, 2, 3], "heartbeats {heartbeats}");
     }
 }
@@ -108,20 +108,20 @@ fn reconnected_partitions_get_the_messages_they_missed() {
     net.connect_all(&[(0, 1), (1, 2), (2, 0), (3, 4), (4, 5), (5, 3)]);
     net.connect(0, 3);
     net.broadcast(1);
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     net.disconnect(0, 3);
     let ids = [net.broadcast(1), net.broadcast(4), net.broadcast(5), net.broadcast(1)];
-    net.pass(Duration::from_secs(60));
+    net.advance(Duration::from_secs(60));
     assert_eq!((net.receivers(ids[0]), net.receivers(ids[1])), (vec![0, 1, 2], vec![3, 4, 5]));
     net.connect(2, 4);
-    net.pass(Duration::from_secs(10));
+    net.advance(Duration::from_secs(10));
     assert!(ids.iter().all(|id| net.receivers(*id) == net.all()));
     let after = net.broadcast(5);
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     assert_eq!(net.receivers(after), net.all());
 }
 
-/// One event.
+/// One step of a randomized scenario.
 #[derive(Clone, Debug)]
 enum Step {
     Broadcast(usize),
@@ -171,16 +171,16 @@ fn perform(net: &mut Net, step: &Step, ids: &mut Vec<MessageId>) {
         }
         Step::Congest(a, b, on) if net.is_linked(a, b) => net.congest(a, b, on),
         Step::Congest(..) => {}
-        Step::Pass(span) => net.pass(ms(span)),
+        Step::Pass(span) => net.advance(ms(span)),
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
-    /// Checks delivery and rest at the end. The net checks its invariants at every step.
+    /// Checks delivery and quiescence at the end. `Net` checks its invariants at every step.
     #[test]
     #[ignore = "long tier"]
-    fn every_message_is_delivered_exactly_once_whatever_sessions_end(
+fn every_message_is_delivered_exactly_once_under_churn(
         steps in proptest::collection::vec(step(NODES, NODES * (NODES - 1) / 2), 1..60),
         heartbeats in any::<bool>(),
     ) {
@@ -206,16 +206,16 @@ proptest! {
                 net.connect(a, next);
             }
         }
-        net.pass(Duration::from_secs(45));
+        net.advance(Duration::from_secs(45));
         for id in &ids {
             prop_assert_eq!(net.receivers(*id), net.all(), "{} of {:?}", id, ids);
         }
         let last = net.broadcast(0);
-        net.pass(Duration::from_secs(3));
+        net.advance(Duration::from_secs(3));
         prop_assert_eq!(net.receivers(last), net.all());
-        net.pass(Duration::from_secs(900));
+        net.advance(Duration::from_secs(900));
         net.take_log();
-        net.pass(Duration::from_secs(600));
+        net.advance(Duration::from_secs(600));
         prop_assert!(net.log.is_empty());
     }
 }

@@ -1,5 +1,5 @@
-//! The broadcasts of several nodes on a network with delays. A test can choose which frames are
-//! lost.
+//! A test harness that runs the broadcast components of several nodes on a simulated network, with
+//! configurable latency and frame loss.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -21,7 +21,7 @@ use crate::types::{
 };
 use crate::wire::{BroadcastMessage, ControlMessage, FlowMessage, Frame, PlumtreeMessage};
 
-/// After so many steps without an end, a test fails.
+/// A test fails if advancing the clock takes this many steps, which indicates a livelock.
 const MAX_STEPS: usize = 2_000_000;
 
 pub(super) fn ms(milliseconds: u64) -> Duration {
@@ -32,10 +32,10 @@ pub(super) fn handler(name: &str) -> HandlerId {
     HandlerId::of(&HandlerName::new(name).unwrap())
 }
 
-/// The broadcasts of one node without a membership manager, and what they have told the application.
+/// One node's broadcast component, without a membership manager, and its output to the application.
 #[derive(Debug)]
 pub(super) struct Peer {
-    pub(super) part: Broadcasts,
+    pub(super) broadcasts: Broadcasts,
     /// The delivered messages, with their times.
     pub(super) delivered: Vec<(Instant, Arc<BroadcastMessage>)>,
     /// The identifiers of the delivered messages.
@@ -49,7 +49,7 @@ impl Peer {
         let mut seed = [0; 32];
         seed[0] = number as u8;
         Self {
-            part: Broadcasts::new(&seed),
+            broadcasts: Broadcasts::new(&seed),
             delivered: Vec::new(),
             ids: BTreeSet::new(),
             asked: Vec::new(),
@@ -58,11 +58,11 @@ impl Peer {
     }
 
     pub(super) fn engine(&self) -> &Engine {
-        self.part.engine.as_deref().expect("it has met with a broadcast")
+        self.broadcasts.engine.as_deref().expect("the node has sent or received a broadcast")
     }
 }
 
-/// Several nodes.
+/// A simulated cluster. Nodes are identified by their index.
 pub(super) struct Net {
     network: Network,
     pub(super) peers: Vec<Peer>,
@@ -105,7 +105,7 @@ impl Net {
         self.nodes.push(Self::node(&config, number, 1));
         self.peers.push(Peer::new(number));
         let last = self.peers.len() - 1;
-        self.run(last, |part, cx| part.start(cx));
+        self.run(last, |broadcasts, cx| broadcasts.start(cx));
     }
 
     /// Restarts a node, which must have no neighbors, as a new incarnation.
@@ -113,7 +113,7 @@ impl Net {
         let Incarnation(incarnation) = self.instance(number).incarnation;
         self.nodes[number] = Self::node(&self.nodes[number].config, number, incarnation + 1);
         self.peers[number] = Peer::new(number);
-        self.run(number, |part, cx| part.start(cx));
+        self.run(number, |broadcasts, cx| broadcasts.start(cx));
     }
 
     fn node(config: &Config, number: usize, incarnation: u64) -> Environment {
@@ -126,19 +126,19 @@ impl Net {
         )
     }
 
-    /// Runs one step of a node and all that follows from it.
+    /// Runs `step` on node `number`, and then processes the resulting changes and actions.
     pub(super) fn run<T>(
         &mut self,
         number: usize,
         step: impl FnOnce(&mut Broadcasts, &mut Context<'_>) -> T,
     ) -> T {
-        let result = step(&mut self.peers[number].part, &mut self.network.context(number));
+        let result = step(&mut self.peers[number].broadcasts, &mut self.network.context(number));
         self.finish_step(number);
         result
     }
 
-    /// Tells a node of its own changes, performs its actions, and measures the round trips that it
-    /// asks for.
+    /// Feeds a node's state changes back to it, performs its actions, and reports the round-trip
+    /// times that it has requested.
     fn finish_step(&mut self, number: usize) {
         let mut cx = self.network.context(number);
         let mut measured = Vec::new();
@@ -146,12 +146,14 @@ impl Net {
             if let Change::Measure { node } = change {
                 measured.push(node);
             }
-            self.peers[number].part.change(&mut cx, &change);
+            self.peers[number].broadcasts.change(&mut cx, &change);
         }
         self.perform(number);
         for node in measured {
             let span = self.delay_between(number, self.number(node)) * 2;
-            self.run(number, |part, cx| part.change(cx, &Change::RoundTrip { node, span }));
+            self.run(number, |broadcasts, cx| {
+                broadcasts.change(cx, &Change::RoundTrip { node, span })
+            });
         }
         self.check(number);
     }
@@ -188,9 +190,9 @@ impl Net {
         }
     }
 
-    /// Fills the lane for payloads between two nodes, or drains it.
+    /// Marks the payload lane from one node to another as congested, or as drained.
     pub(super) fn congest(&mut self, from: usize, to: usize, full: bool) {
-        self.peers[from].part.set_room(lane(to), if full { Room::NONE } else { Room::ALL });
+        self.peers[from].broadcasts.set_room(lane(to), if full { Room::NONE } else { Room::ALL });
     }
 
     /// Makes two nodes neighbors.
@@ -203,23 +205,23 @@ impl Net {
         }
     }
 
-    /// The frames on their way between two nodes are lost, and those that wait in full lanes.
+    /// Drops the frames in flight between two nodes, and clears the congestion of their lanes.
     fn empty_lanes(&mut self, a: usize, b: usize) {
         self.lose_frames(a, b);
         self.congest(a, b, false);
         self.congest(b, a, false);
     }
 
-    /// Closes a lane between two nodes, whose session goes on. The frames on their way are lost.
+    /// Closes a lane between two nodes without ending their session. Frames in flight are lost.
     pub(super) fn lose_lane(&mut self, a: usize, b: usize) {
         self.empty_lanes(a, b);
         for (one, other) in [(a, b), (b, a)] {
             let closed = Change::LaneClosed { node: self.id(other), connection: lane(other) };
-            self.run(one, |part, cx| part.change(cx, &closed));
+            self.run(one, |broadcasts, cx| broadcasts.change(cx, &closed));
         }
     }
 
-    /// Ends the session of two nodes. The frames on their way are lost.
+    /// Ends the session of two nodes. Frames in flight are lost.
     pub(super) fn disconnect(&mut self, a: usize, b: usize) {
         assert!(self.is_linked(a, b), "{a} and {b} are not neighbors");
         self.empty_lanes(a, b);
@@ -256,7 +258,7 @@ impl Net {
     ) -> Result<MessageId, CommandError> {
         let key = bytes::Bytes::from_static(b"key");
         let payload = payload.to_vec().into();
-        self.run(node, |part, cx| part.send(cx, Broadcast { handler, key, payload }))
+        self.run(node, |broadcasts, cx| broadcasts.send(cx, Broadcast { handler, key, payload }))
     }
 
     pub(super) fn broadcast(&mut self, node: usize) -> MessageId {
@@ -264,19 +266,19 @@ impl Net {
     }
 
     pub(super) fn answer(&mut self, node: usize, id: QuestionId, response: Response) {
-        self.run(node, |part, cx| part.answered(cx, id, response));
+        self.run(node, |broadcasts, cx| broadcasts.answered(cx, id, response));
     }
 
-    /// Delivers a Plumtree message that no node sent.
+    /// Injects a Plumtree message at node `to`, as if `from` had sent it.
     pub(super) fn forge(&mut self, from: usize, to: usize, message: PlumtreeMessage) {
         let from = self.instance(from);
-        self.run(to, |part, cx| part.receive(cx, from, message));
+        self.run(to, |broadcasts, cx| broadcasts.receive(cx, from, message));
     }
 
-    /// Delivers a broadcast message that no node sent.
+    /// Injects a broadcast message at node `to`, as if `from` had sent it.
     pub(super) fn forge_message(&mut self, from: usize, to: usize, message: BroadcastMessage) {
         let from = self.instance(from);
-        self.run(to, |part, cx| part.receive_messages(cx, from, &[Arc::new(message)]));
+        self.run(to, |broadcasts, cx| broadcasts.receive_messages(cx, from, &[Arc::new(message)]));
     }
 
     fn arrive(&mut self, InFlight { from: sender, to, frame, .. }: InFlight) {
@@ -284,7 +286,7 @@ impl Net {
         match frame {
             Frame::Broadcast(message) => {
                 let mut messages = alloc::vec![message];
-                // As a driver does with the frames of one read.
+                // Batch the frames that arrive together, as a driver does for one socket read.
                 while let Some(next) = self.in_flight.front()
                     && let Frame::Broadcast(message) = &next.frame
                     && (next.at, next.from, next.to) == (self.now, sender, to)
@@ -292,10 +294,10 @@ impl Net {
                     messages.push(message.clone());
                     self.in_flight.pop_front();
                 }
-                self.run(to, |part, cx| part.receive_messages(cx, from, &messages));
+                self.run(to, |broadcasts, cx| broadcasts.receive_messages(cx, from, &messages));
             }
             Frame::Control(ControlMessage::Plumtree(message)) => {
-                self.run(to, |part, cx| part.receive(cx, from, message));
+                self.run(to, |broadcasts, cx| broadcasts.receive(cx, from, message));
             }
             Frame::Control(ControlMessage::Flow(FlowMessage::Hold(receiver))) => {
                 self.nodes[to].routes.hold(from.node, receiver);
@@ -307,15 +309,15 @@ impl Net {
         }
     }
 
-    /// Lets time pass.
-    pub(super) fn pass(&mut self, span: Duration) {
+    /// Advances the clock by `span`, delivering frames and firing timers.
+    pub(super) fn advance(&mut self, span: Duration) {
         let end = self.now + span;
         for _ in 0..MAX_STEPS {
             match self.next_due(end) {
                 Some(Due::Frame(frame)) => self.arrive(frame),
                 Some(Due::Timer { node, timer }) => {
                     let Timer::Broadcast(own) = timer else { panic!("{timer:?}") };
-                    self.run(node, |part, cx| part.fire(cx, own));
+                    self.run(node, |broadcasts, cx| broadcasts.fire(cx, own));
                     let again = self.nodes[node].timers.due(timer);
                     assert!(again.is_none_or(|at| at > self.now), "{timer:?} is set to now again");
                 }
@@ -327,7 +329,7 @@ impl Net {
 
     /// Checks the invariants of a node.
     fn check(&self, number: usize) {
-        let Some(engine) = self.peers[number].part.engine.as_deref() else { return };
+        let Some(engine) = self.peers[number].broadcasts.engine.as_deref() else { return };
         engine.missing.check();
         let links: Vec<_> = engine.links.nodes().collect();
         for id in engine.tree_ids() {
@@ -344,7 +346,7 @@ impl Net {
 
     pub(super) fn counters(&self) -> BroadcastCounters {
         let mut sum = BroadcastCounters::default();
-        for counters in self.peers.iter().map(|peer| peer.part.counters()) {
+        for counters in self.peers.iter().map(|peer| peer.broadcasts.counters()) {
             sum.payloads += counters.payloads;
             sum.duplicates += counters.duplicates;
             sum.grafts += counters.grafts;
@@ -373,7 +375,7 @@ impl Net {
     pub(super) fn eager(&self, root: usize) -> BTreeSet<(usize, usize)> {
         let root = self.id(root);
         let eager = |number: usize| {
-            let tree = self.peers[number].part.tree(root);
+            let tree = self.peers[number].broadcasts.tree(root);
             tree.eager.into_iter().map(move |node| (number, self.number(node)))
         };
         self.all().into_iter().flat_map(eager).collect()
@@ -413,7 +415,7 @@ pub(super) fn payloads(log: &[(usize, usize, Frame)]) -> usize {
     log.iter().filter(|(_, _, frame)| matches!(frame, Frame::Broadcast(_))).count()
 }
 
-/// A message for tests that forge one.
+/// Builds a broadcast message for tests to inject.
 pub(crate) fn message(origin: u64, sequence: u64) -> BroadcastMessage {
     let origin = Instance { node: NodeId::from_u64(origin), incarnation: Incarnation(1) };
     BroadcastMessage {

@@ -1,4 +1,4 @@
-//! The choice of a parent in a full mesh: few hops count for more than a small lead.
+//! Parent selection in a full mesh: a path with fewer hops beats a slightly faster one.
 
 use super::net::{Net, ms};
 use crate::config::{Config, HyParViewConfig, ManagerConfig};
@@ -12,7 +12,7 @@ fn ring(config: Config, direct: Duration) -> Net {
     net.set_delay(0, 4, direct);
     net.connect_all(&[(0, 1), (1, 2), (2, 3), (3, 4), (4, 0)]);
     net.broadcast(0);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     net.assert_spanning(0);
     net
 }
@@ -43,7 +43,7 @@ fn square() -> Net {
     net.set_delay(2, 3, ms(12));
     net.connect_all(&[(0, 1), (0, 2), (1, 3), (2, 3), (3, 4)]);
     net.broadcast(0);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert_eq!(parent(&net, 3), Some(1));
     net
 }
@@ -54,7 +54,7 @@ fn the_parent_stays_if_another_path_is_only_a_little_faster() {
     for (delay, expected) in [(5, 1), (0, 2)] {
         net.set_delay(1, 3, ms(12));
         net.set_delay(2, 3, ms(delay));
-        net.pass(Duration::from_secs(11));
+        net.advance(Duration::from_secs(11));
         assert_eq!(parent(&net, 3), Some(expected));
     }
 }
@@ -74,16 +74,16 @@ fn a_graft_does_not_overtake_a_heartbeat_that_is_held() {
     next_heartbeat(&mut net, 2, 1);
     let graft = Graft { tree: Some(TreeId::Shared), wanted: Bounded::new() };
     net.forge(2, 3, PlumtreeMessage::Graft(graft.into()));
-    net.pass(ms(100));
+    net.advance(ms(100));
     assert!(net.peers[3].engine().shared.is_eager(net.id(2)));
 }
 
 #[test]
-fn a_neighbor_that_is_gone_does_not_become_the_parent() {
+fn a_disconnected_neighbor_does_not_become_the_parent() {
     let mut net = square();
     next_heartbeat(&mut net, 2, 1);
     next_heartbeat(&mut net, 1, 2);
     net.disconnect(2, 3);
-    net.pass(ms(15));
+    net.advance(ms(15));
     assert_eq!((parent(&net, 3), hops(&net)[3]), (Some(1), 3));
 }

@@ -1,4 +1,4 @@
-//! The rules of broadcasts, one by one.
+//! Basic Plumtree behavior: delivery, eager and lazy push, GRAFT, PRUNE and root election.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,14 +11,14 @@ use crate::messaging::broadcast::BroadcastCounters;
 use crate::types::{CommandError, Duration, HandlerName};
 use crate::wire::{Frame, PlumtreeMessage};
 
-/// A message is identified by its sender and number, not by its content.
+/// A message is identified by its origin and sequence number, not by its content.
 #[test]
 fn equal_payloads_are_different_messages() {
     let mut net = Net::new(2);
     net.connect(0, 1);
     let first = net.broadcast(0);
     let second = net.broadcast(0);
-    net.pass(ms(500));
+    net.advance(ms(500));
     assert_ne!(first, second);
     assert_eq!(net.peers[1].delivered.len(), 2);
     assert_eq!(net.counters().prunes, 0, "there are no duplicates");
@@ -45,24 +45,24 @@ fn a_sender_gets_its_own_messages_unless_configured_otherwise() {
     net.connect(0, 1);
     let loud = net.broadcast(0);
     let quiet = net.try_broadcast(0, handler("quiet"), b"1").unwrap();
-    net.pass(ms(500));
+    net.advance(ms(500));
     assert_eq!((net.receivers(loud), net.receivers(quiet)), (vec![0, 1], vec![1]));
 }
 
-/// The net also checks that no message is delivered twice.
+/// `Net` panics if any message is delivered twice.
 #[test]
 fn a_duplicate_is_not_delivered_however_late_it_arrives() {
     let mut net = Net::new(3);
     net.connect_all(&ring(3));
     let id = net.broadcast(0);
-    net.pass(ms(500));
+    net.advance(ms(500));
     let old = net.peers[1].delivered[0].1.clone();
     for _ in 0..5 {
-        net.pass(Duration::from_secs(3_600));
+        net.advance(Duration::from_secs(3_600));
         net.forge_message(1, 2, (*old).clone());
         net.forge_message(1, 0, (*old).clone());
     }
-    net.pass(Duration::from_secs(60));
+    net.advance(Duration::from_secs(60));
     assert_eq!(net.receivers(id), [0, 1, 2]);
 }
 
@@ -77,9 +77,9 @@ fn a_node_forwards_messages_of_handlers_that_it_lacks() {
     }
     net.connect_all(&[(0, 1), (1, 2)]);
     let id = net.try_broadcast(0, handler("extra"), b"1").unwrap();
-    net.pass(ms(1_000));
+    net.advance(ms(1_000));
     assert_eq!(net.receivers(id), [0, 2]);
-    assert_eq!(net.peers[1].part.counters().unhandled, 1);
+    assert_eq!(net.peers[1].broadcasts.counters().unhandled, 1);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn no_payload_returns_to_its_sender_or_origin() {
     let mut net = Net::new(6);
     net.connect_all(&clique(6));
     net.broadcast(0);
-    net.pass(ms(1_000));
+    net.advance(ms(1_000));
     let mut came = Vec::new();
     for (from, to, frame) in net.take_log() {
         let Frame::Broadcast(message) = frame else { continue };
@@ -106,7 +106,7 @@ fn the_hop_count_saturates() {
     let mut far = message(99, 1);
     far.hops = u8::MAX;
     net.forge_message(0, 1, far);
-    net.pass(ms(500));
+    net.advance(ms(500));
     assert_eq!(net.peers[2].delivered[0].1.hops, u8::MAX);
 }
 
@@ -116,13 +116,13 @@ fn announcements_are_batched_and_skip_nodes_that_have_the_message() {
     let mut net = Net::new(4);
     net.connect_all(&clique(4));
     net.broadcast(0);
-    net.pass(Duration::from_secs(5));
+    net.advance(Duration::from_secs(5));
     net.take_log();
     // A longer run would be announced as a range.
     for _ in 0..7 {
         net.broadcast(0);
     }
-    net.pass(ms(1_000));
+    net.advance(ms(1_000));
     let announced = plumtree(&net.log).into_iter().filter_map(|(_, _, message)| match message {
         PlumtreeMessage::IHave(list) => Some(list.len()),
         _ => None,
@@ -134,74 +134,73 @@ fn announcements_are_batched_and_skip_nodes_that_have_the_message() {
     net.broadcast(0);
     net.disconnect(1, 2);
     net.disconnect(0, 3);
-    net.pass(ms(1_000));
+    net.advance(ms(1_000));
 }
 
-/// Nodes learn how long messages take, so they seldom request one that is on its way.
+/// The GRAFT timeout adapts to the latency, so nodes rarely request a message that is in flight.
 #[test]
-fn few_requests_are_unnecessary_on_fast_and_slow_links() {
-    for (least, more) in [(10, 40), (100, 200)] {
+fn spurious_grafts_are_rare_on_fast_and_slow_links() {
+    for (min_delay, delay_spread) in [(10, 40), (100, 200)] {
         let mut net = Net::new(8);
-        for (place, (a, b)) in ring(8).into_iter().chain([(0, 4), (1, 5), (2, 6)]).enumerate() {
+        for (index, (a, b)) in ring(8).into_iter().chain([(0, 4), (1, 5), (2, 6)]).enumerate() {
             net.connect(a, b);
-            net.set_delay(a, b, ms(least + (place as u64 * 37) % more));
+            net.set_delay(a, b, ms(min_delay + (index as u64 * 37) % delay_spread));
         }
         for sent in 0..200 {
             let sender = if sent % 4 == 0 { 3 } else { 0 };
             net.broadcast(sender);
-            net.pass(ms(700));
+            net.advance(ms(700));
         }
-        net.pass(Duration::from_secs(5));
+        net.advance(Duration::from_secs(5));
         let counters = net.counters();
         assert_eq!(counters.delivered, 200 * 8);
         let share = counters.spurious_grafts as f64 / (200.0 * 7.0);
-        assert!(share < 0.01, "{share} with links of {least} ms and more");
+        assert!(share < 0.01, "{share} with links of {min_delay} ms and more");
     }
 }
 
-/// Recovery takes no longer than the learned wait and a round trip. Another announcer is asked if
-/// the first one is gone.
+/// Recovery takes no longer than the adaptive GRAFT timeout plus one round trip.
 #[test]
-fn a_late_message_is_requested_after_the_usual_wait() {
+fn a_lost_payload_is_grafted_after_the_adaptive_timeout() {
     let mut net = Net::new(4);
     net.connect_all(&ring(4));
     for _ in 0..20 {
         net.broadcast(0);
-        net.pass(ms(1_000));
+        net.advance(ms(1_000));
     }
     let before = net.counters().grafts;
     net.filter = alloc::boxed::Box::new(|_, to, frame| {
         !(to == 2 && matches!(frame, Frame::Broadcast(message) if message.id.sequence == 21))
     });
     let id = net.broadcast(0);
-    net.pass(ms(25));
+    net.advance(ms(25));
     net.filter = alloc::boxed::Box::new(|_, _, _| true);
-    net.pass(ms(50 + 500 + 60));
+    net.advance(ms(50 + 500 + 60));
     assert_eq!(net.receivers(id), net.all(), "recovered");
     assert!(net.counters().grafts > before);
 }
 
 /// Plumtree's optimization, with payloads that shape the tree as in the paper.
 #[test]
-fn a_much_shorter_path_replaces_the_present_one() {
+fn a_much_shorter_path_replaces_the_current_one() {
     let mut net = Net::with(12, config(|broadcast| broadcast.heartbeats = false));
     net.connect_all(&ring(12));
     net.set_delay(0, 11, ms(150));
     net.broadcast(0);
-    net.pass(Duration::from_secs(5));
+    net.advance(Duration::from_secs(5));
     net.set_delay(0, 11, ms(1));
     let last_hop = |net: &Net, number: usize| net.peers[number].delivered.last().unwrap().1.hops;
     for _ in 0..10 {
         net.broadcast(0);
-        net.pass(Duration::from_secs(5));
+        net.advance(Duration::from_secs(5));
     }
-    let most = (0..12).map(|number| last_hop(&net, number)).max().unwrap();
-    assert!(most <= 9, "{most} hops");
-    let optimized: u64 = net.peers.iter().map(|peer| peer.part.counters().optimized).sum();
+    let max_hops = (0..12).map(|number| last_hop(&net, number)).max().unwrap();
+    assert!(max_hops <= 9, "{max_hops} hops");
+    let optimized: u64 = net.peers.iter().map(|peer| peer.broadcasts.counters().optimized).sum();
     assert!(optimized > 0);
     net.take_log();
     net.broadcast(0);
-    net.pass(Duration::from_secs(5));
+    net.advance(Duration::from_secs(5));
     assert_eq!(payloads(&net.log), 11, "still a tree");
 }
 
@@ -219,29 +218,29 @@ fn a_lazy_link_that_delivers_a_duplicate_is_pruned_again() {
     let send = |net: &mut Net| {
         let before = net.counters().payloads;
         net.broadcast(0);
-        net.pass(Duration::from_secs(1));
+        net.advance(Duration::from_secs(1));
         net.counters().payloads - before
     };
     (0..3).for_each(|_| _ = send(&mut net));
     assert_eq!(send(&mut net), 2);
     let node = net.id(2);
-    net.run(1, |part, _| part.engine.as_mut().unwrap().shared.promote(node));
+    net.run(1, |broadcasts, _| broadcasts.engine.as_mut().unwrap().shared.promote(node));
     assert_eq!([send(&mut net), send(&mut net)], [3, 2]);
     net.assert_spanning(0);
 }
 
-/// New neighbors connect, and the trees stay.
+/// Links that are added to an established tree start as lazy.
 #[test]
 fn new_neighbors_do_not_cause_flooding() {
     let mut net = Net::new(10);
     net.connect_all(&ring(9));
     net.broadcast(0);
-    net.pass(Duration::from_secs(5));
+    net.advance(Duration::from_secs(5));
     net.connect_all(&[(9, 0), (9, 4), (1, 5), (2, 7)]);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     net.take_log();
     let id = net.broadcast(0);
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     assert_eq!(net.receivers(id), net.all());
     let sent = payloads(&net.log);
     assert!(sent <= 10, "{sent} payloads for 9 receivers");
@@ -252,12 +251,12 @@ fn a_neighbor_that_replaces_another_inherits_its_role_in_the_tree() {
     let mut net = Net::new(4);
     net.connect_all(&[(0, 1), (1, 2), (0, 3)]);
     net.broadcast(0);
-    net.pass(Duration::from_secs(5));
+    net.advance(Duration::from_secs(5));
     net.swap(2, 1, 3);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     net.take_log();
     let id = net.broadcast(0);
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     assert_eq!(net.receivers(id), net.all());
     assert_eq!(payloads(&net.log), 3);
 }
@@ -270,7 +269,7 @@ fn messages_of_a_lost_parent_are_requested_without_a_wait() {
     net.set_delay(2, 3, ms(30));
     for _ in 0..3 {
         net.broadcast(0);
-        net.pass(Duration::from_secs(2));
+        net.advance(Duration::from_secs(2));
     }
     let parent = net.peers[2].engine().shared.parent;
     let parent = net.number(parent.unwrap());
@@ -278,32 +277,32 @@ fn messages_of_a_lost_parent_are_requested_without_a_wait() {
         !(to == 2 && matches!(frame, Frame::Broadcast(message) if message.id.sequence == 4))
     });
     let id = net.broadcast(0);
-    net.pass(ms(150));
+    net.advance(ms(150));
     net.filter = alloc::boxed::Box::new(|_, _, _| true);
     assert_eq!(net.receivers(id), [0, 1, 3]);
     net.disconnect(2, parent);
-    net.pass(ms(70));
+    net.advance(ms(70));
     assert_eq!(net.receivers(id), net.all());
 }
 
 #[test]
-fn messages_for_a_full_lane_are_announced_and_arrive_later() {
+fn messages_for_a_congested_lane_are_announced_and_arrive_later() {
     let mut net = Net::new(3);
     net.connect_all(&[(0, 1), (1, 2)]);
     net.broadcast(0);
-    net.pass(Duration::from_secs(2));
+    net.advance(Duration::from_secs(2));
     net.congest(1, 2, true);
     let id = net.broadcast(0);
-    net.pass(ms(500));
+    net.advance(ms(500));
     assert_eq!(net.receivers(id), [0, 1]);
-    assert!(net.peers[1].part.counters().held_back > 0);
+    assert!(net.peers[1].broadcasts.counters().held_back > 0);
     net.congest(1, 2, false);
-    net.pass(Duration::from_secs(20));
+    net.advance(Duration::from_secs(20));
     assert_eq!(net.receivers(id), net.all());
 }
 
 #[test]
-fn a_broadcast_fails_if_all_lanes_are_full() {
+fn a_broadcast_fails_if_all_lanes_are_congested() {
     let mut net = Net::new(3);
     net.connect_all(&[(0, 1), (0, 2)]);
     net.congest(0, 1, true);
@@ -322,10 +321,10 @@ fn messages_wait_for_lanes_that_are_not_open_yet() {
     net.laneless.extend([(0, 1), (1, 0)]);
     net.connect(0, 1);
     let id = net.broadcast(0);
-    net.pass(ms(300));
+    net.advance(ms(300));
     assert_eq!(net.receivers(id), [0]);
     net.open_lanes();
-    net.pass(Duration::from_secs(20));
+    net.advance(Duration::from_secs(20));
     assert_eq!(net.receivers(id), [0, 1]);
 }
 
@@ -337,22 +336,22 @@ fn a_repeating_sender_has_its_own_tree_if_configured() {
         let mut net = Net::with(6, config(|broadcast| broadcast.own_trees = own_trees));
         net.connect_all(&clique(6));
         net.broadcast(0);
-        net.pass(Duration::from_secs(2));
+        net.advance(Duration::from_secs(2));
         for _ in 0..3 {
             net.broadcast(4);
-            net.pass(Duration::from_secs(2));
+            net.advance(Duration::from_secs(2));
         }
         let root = net.id(4);
-        assert_eq!(net.peers[2].part.tree(root).own, owns, "{own_trees:?}");
-        assert!(!net.peers[2].part.tree(net.id(0)).own, "the broadcast root needs none");
+        assert_eq!(net.peers[2].broadcasts.tree(root).own, owns, "{own_trees:?}");
+        assert!(!net.peers[2].broadcasts.tree(net.id(0)).own, "the broadcast root needs none");
         net.assert_spanning(4);
-        net.pass(Duration::from_secs(300));
-        assert!(!net.peers[2].part.tree(root).own, "removed once unused");
+        net.advance(Duration::from_secs(300));
+        assert!(!net.peers[2].broadcasts.tree(root).own, "removed once unused");
     }
 }
 
 #[test]
-fn the_number_of_senders_own_trees_is_bounded() {
+fn the_number_of_per_sender_trees_is_bounded() {
     let mut net = Net::with(6, config(|broadcast| broadcast.max_own_trees = 2));
     net.connect_all(&clique(6));
     for round in 0..12 {
@@ -360,7 +359,7 @@ fn the_number_of_senders_own_trees_is_bounded() {
         for sender in 0..6 {
             ids.push(net.broadcast(sender));
         }
-        net.pass(Duration::from_secs(2));
+        net.advance(Duration::from_secs(2));
         assert!(ids.iter().all(|id| net.receivers(*id) == net.all()), "round {round}");
         assert!(net.peers.iter().all(|peer| peer.engine().own.len() <= 2));
     }
@@ -371,10 +370,10 @@ fn heartbeats_stop_when_nothing_is_broadcast() {
     let mut net = Net::new(5);
     net.connect_all(&ring(5));
     net.broadcast(0);
-    net.pass(Duration::from_secs(300));
+    net.advance(Duration::from_secs(300));
     let before = net.counters().heartbeats;
     net.take_log();
-    net.pass(Duration::from_secs(3_600));
+    net.advance(Duration::from_secs(3_600));
     assert_eq!(net.counters().heartbeats, before);
     assert!(net.log.is_empty(), "idle nodes send nothing: {:?}", net.log);
     assert!(net.nodes.iter().all(|node| node.timers.next().is_none()), "no timer is set");
@@ -386,7 +385,7 @@ fn disabled_heartbeats_are_not_sent() {
     net.connect_all(&clique(6));
     for _ in 0..4 {
         net.broadcast(0);
-        net.pass(Duration::from_secs(3));
+        net.advance(Duration::from_secs(3));
     }
     net.assert_spanning(0);
     let shared = plumtree(&net.log).into_iter().filter_map(|(_, _, message)| match message {
@@ -402,14 +401,14 @@ fn one_node_replaces_a_lost_broadcast_root() {
     let mut net = Net::new(5);
     net.connect_all(&clique(5));
     net.broadcast(0);
-    net.pass(Duration::from_secs(2));
+    net.advance(Duration::from_secs(2));
     for other in 1..5 {
         net.disconnect(0, other);
     }
     for _ in 0..12 {
         net.broadcast(1);
         net.broadcast(2);
-        net.pass(Duration::from_secs(6));
+        net.advance(Duration::from_secs(6));
     }
     let root = net.peers[1].engine().shared.root.unwrap().node;
     assert_ne!(root, net.id(0));
@@ -425,24 +424,24 @@ fn one_of_two_broadcast_roots_remains() {
     net.connect_all(&clique(6));
     net.broadcast(2);
     net.broadcast(4);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     let lowest = net.id(2).min(net.id(4));
     for peer in &net.peers {
         assert_eq!(peer.engine().shared.root.map(|root| root.node), Some(lowest));
     }
-    net.pass(Duration::from_secs(30));
+    net.advance(Duration::from_secs(30));
     net.assert_spanning(net.number(lowest));
 }
 
 #[test]
 fn counters_count_messages_sent_and_received() {
     let mut net = Net::new(2);
-    assert_eq!(net.peers[0].part.counters(), BroadcastCounters::default());
+    assert_eq!(net.peers[0].broadcasts.counters(), BroadcastCounters::default());
     net.connect(0, 1);
     net.broadcast(0);
-    net.pass(ms(500));
-    let one = net.peers[0].part.counters();
-    let other = net.peers[1].part.counters();
+    net.advance(ms(500));
+    let one = net.peers[0].broadcasts.counters();
+    let other = net.peers[1].broadcasts.counters();
     assert_eq!((one.sent, one.delivered, one.payloads, one.received), (1, 1, 1, 0));
     assert_eq!((other.sent, other.delivered, other.payloads, other.received), (0, 1, 0, 1));
 }
@@ -452,9 +451,9 @@ fn counters_count_messages_sent_and_received() {
 fn a_node_without_broadcasts_is_idle() {
     let mut net = Net::new(4);
     net.connect_all(&ring(4));
-    net.pass(Duration::from_secs(3_600));
+    net.advance(Duration::from_secs(3_600));
     assert!(net.log.is_empty());
-    assert!(net.peers.iter().all(|peer| peer.part.engine.is_none()));
+    assert!(net.peers.iter().all(|peer| peer.broadcasts.engine.is_none()));
     assert!(net.nodes.iter().all(|node| node.timers.next().is_none()));
     let size = size_of::<crate::messaging::broadcast::Broadcasts>();
     assert!(size <= 96, "{size} bytes");

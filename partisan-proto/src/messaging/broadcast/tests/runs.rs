@@ -1,5 +1,5 @@
-//! Runs of messages: they have the effect of single ones, are announced as ranges, and are sent in
-//! bursts at the pace of the neighbors.
+//! Runs (batches of consecutive messages): equivalence with single messages, announcement as
+//! ranges, bursts and flow control.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -20,14 +20,14 @@ fn triangle() -> Net {
     let mut net = Net::new(3);
     net.connect_all(&[(0, 1), (0, 2), (1, 2)]);
     net.broadcast(0);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     net.take_log();
     net
 }
 
 fn pace(net: &Net) -> Pace {
     let node = &net.nodes[0];
-    net.peers[0].part.pace(net.now, node.me.instance, &node.config, &node.routes)
+    net.peers[0].broadcasts.pace(net.now, node.me.instance, &node.config, &node.routes)
 }
 
 fn short() -> Broadcast {
@@ -38,16 +38,16 @@ fn fill(burst: &mut Burst) -> Vec<MessageId> {
     core::iter::from_fn(|| burst.add(short()).ok()).collect()
 }
 
-/// Node 0 sends as fast as its pace allows, until it has sent `count` messages.
+/// Broadcasts at least `count` messages from node 0, as fast as flow control allows.
 fn send_fast(net: &mut Net, count: usize) -> Vec<MessageId> {
     let mut ids = Vec::new();
     while ids.len() < count {
         match pace(net) {
             Pace::Single => ids.push(net.broadcast(0)),
-            Pace::Wait { .. } => net.pass(Duration::from_micros(100)),
+            Pace::Wait { .. } => net.advance(Duration::from_micros(100)),
             Pace::Burst(mut burst) => {
                 ids.extend(fill(&mut burst));
-                net.run(0, |part, cx| part.send_burst(cx, burst));
+                net.run(0, |broadcasts, cx| broadcasts.send_burst(cx, burst));
             }
         }
     }
@@ -66,7 +66,7 @@ fn a_lost_run_is_repaired_from_one_announcement_and_a_range() {
     let mut net = triangle();
     net.filter = Box::new(|from, to, frame| !((from, to) == (0, 2) && frame.has_payload()));
     let ids: Vec<_> = (0..100).map(|_| net.broadcast(0)).collect();
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert_eq!(delivered(&net, 2), ids);
     let to_second = plumtree(&net.log).into_iter().filter(|(from, to, _)| (*from, *to) == (1, 2));
     let frames: Vec<_> = to_second.map(|(_, _, message)| message).collect();
@@ -87,15 +87,15 @@ fn a_loss_in_a_fast_stream_is_repaired_before_it_leaves_the_cache() {
     let mut ids = Vec::new();
     for _ in 0..24 {
         ids.extend((0..512).map(|_| net.broadcast(0)));
-        net.pass(ms(2));
+        net.advance(ms(2));
     }
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert!(delivered(&net, 2) == ids);
     assert_eq!((net.counters().grafts, net.counters().not_found), (1, 0));
 }
 
 #[test]
-fn a_burst_gives_the_identifiers_that_its_messages_get() {
+fn a_burst_assigns_the_ids_with_which_its_messages_are_delivered() {
     let mut net = triangle();
     let mut ids: Vec<_> = (0..15).map(|_| net.broadcast(0)).collect();
     assert!(matches!(pace(&net), Pace::Single), "a short series goes one by one");
@@ -108,15 +108,15 @@ fn a_burst_gives_the_identifiers_that_its_messages_get() {
     ];
     assert!(unfit.into_iter().all(|broadcast| burst.add(broadcast).is_err()));
     ids.extend(fill(&mut burst));
-    net.run(0, |part, cx| part.send_burst(cx, burst));
+    net.run(0, |broadcasts, cx| broadcasts.send_burst(cx, burst));
     ids.push(net.broadcast(0));
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert!(ids.len() == 16 + 512 + 1 && (0..3).all(|node| delivered(&net, node) == ids));
     assert!(matches!(pace(&net), Pace::Single), "the series has ended");
 }
 
 #[test]
-fn no_burst_is_offered_while_no_neighbor_has_room() {
+fn no_burst_is_offered_while_all_lanes_are_congested() {
     let mut net = triangle();
     (0..16).for_each(|_| _ = net.broadcast(0));
     net.congest(0, 1, true);
@@ -126,55 +126,56 @@ fn no_burst_is_offered_while_no_neighbor_has_room() {
 }
 
 #[test]
-fn a_fast_sender_stays_within_a_window_of_what_its_neighbors_confirm() {
+fn a_fast_sender_limits_unacknowledged_messages_to_a_window() {
     let mut net = triangle();
     net.delay = ms(1);
     let start = net.now;
     let ids = send_fast(&mut net, 5_000);
     assert!(ids.len() - net.peers[1].delivered.len() < 2_048);
     assert!(net.now.since(start) <= ms(7), "a window in each round trip");
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert!(delivered(&net, 1) == ids && net.counters().grafts == 0);
 }
 
-/// Nodes before 0.1.2 confirm nothing either.
+/// This also covers nodes before 0.1.2, which send no acknowledgments.
 #[test]
-fn a_neighbor_that_confirms_nothing_lets_the_sender_go_on_at_the_minimum_rate() {
+fn without_acknowledgments_the_sender_continues_at_the_minimum_rate() {
     let mut net = triangle();
     net.filter = Box::new(|from, to, _| (from, to) != (2, 0));
     let start = net.now;
     let ids = send_fast(&mut net, 5_000);
     let took = net.now.since(start);
     assert!((ms(40)..=ms(50)).contains(&took), "{took:?}");
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert!(delivered(&net, 2) == ids);
 }
 
-/// The next message: its origin, its distance from the last number, and its hops.
+/// Generates the next message as (origin, offset from the previous sequence number, hops).
 fn step() -> impl Strategy<Value = (u64, i64, u8)> {
     prop_oneof![8 => Just((7, 1, 1)), 1 => (7..9_u64, -3..4_i64, 1..3_u8)]
 }
 
-/// What node 1 of a star has done with these messages, if it gets them in parts of this length.
+/// Feeds `messages` to node 1 in batches of `batch_len`, after an IHAVE for the sequence number
+/// `announced`. Returns the node's state hash, the frames sent, and the messages delivered.
 fn outcome(
     messages: &[Arc<BroadcastMessage>],
     announced: u64,
-    part: usize,
+    batch_len: usize,
 ) -> impl PartialEq + core::fmt::Debug {
     let mut net = Net::new(4);
     net.connect_all(&[(0, 1), (1, 2), (1, 3), (0, 3)]);
     net.broadcast(0);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     let announcement =
         Announcement { id: message(7, announced).id, hops: 1, own: false, subject: None };
     net.forge(3, 1, PlumtreeMessage::IHave(Bounded::from_first([announcement])));
     let from = net.instance(0);
-    for messages in messages.chunks(part) {
-        net.run(1, |part, cx| part.receive_messages(cx, from, messages));
+    for messages in messages.chunks(batch_len) {
+        net.run(1, |broadcasts, cx| broadcasts.receive_messages(cx, from, messages));
     }
     let mut state = StableHasher::default();
-    net.peers[1].part.hash(&mut state);
-    net.pass(ms(55));
+    net.peers[1].broadcasts.hash(&mut state);
+    net.advance(ms(55));
     let mut log = net.take_log();
     log.sort_by_key(|(from, to, _)| (*from, *to));
     (state.finish(), log, net.peers[1].delivered.clone())
@@ -183,10 +184,10 @@ fn outcome(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
-    fn messages_that_arrive_together_have_the_effect_of_single_ones(
+fn receiving_a_batch_is_equivalent_to_receiving_its_messages_singly(
         steps in proptest::collection::vec(step(), 1..60),
         announced in 1..40_u64,
-        part in 2..60_usize,
+batch_len in 2..60_usize,
     ) {
         let mut last = 0_u64;
         let next = |(origin, distance, hops)| {
@@ -195,6 +196,6 @@ proptest! {
             Arc::new(BroadcastMessage { hops, payload, ..message(origin, last) })
         };
         let messages: Vec<_> = steps.into_iter().map(next).collect();
-        prop_assert_eq!(outcome(&messages, announced, part), outcome(&messages, announced, 1));
+prop_assert_eq!(outcome(&messages, announced, batch_len), outcome(&messages, announced, 1));
     }
 }

@@ -10,32 +10,32 @@ use crate::types::{Bounded, Duration};
 use crate::wire::{Frame, Graft, PlumtreeMessage, TreeId};
 
 /// The two links on which node 3 can get the messages of node 0.
-const WAYS: [(usize, usize); 2] = [(1, 3), (2, 3)];
+const LAST_HOPS: [(usize, usize); 2] = [(1, 3), (2, 3)];
 
 /// Four nodes. The last one has two paths to the first, and the tree uses one of them.
-fn two_ways(config: Config) -> Net {
+fn diamond(config: Config) -> Net {
     let mut net = Net::with(4, config);
     net.connect_all(&[(0, 1), (0, 2)]);
-    net.connect_all(&WAYS);
+    net.connect_all(&LAST_HOPS);
     net.broadcast(0);
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     net
 }
 
-/// On a slow path, answers take longer than the measured round trip. A node that asks the next
-/// neighbor too soon gets duplicates, which slow the path further.
+/// On a slow path, replies to GRAFTs take longer than the measured round trip. A node that retries
+/// with the next neighbor too soon gets duplicates, which slow the path further.
 #[test]
-fn nodes_learn_to_wait_for_slow_answers() {
-    let mut net = two_ways(Config::default());
-    WAYS.iter().for_each(|(from, to)| net.slow_down(*from, *to, ms(800)));
-    let duplicates = |net: &Net| net.peers[3].part.counters().duplicates;
+fn the_graft_timeout_adapts_to_slow_replies() {
+    let mut net = diamond(Config::default());
+    LAST_HOPS.iter().for_each(|(from, to)| net.slow_down(*from, *to, ms(800)));
+    let duplicates = |net: &Net| net.peers[3].broadcasts.counters().duplicates;
     let mut after = Vec::new();
     for _ in 0..20 {
-        WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
+        LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
         let id = net.broadcast(0);
-        net.pass(ms(100));
-        WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
-        net.pass(Duration::from_secs(20));
+        net.advance(ms(100));
+        LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
+        net.advance(Duration::from_secs(20));
         assert_eq!(net.receivers(id), net.all());
         after.push(duplicates(&net));
     }
@@ -43,28 +43,27 @@ fn nodes_learn_to_wait_for_slow_answers() {
     assert_eq!(after[19], after[4], "later waits are long enough: {after:?}");
 }
 
-/// A second path in an intact tree would deliver every message twice, so the new path replaces the
-/// full one.
+/// Keeping both paths eager would deliver every message twice, so the congested one is pruned.
 #[test]
-fn a_free_path_replaces_a_full_one() {
-    let mut net = two_ways(Config::default());
+fn an_uncongested_path_replaces_a_congested_one() {
+    let mut net = diamond(Config::default());
     let eager = |net: &Net| net.peers[3].engine().shared.nodes(true).collect::<Vec<_>>();
     let parent = net.peers[3].engine().shared.parent.unwrap();
     assert_eq!(eager(&net), [parent]);
     net.congest(net.number(parent), 3, true);
     let first = net.broadcast(0);
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     assert_eq!(net.receivers(first), net.all());
     let other = net.id(3 - net.number(parent));
     assert_eq!(eager(&net), [other]);
     let before = net.counters().duplicates;
     for _ in 0..20 {
         let id = net.broadcast(0);
-        net.pass(ms(25));
+        net.advance(ms(25));
         assert_eq!(net.receivers(id), net.all(), "arrives without a request");
     }
     net.congest(net.number(parent), 3, false);
-    net.pass(Duration::from_secs(20));
+    net.advance(Duration::from_secs(20));
     assert_eq!(net.counters().duplicates, before);
 }
 
@@ -72,7 +71,7 @@ fn a_free_path_replaces_a_full_one() {
 /// correct this, because the next heartbeat may be far away.
 #[test]
 fn a_graft_that_crossed_a_prune_is_pruned_after_a_duplicate() {
-    let mut net = two_ways(Config::default());
+    let mut net = diamond(Config::default());
     let other = 3 - net.number(net.peers[3].engine().shared.parent.unwrap());
     let graft = Graft { tree: Some(TreeId::Shared), wanted: Bounded::new() };
     net.forge(3, other, PlumtreeMessage::Graft(graft.into()));
@@ -81,14 +80,14 @@ fn a_graft_that_crossed_a_prune_is_pruned_after_a_duplicate() {
     let before = net.counters().duplicates;
     for _ in 0..3 {
         net.broadcast(0);
-        net.pass(ms(200));
+        net.advance(ms(200));
         assert!(!is_eager(&net));
     }
     assert_eq!(net.counters().duplicates, before + 1);
 }
 
-/// If the node waited for a slow parent, the list of missing messages would fill up. It could then
-/// not note further messages, and would never request them.
+/// If the node waited for a slow parent, the table of missing messages would fill up. The node
+/// would then drop further IHAVEs, and never request those messages.
 #[test]
 fn missing_messages_are_requested_at_once_when_there_are_many() {
     let tight = config(|broadcast| {
@@ -96,27 +95,27 @@ fn missing_messages_are_requested_at_once_when_there_are_many() {
         broadcast.max_missing = 16;
         broadcast.exchange.enabled = false;
     });
-    let mut net = two_ways(tight);
+    let mut net = diamond(tight);
     let parent = net.number(net.peers[3].engine().shared.parent.unwrap());
     net.slow_down(parent, 3, Duration::from_secs(20));
     let mut ids = Vec::new();
     for _ in 0..60 {
         ids.push(net.broadcast(0));
-        net.pass(ms(20));
+        net.advance(ms(20));
     }
-    net.pass(Duration::from_secs(3));
+    net.advance(Duration::from_secs(3));
     let lost: Vec<_> = ids.iter().filter(|id| net.receivers(**id) != net.all()).collect();
     assert!(lost.is_empty(), "{lost:?}");
 }
 
 #[test]
 fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
-    let mut net = two_ways(config(|broadcast| broadcast.cache.messages = 4));
-    WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
+    let mut net = diamond(config(|broadcast| broadcast.cache.messages = 4));
+    LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
     let ids: Vec<_> = (0..10).map(|_| net.broadcast(0)).collect();
-    net.pass(ms(300));
-    WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
-    net.pass(Duration::from_secs(300));
+    net.advance(ms(300));
+    LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
+    net.advance(Duration::from_secs(300));
     let (lost, kept) = ids.split_at(6);
     assert!(lost.iter().all(|id| net.receivers(*id) == [0, 1, 2]));
     assert!(kept.iter().all(|id| net.receivers(*id) == net.all()));
@@ -128,27 +127,27 @@ fn a_node_that_receives_too_slowly_is_notified_of_its_losses() {
         missed.sum::<u64>()
     };
     assert_eq!(net.peers.iter().map(missed).collect::<Vec<_>>(), [0, 0, 0, 6]);
-    assert_eq!(net.peers[3].part.counters().missed, 6);
+    assert_eq!(net.peers[3].broadcasts.counters().missed, 6);
 }
 
 /// Node 3 requests a large message, and the frame with it does not arrive.
 #[test]
 fn a_large_message_in_transit_is_requested_again_only_after_a_lost_lane_or_a_long_wait() {
     for (loses_lane, within) in [(true, 6), (false, 21)] {
-        let mut net = two_ways(Config::default());
-        WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
+        let mut net = diamond(Config::default());
+        LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, true));
         let id = net.try_broadcast(0, handler("default"), &[7; 100_000]).unwrap();
-        net.pass(ms(30));
-        WAYS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
+        net.advance(ms(30));
+        LAST_HOPS.iter().for_each(|(from, to)| net.congest(*from, *to, false));
         for _ in 0..2_000 {
-            net.pass(ms(5));
+            net.advance(ms(5));
             net.in_flight.retain(|sent| !matches!(sent.frame, Frame::Broadcast(_)));
         }
-        assert_eq!(net.peers[3].part.counters().grafts, 1);
+        assert_eq!(net.peers[3].broadcasts.counters().grafts, 1);
         if loses_lane {
-            WAYS.iter().for_each(|(from, to)| net.lose_lane(*from, *to));
+            LAST_HOPS.iter().for_each(|(from, to)| net.lose_lane(*from, *to));
         }
-        net.pass(Duration::from_secs(within));
+        net.advance(Duration::from_secs(within));
         assert_eq!(net.receivers(id), net.all());
     }
 }

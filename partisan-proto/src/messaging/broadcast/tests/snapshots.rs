@@ -6,11 +6,11 @@ use super::net::{Net, handler, ms};
 use crate::interface::Notification;
 
 /// Three nodes, of which the first has sent some broadcasts. This is the state of the snapshot.
-fn past() -> Net {
+fn cluster_at_snapshot() -> Net {
     let mut net = Net::new(3);
     net.connect_all(&[(0, 1), (1, 2), (0, 2)]);
     (0..3).for_each(|_| _ = net.broadcast(0));
-    net.pass(Duration::from_secs(1));
+    net.advance(Duration::from_secs(1));
     net
 }
 
@@ -23,31 +23,31 @@ fn reached(net: &Net, text: &[u8]) -> [bool; 2] {
 
 #[test]
 fn broadcasts_reach_all_nodes_after_their_sender_was_restored() {
-    for undone in [0, 1, 30] {
-        // After a second, the other nodes still have the messages that the restored node has
-        // forgotten. After an hour, they only know the numbers.
+    for rolled_back in [0, 1, 30] {
+        // After a second, the other nodes still cache the messages that the restore has rolled
+        // back. After an hour, they remember only the sequence numbers.
         for later in [Duration::from_secs(1), Duration::from_secs(3_600)] {
             for settled in [ms(0), ms(500)] {
-                let mut net = past();
-                for _ in 0..undone {
+                let mut net = cluster_at_snapshot();
+                for _ in 0..rolled_back {
                     net.broadcast(0);
-                    net.pass(ms(100));
+                    net.advance(ms(100));
                 }
-                net.pass(later);
-                let mut snapshot = past();
+                net.advance(later);
+                let mut snapshot = cluster_at_snapshot();
                 net.nodes[0] = snapshot.nodes.swap_remove(0);
                 net.peers[0] = snapshot.peers.swap_remove(0);
                 net.disconnect(0, 1);
                 net.disconnect(0, 2);
-                net.pass(ms(100));
+                net.advance(ms(100));
                 net.connect(0, 1);
                 net.connect(0, 2);
-                net.pass(settled);
+                net.advance(settled);
                 for text in [b"one", b"two"] {
                     net.try_broadcast(0, handler("default"), text).unwrap();
                 }
-                net.pass(Duration::from_secs(600));
-                let case = (undone, later, settled);
+                net.advance(Duration::from_secs(600));
+                let case = (rolled_back, later, settled);
                 assert_eq!(
                     [reached(&net, b"one"), reached(&net, b"two")],
                     [[true; 2]; 2],
@@ -63,18 +63,18 @@ fn broadcasts_reach_all_nodes_after_their_sender_was_restored() {
     }
 }
 
-/// A false claim of a peer must not use up all sequence numbers.
+/// A peer that reports a huge sequence number must not exhaust this node's counter.
 #[test]
 fn impossible_sequence_numbers_are_ignored() {
     use crate::types::Bounded;
     use crate::wire::{Holdings, PlumtreeMessage, Range};
-    let mut net = past();
+    let mut net = cluster_at_snapshot();
     let origin = net.instance(0);
     let from = net.instance(1);
     for last in [u64::MAX, u64::MAX - 1] {
         let ranges = Bounded::from_first([Range { origin, first: 1, last }]);
         let holdings = PlumtreeMessage::Holdings(Holdings { answer: false, ranges });
-        net.run(0, |part, cx| part.receive(cx, from, holdings));
+        net.run(0, |broadcasts, cx| broadcasts.receive(cx, from, holdings));
     }
     assert_eq!(net.broadcast(0).sequence, 4);
 }

@@ -1,5 +1,4 @@
-//! Handlers that store their messages themselves: the questions to them, and the effects of their
-//! answers.
+//! Handlers with application stores: the queries that they get, and the effects of their responses.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -20,7 +19,7 @@ fn stored(broadcast: &mut BroadcastConfig) {
 /// The stores of all nodes.
 #[derive(Default)]
 struct Stores {
-    kept: BTreeMap<usize, BTreeMap<MessageId, bytes::Bytes>>,
+    contents: BTreeMap<usize, BTreeMap<MessageId, bytes::Bytes>>,
     /// Nodes whose store does not answer.
     silent: BTreeSet<usize>,
     /// Nodes whose store fails.
@@ -35,38 +34,38 @@ impl Stores {
             return None;
         }
         let fails = self.failing.contains(&node);
-        let kept = self.kept.entry(node).or_default();
+        let contents = self.contents.entry(node).or_default();
         Some(match question {
             Question::Merge(message) => {
                 self.merges += 1;
                 assert_eq!(message.handler, handler("store"));
-                Response::Merge(match kept.contains_key(&message.id) {
+                Response::Merge(match contents.contains_key(&message.id) {
                     _ if fails => Merged::Failed,
                     true => Merged::Stale,
                     false => {
-                        kept.insert(message.id, message.payload.clone());
+                        contents.insert(message.id, message.payload.clone());
                         Merged::New
                     }
                 })
             }
             Question::IsStale { id, key, .. } => {
                 assert_eq!(&key[..], b"key");
-                Response::IsStale(kept.contains_key(id))
+                Response::IsStale(contents.contains_key(id))
             }
             Question::Fetch { id, key, .. } => {
                 assert_eq!(&key[..], b"key");
                 self.fetches += 1;
-                Response::Fetch(kept.get(id).cloned().map_or(Fetched::Missing, Fetched::Found))
+                Response::Fetch(contents.get(id).cloned().map_or(Fetched::Missing, Fetched::Found))
             }
             Question::Exchange { .. } => Response::ExchangeEnded(ExchangeResult::Ignored),
             Question::Cost { .. } => Response::Cost(None),
         })
     }
 
-    /// Lets time pass while the applications answer questions.
+    /// Advances the clock while the stores respond to their queries.
     fn serve(&mut self, net: &mut Net, milliseconds: u64) {
         for _ in 0..milliseconds {
-            net.pass(ms(1));
+            net.advance(ms(1));
             for node in 0..net.peers.len() {
                 for (id, question) in core::mem::take(&mut net.peers[node].asked) {
                     if let Some(response) = self.answer(node, &question) {
@@ -77,15 +76,15 @@ impl Stores {
         }
     }
 
-    fn have(&self, id: MessageId) -> Vec<usize> {
-        let have = self.kept.iter().filter(|(_, kept)| kept.contains_key(&id));
-        have.map(|(node, _)| *node).collect()
+    fn nodes_with(&self, id: MessageId) -> Vec<usize> {
+        let nodes_with = self.contents.iter().filter(|(_, contents)| contents.contains_key(&id));
+        nodes_with.map(|(node, _)| *node).collect()
     }
 }
 
 fn send(net: &mut Net, node: usize, stores: &mut Stores, payload: &'static [u8]) -> MessageId {
     let id = net.try_broadcast(node, handler("store"), payload).unwrap();
-    stores.kept.entry(node).or_default().insert(id, payload.into());
+    stores.contents.entry(node).or_default().insert(id, payload.into());
     id
 }
 
@@ -98,12 +97,12 @@ fn a_message_is_merged_and_then_forwarded() {
     let mut stores = Stores::default();
     let id = send(&mut net, 0, &mut stores, b"a");
     stores.serve(&mut net, 2_000);
-    assert_eq!(stores.have(id), [0, 1, 2, 3]);
+    assert_eq!(stores.nodes_with(id), [0, 1, 2, 3]);
     assert_eq!(stores.merges, 3, "once at each receiver");
     assert!(net.receivers(id).is_empty(), "merged, not delivered");
 }
 
-/// Neither a failure nor a missing answer may prune a link.
+/// Neither a failed merge nor a merge that times out may cause a PRUNE.
 #[test]
 fn a_failing_handler_prunes_no_link_and_blocks_no_message() {
     for silent in [false, true] {
@@ -118,16 +117,16 @@ fn a_failing_handler_prunes_no_link_and_blocks_no_message() {
         let ids = [0, 1].map(|_| send(&mut net, 0, &mut stores, b"a"));
         stores.serve(&mut net, 8_000);
         for id in ids {
-            assert_eq!(stores.have(id), [0, 2, 3], "all nodes but the failing one");
+            assert_eq!(stores.nodes_with(id), [0, 2, 3], "all nodes but the failing one");
         }
-        let counters = net.peers[1].part.counters();
+        let counters = net.peers[1].broadcasts.counters();
         assert!(counters.failed_questions > 0);
         assert_eq!(counters.prunes, 0);
         assert!(net.peers[1].engine().shared.is_eager(net.id(0)));
         stores.silent.clear();
         stores.failing.clear();
         stores.serve(&mut net, 6_000);
-        assert!(ids.iter().all(|id| stores.have(*id) == [0, 1, 2, 3]), "the node asks again");
+        assert!(ids.iter().all(|id| stores.nodes_with(*id) == [0, 1, 2, 3]), "the node asks again");
     }
 }
 
@@ -136,12 +135,12 @@ fn an_invalid_message_is_not_forwarded() {
     let mut net = Net::with(3, config(stored));
     net.connect_all(&[(0, 1), (1, 2)]);
     net.try_broadcast(0, handler("store"), b"bad").unwrap();
-    net.pass(ms(100));
+    net.advance(ms(100));
     let (id, _) = net.peers[1].asked.remove(0);
     net.answer(1, id, Response::Merge(Merged::Invalid));
-    net.pass(Duration::from_secs(10));
+    net.advance(Duration::from_secs(10));
     assert!(net.peers[2].asked.iter().all(|(_, asked)| !matches!(asked, Question::Merge(_))));
-    assert_eq!(net.peers[1].part.counters().invalid, 1);
+    assert_eq!(net.peers[1].broadcasts.counters().invalid, 1);
 }
 
 /// The node has removed the messages from its cache, but its application still has them.
@@ -165,7 +164,7 @@ fn messages_that_left_the_cache_are_fetched_from_the_store() {
     net.congest(1, 2, false);
     stores.serve(&mut net, 20_000);
     for id in ids {
-        assert_eq!(stores.have(id), [0, 1, 2]);
+        assert_eq!(stores.nodes_with(id), [0, 1, 2]);
     }
     assert!(stores.fetches >= 2, "{}", stores.fetches);
 }
@@ -177,7 +176,7 @@ fn stale_messages_are_not_requested() {
     let mut stores = Stores::default();
     net.congest(1, 2, true);
     let id = send(&mut net, 0, &mut stores, b"a");
-    stores.kept.entry(2).or_default().insert(id, b"a"[..].into());
+    stores.contents.entry(2).or_default().insert(id, b"a"[..].into());
     stores.serve(&mut net, 300);
     net.congest(1, 2, false);
     net.take_log();
@@ -188,7 +187,7 @@ fn stale_messages_are_not_requested() {
     assert_eq!(grafts.count(), 0);
 }
 
-/// Node 2 got it when the applications compared their stores, and node 3 has no other neighbor.
+/// Node 2's store got the message by anti-entropy, and node 2 is the only neighbor of node 3.
 #[test]
 fn a_message_that_a_store_has_already_is_still_announced_to_others() {
     let mut net = Net::with(4, config(stored));
@@ -196,9 +195,9 @@ fn a_message_that_a_store_has_already_is_still_announced_to_others() {
     let mut stores = Stores::default();
     net.congest(1, 2, true);
     let id = send(&mut net, 0, &mut stores, b"a");
-    stores.kept.entry(2).or_default().insert(id, b"a"[..].into());
+    stores.contents.entry(2).or_default().insert(id, b"a"[..].into());
     stores.serve(&mut net, 12_000);
-    assert_eq!(stores.have(id), [0, 1, 2, 3]);
+    assert_eq!(stores.nodes_with(id), [0, 1, 2, 3]);
 }
 
 #[test]
@@ -217,15 +216,15 @@ fn another_node_is_asked_if_a_store_has_lost_a_message() {
         stores.serve(&mut net, 80);
         id
     });
-    stores.kept.get_mut(&1).unwrap().clear();
+    stores.contents.get_mut(&1).unwrap().clear();
     net.congest(1, 3, false);
     net.congest(2, 3, false);
     stores.serve(&mut net, 20_000);
-    assert!(ids.iter().all(|id| stores.have(*id).contains(&3)), "{:?}", stores.kept);
+    assert!(ids.iter().all(|id| stores.nodes_with(*id).contains(&3)), "{:?}", stores.contents);
 }
 
 #[test]
-fn questions_are_bounded_and_further_messages_wait() {
+fn queries_in_flight_are_bounded_and_cause_backpressure() {
     let change = |broadcast: &mut BroadcastConfig| {
         stored(broadcast);
         broadcast.max_questions = 6;
@@ -234,20 +233,20 @@ fn questions_are_bounded_and_further_messages_wait() {
     net.connect_all(&[(0, 1), (1, 2)]);
     let mut stores = Stores::default();
     let ids = [(); 10].map(|()| send(&mut net, 0, &mut stores, b"x"));
-    net.pass(ms(100));
+    net.advance(ms(100));
     assert_eq!(net.peers[1].asked.len(), 3);
-    assert_eq!(net.peers[2].part.counters().received, 4, "only six wait for their check");
+    assert_eq!(net.peers[2].broadcasts.counters().received, 4, "at most six await validation");
     let refused = net.try_broadcast(0, handler("store"), b"x");
     assert!(refused.is_err(), "the only neighbor has asked for a pause");
     stores.serve(&mut net, 200);
-    assert!(ids.iter().all(|id| stores.have(*id) == [0, 1, 2]));
+    assert!(ids.iter().all(|id| stores.nodes_with(*id) == [0, 1, 2]));
     assert_eq!(stores.merges, 20);
     net.try_broadcast(0, handler("store"), b"x").unwrap();
 }
 
 /// Each message costs 132 bytes, so ten fit.
 #[test]
-fn what_exceeds_the_backlog_is_reported_and_starts_an_exchange() {
+fn backlog_overflow_is_reported_and_starts_an_exchange() {
     for is_failing in [false, true] {
         let change = |broadcast: &mut BroadcastConfig| {
             stored(broadcast);
@@ -261,7 +260,8 @@ fn what_exceeds_the_backlog_is_reported_and_starts_an_exchange() {
         stores.failing.extend(is_failing.then_some(1));
         for _ in 0..25 {
             send(&mut net, 0, &mut stores, b"x");
-            // A failing store gets its messages one by one, after its neighbor has stopped pausing.
+            // Wait until the store counts as failing, which ends the backpressure, and then send
+            // the messages one by one.
             if is_failing {
                 stores.serve(&mut net, if stores.merges == 0 { 5_100 } else { 20 });
             }
@@ -269,25 +269,25 @@ fn what_exceeds_the_backlog_is_reported_and_starts_an_exchange() {
         stores.serve(&mut net, 1_500);
         stores.failing.clear();
         stores.serve(&mut net, 5_100);
-        assert_eq!(stores.kept[&1].len(), 10);
-        let missed = net.peers[1].notifications.iter().map(|told| match told {
+        assert_eq!(stores.contents[&1].len(), 10);
+        let missed = net.peers[1].notifications.iter().map(|notification| match notification {
             Notification::BroadcastsMissed { count, .. } => *count,
             _ => 0,
         });
         assert_eq!(missed.sum::<u64>(), 15);
-        assert_eq!(net.peers[1].part.counters().exchanges, 1);
+        assert_eq!(net.peers[1].broadcasts.counters().exchanges, 1);
     }
 }
 
 #[test]
-fn a_message_that_always_fails_is_reported_while_the_store_takes_others() {
+fn a_poison_message_is_reported_as_missed_while_the_store_merges_others() {
     let mut net = Net::with(2, config(stored));
     net.connect(0, 1);
     let poison = net.try_broadcast(0, handler("store"), b"poison").unwrap();
     let mut attempts = 0;
     for _ in 0..200 {
         net.try_broadcast(0, handler("store"), b"x").unwrap();
-        net.pass(Duration::from_secs(1));
+        net.advance(Duration::from_secs(1));
         for (id, question) in core::mem::take(&mut net.peers[1].asked) {
             let Question::Merge(message) = question else { continue };
             attempts += usize::from(message.id == poison);
@@ -295,23 +295,23 @@ fn a_message_that_always_fails_is_reported_while_the_store_takes_others() {
             net.answer(1, id, Response::Merge(merged));
         }
     }
-    let counters = net.peers[1].part.counters();
+    let counters = net.peers[1].broadcasts.counters();
     assert_eq!((counters.delivered, counters.missed), (200, 1));
     assert!((8..40).contains(&attempts), "{attempts}");
 }
 
 #[test]
-fn answers_without_a_matching_question_are_ignored() {
+fn responses_without_a_matching_query_are_ignored() {
     let mut net = Net::with(3, config(stored));
     net.connect_all(&[(0, 1), (1, 2)]);
     net.try_broadcast(0, handler("store"), b"x").unwrap();
-    net.pass(ms(100));
+    net.advance(ms(100));
     let (id, _) = net.peers[1].asked[0];
     net.answer(1, id, Response::IsStale(true));
     net.answer(1, id, Response::Fetch(Fetched::Missing));
     net.answer(1, crate::interface::QuestionId(999), Response::Merge(Merged::New));
-    assert_eq!(net.peers[1].part.counters().delivered, 0);
+    assert_eq!(net.peers[1].broadcasts.counters().delivered, 0);
     net.answer(1, id, Response::Merge(Merged::New));
     net.answer(1, id, Response::Merge(Merged::New));
-    assert_eq!(net.peers[1].part.counters().delivered, 1);
+    assert_eq!(net.peers[1].broadcasts.counters().delivered, 1);
 }

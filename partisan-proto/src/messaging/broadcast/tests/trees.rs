@@ -30,17 +30,17 @@ fn graph() -> Net {
 }
 
 #[test]
-fn a_second_broadcast_costs_one_payload_a_node_and_no_requests() {
+fn later_broadcasts_cost_one_payload_per_node_and_no_grafts() {
     let mut net = graph();
     let first = net.broadcast(0);
-    net.pass(ms(3_000));
+    net.advance(ms(3_000));
     assert_eq!(net.receivers(first), net.all());
     net.assert_spanning(0);
     for sender in [0, 5, 2, 0] {
         net.take_log();
         let before = net.counters();
         let id = net.broadcast(sender);
-        net.pass(ms(3_000));
+        net.advance(ms(3_000));
         assert_eq!(net.receivers(id), net.all());
         assert_eq!(payloads(&net.log), 7, "one payload for each other node");
         let after = net.counters();
@@ -49,7 +49,8 @@ fn a_second_broadcast_costs_one_payload_a_node_and_no_requests() {
     }
 }
 
-/// A root always keeps one eager link. The old child may leave before the new one reports.
+/// The root keeps one eager link even if its old child switches parents before a new child
+/// attaches.
 #[test]
 fn the_last_eager_link_becomes_lazy_once_there_is_another() {
     let mut net = Net::new(3);
@@ -57,7 +58,7 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
     net.filter = alloc::boxed::Box::new(|_, _, _| false);
     net.broadcast(0);
     let root = net.instance(0);
-    let say = |net: &mut Net, from: usize, number, parent| {
+    let send_heartbeat = |net: &mut Net, from: usize, number, parent| {
         let heartbeat = Heartbeat { root, own: false, number, hops: 1, parent };
         let list = Bounded::from_first([heartbeat]);
         net.forge(from, 0, PlumtreeMessage::Heartbeats(list));
@@ -66,32 +67,32 @@ fn the_last_eager_link_becomes_lazy_once_there_is_another() {
         let nodes = net.peers[0].engine().shared.nodes(true);
         nodes.map(|node| net.number(node)).collect::<Vec<_>>()
     };
-    say(&mut net, 2, 1, false);
-    say(&mut net, 1, 1, true);
+    send_heartbeat(&mut net, 2, 1, false);
+    send_heartbeat(&mut net, 1, 1, true);
     assert_eq!(eager(&net), [1]);
-    net.pass(Duration::from_secs(10));
+    net.advance(Duration::from_secs(10));
     assert_eq!(net.peers[0].engine().shared.number, 2, "the next heartbeat");
-    say(&mut net, 1, 2, false);
+    send_heartbeat(&mut net, 1, 2, false);
     assert_eq!(eager(&net), [1], "one link stays eager");
-    say(&mut net, 2, 2, true);
+    send_heartbeat(&mut net, 2, 2, true);
     assert_eq!(eager(&net), [2]);
 }
 
-/// The greeting on the new link names no parent. It must not make the grafted link lazy.
+/// The initial heartbeat on the new link has no `parent` flag, and must not undo the GRAFT.
 #[test]
 fn a_node_that_reconnects_by_one_link_joins_the_tree_at_once() {
     let mut net = Net::new(5);
     net.connect_all(&[(0, 1), (1, 2), (2, 3), (0, 4)]);
     net.broadcast(0);
-    net.pass(ms(1_000));
+    net.advance(ms(1_000));
     net.assert_spanning(0);
     net.disconnect(0, 4);
     net.connect(3, 4);
-    net.pass(ms(500));
+    net.advance(ms(500));
     net.assert_spanning(0);
     let id = net.broadcast(0);
     net.take_log();
-    net.pass(ms(500));
+    net.advance(ms(500));
     assert_eq!(net.receivers(id), net.all());
     assert_eq!(net.counters().grafts, 0, "it arrives without a request");
 }

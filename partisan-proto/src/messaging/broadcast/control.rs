@@ -1,0 +1,126 @@
+//! Control broadcasts: the broadcasts of the library's own servers.
+//!
+//! Every node sends one occasionally, and the servers recover from losses themselves. Two minutes
+//! of heartbeats and anti-entropy would cost twenty times as much as the message, so control
+//! broadcasts start neither periodic heartbeats nor periodic exchanges. Three rules replace them:
+//!
+//! - A control broadcast is also pushed on each link that is newer than the last heartbeat, because
+//!   such a link usually reconnects a subtree that a lost link has cut off.
+//! - A sender that sees damage to the tree floods one heartbeat, unless the tree has a live root.
+//! - A node that loses a neighbor or a lane starts one exchange.
+//!
+//! In a full mesh the origin sends a control broadcast *directly* to each peer, without IHAVEs. The
+//! message's key then lists the peers that the origin skipped, and receivers forward only to those.
+
+use alloc::sync::Arc;
+use alloc::vec;
+
+use super::engine::Engine;
+use crate::interface::{Context, Share, Spread};
+use crate::types::{HandlerId, NodeId};
+use crate::wire::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_KEY};
+
+/// The first byte of the key of a direct broadcast. The eight-byte IDs of the skipped peers follow,
+/// and then one more byte if the message is ephemeral.
+const DIRECT: u8 = 3;
+/// The maximum total payload bytes that the origin sends to all peers for one direct broadcast.
+const MAX_DIRECT_BYTES: usize = 1 << 20;
+
+/// Whether the messages of a handler are control broadcasts.
+pub(super) fn is_control(handler: HandlerId) -> bool {
+    Share::of_broadcast(handler, 0) == Share::Library
+}
+
+/// Whether the origin has sent a message directly to its peers.
+pub(super) fn is_direct(message: &BroadcastMessage) -> bool {
+    is_control(message.handler) && message.key.first() == Some(&DIRECT)
+}
+
+/// Whether the origin has sent a message directly to `node`.
+pub(super) fn has_reached(message: &BroadcastMessage, node: NodeId) -> bool {
+    let node = node.as_u64().to_be_bytes();
+    is_direct(message) && message.key[1..].chunks(node.len()).all(|other| other != node)
+}
+
+/// Whether lazy links get an IHAVE for a message.
+pub(super) fn is_announced(message: &BroadcastMessage) -> bool {
+    !is_control(message.handler) || Spread::of(&message.key) != Spread::Unannounced
+}
+
+/// Whether even lazy links get the payload. Recovery by GRAFT takes about a second, and an
+/// ephemeral message is of little use by then.
+pub(super) fn is_flooded(message: &BroadcastMessage) -> bool {
+    is_ephemeral(message) && message.hops != STALE && Spread::of(&message.key) == Spread::Thorough
+}
+
+/// The hop count that marks an ephemeral message as replayed from a cache. Nodes still forward it,
+/// because others would otherwise report it as missed.
+pub(super) const STALE: u8 = u8::MAX;
+
+/// Whether a message is ephemeral: useless to a node that gets it late, from a neighbor's cache.
+pub(super) fn is_ephemeral(message: &BroadcastMessage) -> bool {
+    match is_direct(message) {
+        true => !message.key[1..].len().is_multiple_of(size_of::<u64>()),
+        false => is_control(message.handler) && Spread::is_fleeting(&message.key),
+    }
+}
+
+/// Prepares a cached message as the reply to a GRAFT, marking it [`STALE`] if it is ephemeral.
+pub(super) fn replayed(message: BroadcastMessage) -> BroadcastMessage {
+    let hops = if is_ephemeral(&message) { STALE } else { message.hops };
+    BroadcastMessage { hops, ..message }
+}
+
+impl Engine {
+    /// Sends a control broadcast directly to this node's peers, if it is eligible. Returns the
+    /// message, whose key lists the skipped peers if it was sent directly.
+    pub(super) fn send_directly(
+        &mut self,
+        cx: &mut Context<'_>,
+        message: BroadcastMessage,
+    ) -> BroadcastMessage {
+        if !is_control(message.handler)
+            || !cx.config.manager.is_full_mesh()
+            || Spread::of(&message.key) == Spread::Thorough
+            || message.payload.len().saturating_mul(cx.neighbors.len()) > MAX_DIRECT_BYTES
+        {
+            return message;
+        }
+        let subject = (message.id, message.handler);
+        let longest = message.frame_len() + MAX_KEY;
+        let mut key = vec![DIRECT];
+        let mut reached = vec![];
+        for node in cx.routes.nodes() {
+            if cx.neighbors.contains(node)
+                && cx.routes.has_feature(node, FEATURE_DIRECT_NEWS)
+                && self.lane(cx.routes, node, subject, 1, longest).is_ok()
+            {
+                reached.push(node);
+            } else {
+                key.extend(node.as_u64().to_be_bytes());
+            }
+        }
+        key.extend(is_ephemeral(&message).then_some(0));
+        if key.len() > MAX_KEY {
+            return message;
+        }
+        let message = BroadcastMessage { key: key.into(), ..message };
+        let onward = [Arc::new(BroadcastMessage { hops: 1, ..message.clone() })];
+        reached.into_iter().for_each(|node| _ = self.push(cx, node, &onward));
+        message
+    }
+
+    /// Rebuilds a damaged shared tree after this node has sent a control broadcast. Broadcasts with
+    /// `Spread::Thorough` do not, because several nodes send them at once and all would become
+    /// root.
+    pub(super) fn repair_tree_after_control(
+        &mut self,
+        cx: &mut Context<'_>,
+        message: &BroadcastMessage,
+    ) {
+        let may_shape = !is_direct(message) && Spread::of(&message.key) != Spread::Thorough;
+        if may_shape && self.shared.is_damaged(cx.me.instance) {
+            self.ensure_root(cx);
+        }
+    }
+}
