@@ -1,6 +1,9 @@
-//! Cluster membership, messaging and virtual actors on tokio: the async API and TCP driver of Partisan.
-//! Call a key, and its one server answers from the node that runs it. Publish to a topic, and
-//! subscribers on every node receive it.
+//! Cluster membership, messaging and virtual actors on tokio: the async API and TCP driver of
+//! Partisan.
+//!
+//! This example runs one virtual actor (a *keyed server*) per chat room. A call by key reaches the
+//! room's server on whichever node hosts it. The room publishes each line to a pub/sub topic, which
+//! subscribers on any node receive.
 //!
 //! ```
 //! use partisan_tokio::behaviour::interface;
@@ -47,48 +50,49 @@
 //! ```
 //!
 //! The [guide](guide::newcomers) builds a whole chat backend on several nodes, and tests it under
-//! faults. There is also [one for Erlang programmers](guide::erlang). The [`manual`] has the guarantees
-//! and limits of each feature, the settings, and how to deploy and operate a cluster.
+//! faults. There is also [one for Erlang programmers](guide::erlang). The [`manual`] has the
+//! guarantees and limits of each feature, the settings, and how to deploy and operate a cluster.
 //!
-//! # What is where
+//! # Where to find what
 //!
-//! | to | use |
+//! | To | Use |
 //! |---|---|
 //! | start and stop a service | [`Service`](struct.Service.html), with the feature `service` |
-//! | run a bare node | [`Node`], [`Settings`]; their parts: [`settings`] |
+//! | run a node without a service | [`Node`], [`Settings`]; details in [`settings`] |
 //! | run one server for each room, user or device | [`Keyed`], [`AsyncServer`](behaviour::AsyncServer) |
 //! | call a server by its methods | [`interface`](behaviour::interface) |
 //! | publish to subscribers anywhere | [`Topic`] |
-//! | know who is present | [`Group`] |
-//! | keep any other work from running twice | [`leases`] |
-//! | change messages between versions | [`self_describing!`] |
+//! | track presence | [`Group`] |
+//! | take a distributed lock or elect a leader | [`leases`] |
+//! | evolve message types across versions | [`self_describing!`] |
 //! | send or call in another way | [ways to send](Node#choose-a-way-to-send), [ways to call](Node#choose-a-way-to-call); [`messaging`], [`calls`] |
 //! | write other servers, supervisors and processes | [`behaviour`], [`process`] |
-//! | find the other nodes, and follow who is there | [`discovery`], [`membership`] |
-//! | watch health, metrics and traces | [`operations`] |
+//! | discover nodes and track membership | [`discovery`], [`membership`] |
+//! | monitor health, metrics and traces | [`operations`] |
 //! | test | [`testing`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //!
-//! Types that come from [`partisan_proto`] may be marked as needing its features `std` and `cbor`. This crate
-//! always enables those.
+//! Types that come from [`partisan_proto`] may be marked as needing its features `std` and `cbor`.
+//! This crate always enables those.
 //!
 //! # How it works
 //!
-//! The rules of the protocol are in [`partisan_proto`]. This crate carries bytes, locks and wakes.
+//! The protocol logic is in the sans-IO core, [`partisan_proto`]. This crate only moves bytes,
+//! takes locks and wakes tasks.
 //!
-//! One task, the event loop, owns the [`partisan_proto::Node`]. It never waits for a peer. Membership,
-//! broadcasts, acknowledged messages, monitors, links and exit signals pass through it.
+//! One task, the event loop, owns the [`partisan_proto::Node`]. It never waits for a peer.
+//! Membership, broadcasts, acknowledged messages, monitors, links and exit signals pass through it.
 //!
-//! Plain messages and calls do not. A sender looks up the lane in the published routes, and encodes
-//! its frame into the queue of that connection. The task of the connection writes whole batches. On
-//! the receiving side, the task of the connection puts messages and requests into their mailboxes,
-//! and gives replies to their callers. Neither overtakes what the same process did before: see
-//! [`process`]. The event loop takes a call only to keep that order, for an actor, or for a built-in
-//! function.
+//! Plain messages and calls bypass it on a fast path. The sender looks up the lane in a snapshot of
+//! the routes, and encodes its frame into that connection's send queue. The connection's task
+//! writes frames in batches. On the receiving side, the connection's task puts messages and
+//! requests into their mailboxes, and passes replies to their callers. The fast path never
+//! overtakes earlier operations of the same process: see [`process`]. A call goes through the event
+//! loop only if that order requires it, if an actor makes it, or if it is to a built-in function.
 //!
-//! [`DriverConfig`] bounds every queue. When the queue of a connection is full, `send` waits and
-//! `try_send` fails. When a mailbox is full, its senders have to wait. No message of a connection
-//! is delivered after the protocol has closed that connection.
+//! [`DriverConfig`] bounds every queue. A full send queue or mailbox applies backpressure: `send`
+//! waits and `try_send` fails. No message from a connection is delivered after the protocol has
+//! closed that connection.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -116,7 +120,7 @@ pub mod manual {
     include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 }
 
-// The root shows what nearly every service names. All else belongs in `subjects`.
+// The root exports only what nearly every service uses. Everything else belongs in `subjects`.
 pub use api::Node;
 pub use api::calls::CallOptions;
 pub use api::events::NodeEvent;
@@ -138,7 +142,7 @@ pub use service::{Service, ServiceError, ServiceOptions};
 pub use subjects::*;
 pub use types::error::{NodeError, SendError, StartError};
 
-/// The protocol. Types in signatures of this crate that have no name here have one there.
+/// The sans-IO core. It exports the types in this crate's signatures that are not re-exported here.
 pub use partisan_proto;
 pub use partisan_proto::interface::Contact;
 pub use partisan_proto::processes::groups::MemberChange;

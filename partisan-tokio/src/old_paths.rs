@@ -1,7 +1,7 @@
-//! Names that 0.1.2 had at the root: programs that use them there keep compiling.
+//! Re-exports of the names that version 0.1.2 had at the crate root, for backward compatibility.
 //!
-//! `deprecated` on a re-export warns nobody. It tells `cargo semver-checks` to go on guarding a
-//! hidden path.
+//! `deprecated` on a re-export causes no compiler warning. It is here so that `cargo semver-checks`
+//! keeps checking these paths although they are hidden.
 
 #[cfg(feature = "http")]
 #[deprecated(note = "it is in `operations`")]

@@ -1,12 +1,12 @@
-//! The public modules that only gather names by subject. The code stands on the floors.
+//! Public modules that only re-export items, grouped by subject. The code is in the crate's layers.
 
 pub mod calls {
-    //! Calls beyond the common one: to many servers at once, or with a reply that is awaited later.
+    //! Advanced calls: to many servers at once, or with a reply that is awaited later.
     //!
     //! Most callers need only [`Keyed::call`](crate::Keyed::call),
     //! [`ServerHandle::call`](crate::behaviour::ServerHandle::call) or
     //! [`Node::call`](crate::Node::call). See
-    //! [which call to take](crate::Node#choose-a-way-to-call).
+    //! [which way to call](crate::Node#choose-a-way-to-call).
 
     pub use partisan_proto::interface::{Alias, AliasUntil, Server};
     pub use partisan_proto::types::{Failure, ReplyTo};
@@ -15,23 +15,23 @@ pub mod calls {
         MultiReply, RequestCollection, RequestError, RequestHandle, RequestKey,
     };
 
-    // The other types of its signatures.
+    // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use partisan_proto::types::NameError;
 }
 
 pub mod leases {
-    //! Names that at most one node holds at a time, granted by a majority of voters.
+    //! Leases: distributed locks that expire, granted by a quorum of voters.
     //!
-    //! [`Keyed`](crate::Keyed) servers stand on leases. Take one yourself, from
-    //! [`Node::leases`](crate::Node::leases), for other work that must not run twice.
-    //! [`partisan_proto::processes::leases`] states the promises.
+    //! [`Keyed`](crate::Keyed) servers are built on leases. For leader election or other singleton
+    //! work, acquire one yourself through [`Node::leases`](crate::Node::leases). See
+    //! [`partisan_proto::processes::leases`] for the guarantees.
 
     pub use partisan_proto::processes::leases::{LeaseLoss, LeaseOptions, LeaseStatus};
 
     pub use crate::api::leases::{Lease, LeaseError, Leases};
 
-    // The other types of its signatures.
+    // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use crate::{
         behaviour::ServerStartError,
@@ -44,7 +44,7 @@ pub mod leases {
 pub mod membership {
     //! Who is in the cluster, who is connected, and how that changes.
     //!
-    //! [`Node::view`](crate::Node::view) tells the present state, and
+    //! [`Node::view`](crate::Node::view) returns the current state, and
     //! [`Node::events`](crate::Node::events) the changes. [`discovery`](crate::discovery)
     //! finds the nodes to join.
 
@@ -60,7 +60,7 @@ pub mod membership {
     pub use crate::driver::view::View;
     pub use crate::io::files::store::Recovered;
 
-    // The other types of its signatures.
+    // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use crate::testing::PartitionId;
     #[doc(no_inline)]
@@ -86,7 +86,7 @@ pub mod messaging {
     pub use crate::api::streams::{StreamError, StreamListener, StreamReader, StreamWriter};
     pub use crate::driver::reliable::DeliveryHandle;
 
-    // The other types of its signatures.
+    // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use crate::membership::Instance;
     #[doc(no_inline)]
@@ -116,7 +116,7 @@ pub mod operations {
     pub use crate::telemetry::http::{HttpOptions, HttpServer};
     pub use crate::telemetry::{HealthError, ReadyGuard};
 
-    // The other types of its signatures.
+    // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use crate::{leases::LeaseStatus, membership::Address};
     #[doc(no_inline)]
@@ -124,9 +124,9 @@ pub mod operations {
 }
 
 pub mod settings {
-    //! The parts of [`Settings`](crate::Settings): protocol, channels, queues, discovery and TLS.
+    //! The sections of [`Settings`](crate::Settings): protocol, channels, queues, discovery, TLS.
     //!
-    //! [`partisan_proto::config`] has the parts of [`Config`].
+    //! [`partisan_proto::config`] has the sections of [`Config`].
 
     pub use partisan_proto::config::Config;
     pub use partisan_proto::types::{
@@ -137,7 +137,7 @@ pub mod settings {
     pub use crate::config::driver::DriverConfig;
     pub use crate::io::tls::{EncryptionMode, TlsConfig};
 
-    // The other types of its signatures.
+    // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use crate::{membership::Address, testing::SimulatedNetwork};
     #[doc(no_inline)]
@@ -159,7 +159,7 @@ pub mod testing {
     pub use crate::io::files::disk::Disk;
     pub use crate::io::simulated::{Disturbance, NetworkEvent, NodeActivity, SimulatedNetwork};
 
-    // The other types of its signatures.
+    // Other types that appear in this module's signatures.
     #[doc(no_inline)]
     pub use crate::{
         calls::ReplyTo,

@@ -1,4 +1,4 @@
-//! Servers that store the messages of a broadcast handler. Questions to the store become calls.
+//! Servers as broadcast stores: each query to the store becomes a call to the server.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::api::broadcasts::{BroadcastHandler, Exchange, HandlerError, Registrat
 use crate::api::calls::{CallOptions, RequestError};
 use crate::types::error::NodeError;
 
-/// # Broadcasts that a server keeps
+/// # Servers as broadcast stores
 impl Node {
-    /// Registers a server as the store for the messages of a handler. The node asks it by calls.
+    /// Registers a server as the store for a handler's broadcasts. The node queries it with calls.
     /// The same server also works in the simulator.
     ///
     /// # Errors
@@ -25,20 +25,20 @@ impl Node {
         handler: &str,
         server: ServerHandle<P>,
     ) -> Result<Registration, NodeError> {
-        self.keep_broadcasts(handler, Kept(server))
+        self.keep_broadcasts(handler, ServerStore(server))
     }
 }
 
-/// A broadcast store that forwards every question to a server.
-struct Kept<P>(ServerHandle<P>);
+/// A broadcast store that forwards every query to a server.
+struct ServerStore<P>(ServerHandle<P>);
 
-impl<P: StoreProtocol> Kept<P> {
-    /// Calls have no timeout, since the caller has a deadline of its own.
+impl<P: StoreProtocol> ServerStore<P> {
+    /// Calls have no timeout, because the caller enforces its own deadline.
     fn options(&self) -> CallOptions {
         CallOptions { timeout: None, ..self.0.options() }
     }
 
-    async fn ask(
+    async fn query(
         server: &ServerHandle<P>,
         question: StoreQuestion,
         options: CallOptions,
@@ -48,27 +48,27 @@ impl<P: StoreProtocol> Kept<P> {
     }
 }
 
-impl<P: StoreProtocol> BroadcastHandler for Kept<P> {
+impl<P: StoreProtocol> BroadcastHandler for ServerStore<P> {
     async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
         let key = message.key.to_vec();
         let payload = message.payload.to_vec();
         let question = StoreQuestion::Merge { key, payload };
-        match Self::ask(&self.0, question, self.options()).await? {
+        match Self::query(&self.0, question, self.options()).await? {
             StoreAnswer::New => Ok(true),
             StoreAnswer::Stale => Ok(false),
-            answer => Err(format!("the server answers {answer:?}").into()),
+            answer => Err(format!("the server replied {answer:?}").into()),
         }
     }
 
     async fn is_stale(&mut self, _: MessageId, key: Bytes) -> bool {
         let question = StoreQuestion::IsStale { key: key.to_vec() };
-        let answer = Self::ask(&self.0, question, self.options()).await;
+        let answer = Self::query(&self.0, question, self.options()).await;
         answer.is_ok_and(|answer| answer == StoreAnswer::Stale)
     }
 
     async fn fetch(&mut self, _: MessageId, key: Bytes) -> Fetched {
         let question = StoreQuestion::Fetch { key: key.to_vec() };
-        let answer = Self::ask(&self.0, question, self.options()).await;
+        let answer = Self::query(&self.0, question, self.options()).await;
         answer.map_or(Fetched::Missing, StoreAnswer::fetched)
     }
 
@@ -80,7 +80,7 @@ impl<P: StoreProtocol> BroadcastHandler for Kept<P> {
         let options = self.options();
         let question = StoreQuestion::Exchange { peer: exchange.peer };
         async move {
-            let answer = Self::ask(&server, question, options).await;
+            let answer = Self::query(&server, question, options).await;
             answer.map_or(ExchangeResult::Failed, |answer| answer.ended())
         }
     }

@@ -1,4 +1,4 @@
-//! Carries the typed requests of the core to the servers of the library.
+//! Sends the core's typed requests to the built-in services: groups, topics, leases, keyed servers.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -11,18 +11,19 @@ use tokio::task::coop;
 use crate::types::boxed::Boxed;
 use crate::{Node, RequestError, SendOptions};
 
-/// Sends the [withdrawal](Request::withdrawal) of a request when this is dropped, unless it was released.
+/// A guard that sends a request's [withdrawal](Request::withdrawal) on drop, unless it is released.
 pub(super) struct WithdrawOnDrop<'a>(&'a Node, Option<(Target, Bytes)>);
 
 impl Node {
-    /// Makes a request. The outer error is one that only this driver has.
+    /// Sends a request to a built-in service. The outer error comes from the tokio driver, and the
+    /// inner one from the core.
     pub(super) async fn ask<T>(
         &self,
         mut request: Request<T>,
     ) -> Result<Result<T, ServiceError>, RequestError> {
         let is_down = |process| self.is_down(process);
         let has_peer = || self.driver.published.load().routes.peers().next().is_some();
-        // A task that reads or fails in a loop lets the servers run.
+        // Yield to the servers, in case the caller loops on requests that complete without waiting.
         coop::consume_budget().await;
         if request.is_about_groups()
             && let Some(server) = self.driver.services.groups.get()
@@ -48,7 +49,7 @@ impl Node {
         }
     }
 
-    /// On the heap, so that reads do not copy it with their futures.
+    /// Calls a service. The future is boxed to keep the futures of local reads small.
     fn call_service(
         &self,
         server: Target,
@@ -58,7 +59,8 @@ impl Node {
         Boxed::new(self.call_untraced(server.into(), payload, timeout.into()))
     }
 
-    /// Whether a process of this node has ended, or a monitor has told that of one of another node.
+    /// Whether a process is known to have exited. For a remote one, a monitor must have reported
+    /// it.
     pub(super) fn is_down(&self, process: ProcessId) -> bool {
         let driver = &self.driver;
         match process.node == self.id {
@@ -85,7 +87,7 @@ impl Drop for WithdrawOnDrop<'_> {
         let mut send = Box::pin(coop::unconstrained(async move {
             _ = node.send_bytes_to(server, payload, &SendOptions::default()).await;
         }));
-        // At once if there is room, so that the next request of the caller comes behind it.
+        // Try to send immediately, so that the withdrawal precedes the caller's next request.
         if send.as_mut().now_or_never().is_none()
             && let Ok(runtime) = Handle::try_current()
         {
@@ -94,7 +96,7 @@ impl Drop for WithdrawOnDrop<'_> {
     }
 }
 
-/// The failure of a call that an error of a request stands for, if no error of a handle names it.
+/// Converts a service error that the handle's own error type has no variant for.
 pub(super) fn of_call(error: ServiceError) -> RequestError {
     match error {
         ServiceError::Call(error) => error.into(),

@@ -11,8 +11,8 @@ use crate::config::settings::Settings;
 use crate::driver::view::View;
 use crate::types::error::{NodeError, StartError};
 
-/// Several real nodes on this machine, each on a free port. Their names are `n1@127.0.0.1`,
-/// `n2@127.0.0.1` and so on. The names count from 1, the methods of this type from 0.
+/// Several real nodes on this machine, each on a free port. They are named `n1@127.0.0.1`,
+/// `n2@127.0.0.1` and so on, but this type's methods index them from 0.
 #[derive(Debug)]
 #[doc(alias = "test cluster")]
 pub struct LocalCluster {
@@ -51,7 +51,7 @@ impl LocalClusterBuilder {
         self
     }
 
-    /// Starts the nodes; they do not know each other yet.
+    /// Starts the nodes, without joining them to each other.
     ///
     /// # Errors
     /// The first [`StartError`].
@@ -59,7 +59,7 @@ impl LocalClusterBuilder {
         let mut cluster = LocalCluster { nodes: Vec::new(), settings: Vec::new() };
         for number in 1..=self.count {
             let name = NodeName::new(&format!("n{number}@127.0.0.1"));
-            let mut settings = Settings::new(name.expect("a constant name is a good one"))
+            let mut settings = Settings::new(name.expect("the generated name is valid"))
                 .config(self.config.clone())
                 .driver(self.driver.clone());
             settings.state_dir.clone_from(&self.state_dir);
@@ -79,7 +79,7 @@ impl LocalCluster {
         Self::builder(count).start().await
     }
 
-    /// Begins a cluster of `count` nodes, which can be configured before they start.
+    /// Returns a builder for a cluster of `count` nodes.
     #[must_use]
     pub fn builder(count: usize) -> LocalClusterBuilder {
         LocalClusterBuilder { count, ..LocalClusterBuilder::default() }
@@ -91,10 +91,10 @@ impl LocalCluster {
         &self.nodes
     }
 
-    /// One node.
+    /// The node with this index.
     ///
     /// # Panics
-    /// When there is no node of this number.
+    /// If the index is out of bounds.
     #[must_use]
     pub fn node(&self, number: usize) -> &Node {
         &self.nodes[number]
@@ -125,7 +125,7 @@ impl LocalCluster {
         self.await_members(&all, deadline).await
     }
 
-    /// Waits until each of these nodes has exactly these members and has every lane to them open.
+    /// Waits until these nodes have exactly each other as members, and all their lanes are open.
     ///
     /// # Errors
     /// [`NodeError::Deadline`], [`NodeError::Stopped`].
@@ -140,12 +140,12 @@ impl LocalCluster {
         for number in numbers {
             let node = &self.nodes[*number];
             let left = deadline.saturating_sub(began.elapsed());
-            node.wait_until(left, |view| agrees(view, &expected)).await?;
+            node.wait_until(left, |view| has_converged(view, &expected)).await?;
         }
         Ok(())
     }
 
-    /// Ends a node as a crash would: it closes its sockets without telling its peers.
+    /// Simulates a crash: the node closes its sockets without notifying its peers.
     pub async fn kill(&self, number: usize) {
         self.nodes[number].abort().await;
     }
@@ -159,7 +159,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Shuts all nodes down in good order, all at the same time.
+    /// Shuts down all nodes gracefully and concurrently.
     pub async fn shutdown(self) {
         let mut stopping = tokio::task::JoinSet::new();
         for node in self.nodes {
@@ -169,7 +169,7 @@ impl LocalCluster {
     }
 }
 
-fn agrees(view: &View, expected: &[NodeId]) -> bool {
+fn has_converged(view: &View, expected: &[NodeId]) -> bool {
     let mut members: Vec<NodeId> = view.members.iter().map(|m| m.spec.id()).collect();
     members.sort_unstable();
     let others = |id: &&NodeId| **id != view.instance.node;

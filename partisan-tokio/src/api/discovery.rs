@@ -1,4 +1,4 @@
-//! Starting the discovery of other nodes.
+//! Starting peer discovery.
 
 use super::Node;
 use crate::config::discovery::DiscoveryConfig;
@@ -25,12 +25,13 @@ impl Node {
         Task::new(&self.driver, Box::new(provider)).spawn()
     }
 
-    /// As [`Node::discover`], for all providers that the settings name.
+    /// Like [`Node::discover`], for every provider in `config`.
     ///
     /// # Errors
-    /// [`StartError::Discovery`] for a wrong name.
+    /// [`StartError::Discovery`] if a configured name is invalid.
     pub fn discover_all(&self, config: &DiscoveryConfig) -> Result<Vec<Discovery>, StartError> {
-        // Readiness must know all discoveries before the first one answers.
+        // Create all tasks before spawning any. Otherwise the first could finish its lookup, and
+        // the node could count as ready, before the others are registered.
         let providers = config.providers()?.into_iter();
         let tasks: Vec<_> = providers.map(|provider| Task::new(&self.driver, provider)).collect();
         Ok(tasks.into_iter().map(Task::spawn).collect())

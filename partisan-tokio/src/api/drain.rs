@@ -1,4 +1,4 @@
-//! Moves the keyed servers off a host that goes on running.
+//! Draining: moving the keyed servers off a host that keeps running.
 
 use partisan_proto::Target;
 use partisan_proto::processes::keyed::{HostRequest, KeyedOptions};
@@ -10,27 +10,28 @@ use crate::api::sending::Recipient;
 
 /// # Drain
 impl Node {
-    /// Moves all shards of one kind of [keyed servers](crate::Keyed) off `host`, which is this node or a
-    /// connected one. They move as for a join, so no call fails. The host takes no more until
-    /// [`Node::undrain`] or its restart. It goes on calling, voting and holding other leases. If no other host
-    /// is left, calls fail with `NoHost`.
+    /// Moves all shards of one kind of [keyed servers](crate::Keyed) off `host`, which is this node
+    /// or a connected one. The shards are rebalanced as when a host joins, so no call fails. The
+    /// host accepts no shards until [`Node::undrain`] or a restart. It can still make calls, vote
+    /// and hold other leases. If no other host is left, calls fail with `NoHost`.
     ///
-    /// Returns `true` when the host has no shard left, and `false` if [`Node::undrain`] comes first.
+    /// Returns `true` once the host has no shard left, or `false` if [`Node::undrain`] interrupts
+    /// the drain.
     ///
     /// # Errors
-    /// [`RequestError`]. After a timeout the drain goes on; call again to wait for it. A node without this
-    /// kind answers [`Failure::NoProcess`](crate::Failure::NoProcess), and a node of 0.1.2
-    /// [`Failure::NotUnderstood`](crate::Failure::NotUnderstood).
+    /// [`RequestError`]. The drain continues after a timeout; call this again to wait for it. A
+    /// node without this kind replies [`Failure::NoProcess`](crate::Failure::NoProcess), and one
+    /// that runs version 0.1.2 [`Failure::NotUnderstood`](crate::Failure::NotUnderstood).
     pub async fn drain(
         &self,
         host: impl Into<Recipient>,
         kind: &KeyedOptions,
         options: impl Into<CallOptions>,
     ) -> Result<bool, RequestError> {
-        self.ask_host((host.into(), kind), HostRequest::Drain, options.into()).await
+        self.call_host((host.into(), kind), HostRequest::Drain, options.into()).await
     }
 
-    /// Lets a [drained](Node::drain) host take its share again.
+    /// Lets a [drained](Node::drain) host accept its share of the shards again.
     ///
     /// # Errors
     /// As [`Node::drain`].
@@ -40,10 +41,10 @@ impl Node {
         kind: &KeyedOptions,
         options: impl Into<CallOptions>,
     ) -> Result<(), RequestError> {
-        self.ask_host((host.into(), kind), HostRequest::Undrain, options.into()).await.map(drop)
+        self.call_host((host.into(), kind), HostRequest::Undrain, options.into()).await.map(drop)
     }
 
-    async fn ask_host(
+    async fn call_host(
         &self,
         (host, kind): (Recipient, &KeyedOptions),
         request: HostRequest,

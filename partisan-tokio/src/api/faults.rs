@@ -11,9 +11,10 @@ use crate::types::error::NodeError;
 
 /// # Faults for tests
 impl Node {
-    /// Shows every message that this node sends or receives to `interposer`, which may drop, delay,
-    /// repeat or replace it. Interposers are asked in the order in which they were added; one with
-    /// the same name is replaced. See [`interposition`](partisan_proto::messaging::interposition).
+    /// Passes every message that this node sends or receives through `interposer`, which may drop,
+    /// delay, duplicate or replace it. Interposers run in the order in which they were added, and
+    /// adding one under an existing name replaces it. See
+    /// [`interposition`](partisan_proto::messaging::interposition).
     ///
     /// The interposer is called for one message at a time, by the task that sends or receives it.
     /// It must not send messages itself, and must not block. When it panics, the message passes
@@ -47,7 +48,7 @@ impl Node {
         self.driver.interception.remove(name)
     }
 
-    /// The names of the interposers, in the order in which they are asked.
+    /// The names of the interposers, in the order in which they run.
     #[must_use]
     pub fn interposers(&self) -> Vec<String> {
         self.driver.interception.names()
@@ -67,16 +68,16 @@ impl Node {
         }
     }
 
-    /// Ends an injected partition on all nodes: see [`Command::ResolvePartition`].
+    /// Heals an injected partition on all nodes: see [`Command::ResolvePartition`].
     ///
     /// # Errors
     /// [`NodeError`].
     pub async fn resolve_partition(&self, id: PartitionId) -> Result<(), NodeError> {
-        self.done(Command::ResolvePartition(id)).await
+        self.run_command(Command::ResolvePartition(id)).await
     }
 
-    /// The injected partitions that this node is in. Each comes with a neighbor to which the node
-    /// sends no messages because of it.
+    /// The injected partitions that affect this node, each paired with a neighbor that it cuts
+    /// this node off from.
     #[must_use]
     pub fn partitions(&self) -> Arc<[(PartitionId, NodeId)]> {
         Arc::clone(&self.driver.published.load().partitions)

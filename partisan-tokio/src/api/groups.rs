@@ -1,4 +1,4 @@
-//! Process groups and names for the whole cluster.
+//! Cluster-wide process groups and names.
 
 mod sending;
 
@@ -33,16 +33,17 @@ use crate::{
     Node, Process, RequestError, SendError, ServerStartError, SpawnOptions, StartOptions, View,
 };
 
-/// A follower of a group with more members than this pauses after each update.
+/// [`Group::follow`] rate-limits its updates for a group with more members than this.
 const LARGE_GROUP: usize = 1 << 10;
-/// The pause for each member. An update passes over all members, and takes a small part of that.
-const PAUSE_PER_MEMBER: Duration = Duration::from_nanos(250);
+/// The delay between updates, per member. An update scans all members in a fraction of this time.
+const UPDATE_DELAY_PER_MEMBER: Duration = Duration::from_nanos(250);
 
-/// A group of processes that all nodes know (Erlang's `pg`). What it promises is documented in
-/// [`partisan_proto::processes::groups`].
+/// A cluster-wide group of processes (Erlang's `pg`). See [`partisan_proto::processes::groups`] for
+/// its guarantees.
 ///
-/// If the future of a join or a leave is dropped, the change may have been made. A later change never
-/// overtakes it, so the opposite request undoes it. The dropped future of a read or a follower leaves nothing.
+/// If you drop the future of a join or a leave, the change may still take effect. Changes apply in
+/// FIFO order, so the opposite request undoes it. Canceling a read or a subscription to changes has
+/// no side effects.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -68,7 +69,7 @@ pub struct Group {
     picked: Arc<Mutex<Option<ProcessId>>>,
 }
 
-/// The differences of a group, as a [`Stream`]: see [`Group::changes`].
+/// A [`Stream`] of a group's membership changes: see [`Group::changes`].
 #[derive(Debug)]
 pub struct MemberChanges(Process);
 
@@ -82,7 +83,7 @@ pub enum GroupError {
     /// The node could not start its group server.
     #[error("the group server does not start: {0}")]
     Start(#[from] ServerStartError),
-    /// The group server did not answer.
+    /// The group server did not reply.
     #[error("the group server does not answer: {0}")]
     Request(#[from] RequestError),
     /// The process runs on another node.
@@ -91,33 +92,32 @@ pub enum GroupError {
     /// Another process has the cluster name.
     #[error("{0:?} has this name; use that process, or choose another name")]
     Taken(ProcessId),
-    /// The processes of this node are in too many groups or watch too many, or too many requests about names
-    /// wait.
+    /// The local processes have too many group memberships or watches, or too many requests about
+    /// cluster names are pending.
     #[error(
-        "the processes of this node have {MAX_JOINED} places in groups or watches, or {MAX_WAITING} \
-         requests about names wait; leave some groups first, or try again later"
+        "local processes have {MAX_JOINED} group memberships or watches, or {MAX_WAITING} \
+         name requests are pending; leave some groups first, or try again later"
     )]
     Full,
-    /// The message does not serialize, or its channel cannot carry it.
+    /// The message cannot be serialized, or cannot be sent on the chosen channel.
     #[error(transparent)]
     Send(#[from] SendError),
-    /// The value of a member is too long, or does not serialize.
+    /// A member's value is too large, or cannot be serialized.
     #[error(transparent)]
     Value(#[from] ValueError),
-    /// The values of the members on this node are too long together.
+    /// The total size of the local members' values exceeds the limit.
     #[error("the members on this node may have values of {MAX_VALUE_BYTES} bytes; shorten some")]
     ValuesFull,
 }
 
 /// # Groups, and names for the whole cluster
 impl Node {
-    /// Returns a group of processes. Its name is any text of at most 255 bytes, as that of a topic is.
-    /// Nodes before 0.1.3 share the groups whose text is a valid [`ProcessName`], except
-    /// `partisan.topics` and those that begin with `partisan~`.
+    /// Returns a handle to a process group. As for a topic, the name is any text of at most 255
+    /// bytes. Nodes older than 0.1.3 see only the groups whose name is a valid [`ProcessName`],
+    /// other than `partisan.topics` and names that begin with `partisan~`.
     ///
-    /// The first use of groups or cluster names on a node starts its
-    /// group server, which then learns from the others. So use them early on each node that needs
-    /// them.
+    /// The first use of groups or cluster names on a node starts its group server, which must then
+    /// synchronize with the other nodes. So use them early on each node that needs them.
     ///
     /// # Errors
     /// [`GroupError::Name`] if the name is too long; [`GroupError::Start`].
@@ -126,33 +126,33 @@ impl Node {
         Group::new(self.pubsub(), name)
     }
 
-    /// The names of all groups that have a process (`pg:which_groups/0`). [`ProcessName::unescape`]
-    /// returns the text of each.
+    /// The names of all non-empty groups (`pg:which_groups/0`). They are escaped, and
+    /// [`ProcessName::unescape`] returns the original text.
     ///
     /// # Errors
     /// [`GroupError::Start`]; [`GroupError::Request`].
     pub async fn groups(&self) -> Result<Vec<ProcessName>, GroupError> {
         self.start_groups().await?;
-        self.ask_groups(client::Group::all()).await
+        self.call_groups(client::Group::all()).await
     }
 
-    /// The numbers of groups and members; zero until the node uses groups. This waits for
-    /// the lock of the group server, which that server holds for one input at a time.
+    /// The numbers of groups and members, which are zero until the node uses groups. This blocks on
+    /// the group server's lock, which the server holds while it handles one input.
     #[must_use]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn group_counts(&self) -> GroupCounts {
         self.driver.services.groups.get().map(|server| server.read().counts()).unwrap_or_default()
     }
 
-    /// Registers a process of this node under a name for the whole cluster
-    /// (`global:register_name/2`), until it ends. Two nodes can do so at the same time. Then one of
-    /// the processes is soon asked to end: see [`partisan_proto::processes::groups`].
+    /// Registers a local process under a cluster-wide name until it exits
+    /// (`global:register_name/2`). Two nodes can register the same name concurrently. One of the
+    /// processes is then soon asked to exit: see [`partisan_proto::processes::groups`].
     ///
-    /// A node that has just started or joined first learns the names of its cluster. It waits for silent peers
-    /// for [`NAME_PATIENCE`], or half as long again on slow links. Before that, one that still looks for its
-    /// cluster waits up to [`NAME_PATIENCE`] for a session. A future that is dropped during this first wait
-    /// registers nothing. Later the name may be registered:
-    /// [`Node::unregister_in_cluster`] frees it.
+    /// A node that has just started or joined first synchronizes the names with its cluster. It
+    /// waits up to [`NAME_PATIENCE`] for unresponsive peers, or 1.5 times that on slow links. A
+    /// node that is still looking for its cluster first waits up to [`NAME_PATIENCE`] for a
+    /// session. If you drop the future during that first wait, nothing is registered. If you drop
+    /// it later, the name may be registered, and [`Node::unregister_in_cluster`] frees it.
     ///
     /// # Errors
     /// [`GroupError::Taken`] if this node knows another process with the name; others of
@@ -166,21 +166,21 @@ impl Node {
         let request = GlobalName::new(name)?.register(process);
         self.start_groups().await?;
         self.await_cluster().await;
-        self.ask_groups(request).await
+        self.call_groups(request).await
     }
 
-    /// Waits for the first session of a node that looks for its cluster.
+    /// If the node is still looking for its cluster, waits for its first session.
     async fn await_cluster(&self) {
         let has_peer = |view: &View| view.routes().peers().next().is_some();
-        let seeks = self.status(Vec::new()).await.is_ok_and(|status| status.is_seeking);
-        if seeks && self.wait_until(NAME_PATIENCE, has_peer).await.is_ok() {
-            // The event loop answers after it has told the group server of the session.
+        let is_seeking = self.status(Vec::new()).await.is_ok_and(|status| status.is_seeking);
+        if is_seeking && self.wait_until(NAME_PATIENCE, has_peer).await.is_ok() {
+            // A barrier: the event loop replies only after it has notified the group server.
             _ = self.joins().await;
         }
     }
 
-    /// Frees the cluster name of a process of this node (`global:unregister_name/1`). That may also
-    /// happen if the future is dropped.
+    /// Unregisters the cluster name of a local process (`global:unregister_name/1`). This may take
+    /// effect even if the future is dropped.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -191,7 +191,7 @@ impl Node {
     ) -> Result<(), GroupError> {
         let request = GlobalName::new(name)?.unregister(process);
         self.start_groups().await?;
-        self.ask_groups(request).await
+        self.call_groups(request).await
     }
 
     /// The process with this cluster name (`global:whereis_name/1`), as far as this node knows.
@@ -201,12 +201,12 @@ impl Node {
     pub async fn whereis_in_cluster(&self, name: &str) -> Result<Option<ProcessId>, GroupError> {
         let request = GlobalName::new(name)?.whereis();
         self.start_groups().await?;
-        self.ask_groups(request).await
+        self.call_groups(request).await
     }
 
-    /// Starts the group server of this node, unless it runs.
+    /// Starts this node's group server, unless it is already running.
     pub(super) async fn start_groups(&self) -> Result<(), ServerStartError> {
-        if self.lacks_service(GroupServer::on(self.id()).target()).await {
+        if self.is_service_missing(GroupServer::on(self.id()).target()).await {
             self.spawn_group_server().await?;
         }
         Ok(())
@@ -216,19 +216,20 @@ impl Node {
         Boxed::new(self.spawn_service(GroupServer::on(self.id()), &self.driver.services.groups))
     }
 
-    pub(super) async fn lacks_service(&self, server: &Target) -> bool {
+    pub(super) async fn is_service_missing(&self, server: &Target) -> bool {
         self.budget.spend().await;
         self.driver.mailboxes.of_process(server).is_none()
     }
 
-    /// Starts a server of this node behind a lock, unless another task has been faster.
+    /// Starts a built-in server whose state is shared behind a lock. It is not an error if another
+    /// task wins the race to start it.
     pub(super) async fn spawn_service<S: GenServer + Default + Sync>(
         &self,
         server: ServerRef<S>,
         slot: &Slot<S>,
     ) -> Result<(), ServerStartError> {
         let Target::Name(_, name) = server.target() else { return Ok(()) };
-        // So that it can say goodbye when the node stops.
+        // Trap exits, so that the server can notify its peers when the node shuts down.
         let options = StartOptions::default().name(name.clone()).trap_exit();
         match self.for_service().start_server_with(options, ServerProcess::new(slot.server())).await
         {
@@ -237,8 +238,8 @@ impl Node {
         }
     }
 
-    async fn ask_groups<T>(&self, request: Request<T>) -> Result<T, GroupError> {
-        self.ask(request).await?.map_err(of_service)
+    async fn call_groups<T>(&self, request: Request<T>) -> Result<T, GroupError> {
+        self.ask(request).await?.map_err(to_group_error)
     }
 }
 
@@ -248,14 +249,14 @@ impl Group {
         Ok(Self { pubsub, name: group.name().clone(), group, picked: Arc::default() })
     }
 
-    /// The name of the group: its text, [escaped](ProcessName::escape) if that is no valid name.
+    /// The group's name, [escaped](ProcessName::escape) if it is not a valid process name.
     #[must_use]
     pub const fn name(&self) -> &ProcessName {
         &self.name
     }
 
-    /// Adds a process of this node, until it ends or leaves (`pg:join/2`). Joining twice has no
-    /// further effect.
+    /// Adds a local process, which stays a member until it exits or leaves (`pg:join/2`). Joining
+    /// is idempotent.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -263,8 +264,8 @@ impl Group {
         self.ask(self.group.join(process)).await
     }
 
-    /// Adds a process of this node with a value of at most 4 KiB, or changes its value if it is a
-    /// member. All nodes learn the value, and it ends with the membership.
+    /// Adds a local process with a value of at most 4 KiB, or updates its value if it is already a
+    /// member. The value is replicated to all nodes, and removed when the process leaves the group.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -276,7 +277,7 @@ impl Group {
         self.ask(self.group.join_with(process, value)).await
     }
 
-    /// Removes a process of this node (`pg:leave/2`).
+    /// Removes a local process (`pg:leave/2`).
     ///
     /// # Errors
     /// [`GroupError`].
@@ -284,7 +285,7 @@ impl Group {
         self.ask(self.group.leave(process)).await
     }
 
-    /// The processes of the group on all nodes (`pg:get_members/1`). Those of this node come first.
+    /// The group's processes on all nodes (`pg:get_members/1`), local ones first.
     ///
     /// # Errors
     /// [`GroupError::Request`].
@@ -319,8 +320,8 @@ impl Group {
         self.ask(self.group.values()).await
     }
 
-    /// Chooses a process to do some work: one of this node if there is any, in turn. It is none about
-    /// which a monitor of its identifier has given a process of this node a `Down`.
+    /// Picks a member in round-robin order, preferring local ones. It never returns a process for
+    /// which a local process has received a `Down` from a monitor by process identifier.
     ///
     /// # Errors
     /// [`GroupError::Request`].
@@ -329,7 +330,7 @@ impl Group {
             let last = *self.picked.lock();
             let next = self.ask(self.group.pick(last)).await?;
             let mut picked = self.picked.lock();
-            // Otherwise another task has had this turn.
+            // If another task picked concurrently, retry so that the two do not share a turn.
             if *picked == last {
                 *picked = next;
                 return Ok(next);
@@ -337,8 +338,8 @@ impl Group {
         }
     }
 
-    /// Follows the differences of the group: first [`MemberChange::Joined`] for each present member,
-    /// then each change. A follower that reads slowly skips what has been undone or replaced since.
+    /// Subscribes to the group's changes: first [`MemberChange::Joined`] for each current member,
+    /// then each change. A slow subscriber skips changes that have since been undone or superseded.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -348,11 +349,12 @@ impl Group {
         Ok(MemberChanges(process))
     }
 
-    /// Follows the group: the receiver always has its present processes, in the order of their
-    /// identifiers (`pg:monitor/1`). It ends with the node. Call this once for each task: clones of one
-    /// receiver wake in a random order, so simulated runs would differ. The receiver of a large
-    /// group is updated less often, every 16 ms at 65,000 members; [`Group::changes`] tells what has
-    /// changed.
+    /// Returns a watch channel with the group's current processes, sorted by identifier
+    /// (`pg:monitor/1`). The channel closes when the node stops.
+    ///
+    /// Call this once per task, because clones of one receiver wake in random order, which makes
+    /// simulations nondeterministic. Updates for a large group are rate-limited, to one every 16 ms
+    /// at 65,000 members. Use [`Group::changes`] for incremental changes.
     ///
     /// ```
     /// # async fn doc(group: partisan_tokio::Group) -> Result<(), Box<dyn std::error::Error>> {
@@ -367,11 +369,11 @@ impl Group {
     /// # Errors
     /// [`GroupError`].
     pub async fn follow(&self) -> Result<watch::Receiver<Vec<ProcessId>>, GroupError> {
-        let (begin, begun) = oneshot::channel();
+        let (begin, started) = oneshot::channel();
         let group = self.group.clone();
         let follower = self.pubsub.node()?.spawn(|process| follow(process, group, begin)).await;
         follower.map_err(ServerStartError::from)?;
-        begun.await.map_err(|_| RequestError::Stopped)?
+        started.await.map_err(|_| RequestError::Stopped)?
     }
 
     async fn ask<T>(&self, request: Request<T>) -> Result<T, GroupError> {
@@ -379,10 +381,10 @@ impl Group {
             Backend::Node(node) => node.ask(request).await?,
             Backend::Fake(fake) => {
                 coop::consume_budget().await;
-                fake.ask_groups(request)
+                fake.call_groups(request)
             }
         };
-        outcome.map_err(of_service)
+        outcome.map_err(to_group_error)
     }
 
     async fn attach(&self) -> Result<Process, GroupError> {
@@ -392,7 +394,7 @@ impl Group {
 }
 
 impl MemberChanges {
-    /// The next difference. `None` once the node has stopped. Cancel safe: none is lost.
+    /// Receives the next change, or `None` once the node has stopped. This method is cancel safe.
     pub async fn recv(&mut self) -> Option<MemberChange> {
         self.next().await
     }
@@ -414,11 +416,11 @@ impl Stream for MemberChanges {
 
 type Followed = Result<watch::Receiver<Vec<ProcessId>>, GroupError>;
 
-/// Gets the changes of a group for as long as there is a receiver.
+/// Applies a group's changes to a watch channel until all its receivers are dropped.
 async fn follow(mut process: Process, group: client::Group, begin: oneshot::Sender<Followed>) {
-    let mut present = match process.node().ask_groups(group.watch(process.id())).await {
+    let mut present = match process.node().call_groups(group.watch(process.id())).await {
         Ok(present) => present,
-        // This fails when nobody waits any more.
+        // The send fails only if the caller has dropped its future.
         Err(error) => return drop(begin.send(Err(error))),
     };
     present.sort_unstable();
@@ -445,18 +447,18 @@ async fn follow(mut process: Process, group: client::Group, begin: oneshot::Send
                     changed.peek() != Some(&process)
                 });
                 present.extend(last.iter().filter(|(_, joined)| **joined).map(|(it, _)| *it));
-                // The stable sort merges two sorted parts in one pass.
+                // The stable sort merges the two sorted runs in one pass.
                 present.sort();
             });
         }
         let members = sender.borrow().len();
         if members > LARGE_GROUP {
-            tokio::time::sleep(PAUSE_PER_MEMBER * members as u32).await;
+            tokio::time::sleep(UPDATE_DELAY_PER_MEMBER * members as u32).await;
         }
     }
 }
 
-fn of_service(error: ServiceError) -> GroupError {
+fn to_group_error(error: ServiceError) -> GroupError {
     match error {
         ServiceError::NotHere(process) => GroupError::NotHere(process),
         ServiceError::Taken(holder) => GroupError::Taken(holder),

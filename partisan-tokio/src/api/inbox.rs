@@ -6,8 +6,8 @@ use crate::types::error::NodeError;
 
 /// # Receive
 impl Node {
-    /// The mailbox for messages that name no destination. The application must read it: when it is
-    /// full, the senders of further messages have to wait.
+    /// The mailbox for messages that name no destination. The application must read it, because a
+    /// full inbox applies backpressure to its senders.
     ///
     /// # Errors
     /// [`NodeError::InboxTaken`] while another inbox of this node exists.

@@ -1,4 +1,7 @@
-//! One server for each key, somewhere in the cluster.
+//! Keyed servers (virtual actors): one server per key, somewhere in the cluster.
+//!
+//! A call goes directly to the server if its location is cached. Otherwise, or if the cached
+//! location turns out to be stale, it goes through the node's router for this kind of server.
 
 use std::any::Any;
 use std::fmt;
@@ -24,8 +27,8 @@ use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
 use crate::{NodeError, RequestError, SpawnOptions};
 
-/// Calls the servers of one kind by their keys. Each key has one server in the cluster, which starts on
-/// demand. What keyed servers promise is documented in [`partisan_proto::processes::keyed`].
+/// A handle for calling one kind of virtual actor by server key. Each key has one server in the
+/// cluster, which starts on demand. See [`partisan_proto::processes::keyed`] for the guarantees.
 ///
 /// It is cheap to clone, and keeps its node running.
 ///
@@ -77,7 +80,8 @@ enum Servers<P> {
         router: client::Keyed<P>,
         locations: LockedLocations,
     },
-    /// Holds a [`Fake`]. To name its type would need a bound on the `P` of [`Keyed`].
+    /// Holds a [`Fake`], type-erased because naming its type would need a bound on `P` in
+    /// [`Keyed`].
     Fake(Arc<Mutex<Box<dyn Any + Send>>>),
 }
 
@@ -86,18 +90,21 @@ type Fake<Call, Reply> = Box<dyn FnMut(&str, &Call) -> Result<Reply, KeyedError>
 /// A running router, and what it shares with its handles.
 type Spawned = (ProcessId, LockedLocations, KeyedCounts);
 
-/// Each part has its own lock, so that callers of different keys seldom wait for each other.
+/// The location cache. It is lock-striped, so that callers of different keys seldom contend.
 #[derive(Clone, Debug)]
 struct LockedLocations(Arc<[Mutex<Locations>]>);
 
 impl<P: Protocol> Keyed<P> {
-    /// Lets the node of `leases` run its share of the servers of this kind, and call all of them. `create`
-    /// makes the server of a key, such as `|activation| Room::new(activation)`.
+    /// Makes the node of `leases` a host for this kind of server, and returns a handle for calling
+    /// the servers on any host. `create` builds the server for a key, as in
+    /// `|activation| Room::new(activation)`.
     ///
-    /// Await this to its end. If the future is dropped, the node may host the kind without a handle of it.
+    /// This is not cancel safe: if you drop the future, the node may become a host anyway, and you
+    /// have no handle.
     ///
     /// # Errors
-    /// As [`Node::spawn_with`]. The name is taken if the node has this kind already: clone that handle.
+    /// As [`Node::spawn_with`]. If the node already has this kind, the error says that the name is
+    /// taken: clone the existing handle instead.
     pub async fn start<E: Engine<Protocol = P> + 'static>(
         leases: &Leases,
         options: KeyedOptions,
@@ -109,8 +116,8 @@ impl<P: Protocol> Keyed<P> {
         Ok(Self::in_cluster(leases.node(), &options, spawned.await?))
     }
 
-    /// Lets a node call the servers of this kind, without running any. Its program needs only their
-    /// messages: `Keyed::<Messages<Call, Reply>>::client`.
+    /// Returns a handle for calling this kind of server from a node that hosts none of them. The
+    /// program needs only their message types: `Keyed::<Messages<Call, Reply>>::client`.
     ///
     /// # Errors
     /// As [`Keyed::start`].
@@ -119,8 +126,8 @@ impl<P: Protocol> Keyed<P> {
         Ok(Self::in_cluster(node, &options, spawned.await?))
     }
 
-    /// Makes a handle for a unit test, without a node. `answer` gets the key and the request of each call, also
-    /// of the clones of the handle.
+    /// Creates a mock handle for unit tests, which needs no node. `answer` receives the key and the
+    /// request of each call, including calls through clones of the handle.
     ///
     /// ```
     /// use partisan_tokio::behaviour::Messages;
@@ -150,15 +157,16 @@ impl<P: Protocol> Keyed<P> {
         }
     }
 
-    /// Returns a handle whose calls and clients have this timeout, unless they state their own. The default is
-    /// five seconds. A timeout above the length of a lease outlasts the crash of a node.
+    /// Returns a handle with this default timeout for its calls and clients. Without it, the
+    /// timeout is five seconds. With a timeout longer than the lease duration, a call can wait for
+    /// the failover after a node crashes.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    /// Returns the same handle, with a type that names only the messages of the servers. So the code that calls
-    /// them does not depend on the type of the server, and takes the handle of [`Keyed::client`] too.
+    /// Converts the handle to a type that names only the servers' messages. Calling code then does
+    /// not depend on the server's type, and also accepts the handle from [`Keyed::client`].
     #[must_use]
     pub fn by_messages(self) -> Keyed<Messages<P::Call, P::Reply>> {
         let servers = match self.servers {
@@ -176,8 +184,9 @@ impl<P: Protocol> Keyed<P> {
         }
     }
 
-    /// Calls the server of a key, and waits for the answer for at most the [handle's timeout](Keyed::with_timeout).
-    /// If the future is dropped, the request may still be carried out within that time.
+    /// Calls the server for a key and waits for the reply, up to the
+    /// [handle's timeout](Keyed::with_timeout). If you drop the future, the request may still be
+    /// executed until that timeout.
     ///
     /// # Errors
     /// [`KeyedError`], which says whether the request [may have run](KeyedError::may_have_run).
@@ -185,7 +194,7 @@ impl<P: Protocol> Keyed<P> {
         self.call_method(key, call, self.timeout, None).await
     }
 
-    /// As [`Keyed::call`], with another timeout.
+    /// Like [`Keyed::call`], with another timeout.
     ///
     /// # Errors
     /// As [`Keyed::call`].
@@ -210,7 +219,7 @@ impl<P: Protocol> Keyed<P> {
             Servers::InCluster { node, .. }
                 if node.driver.spans.are_on() || is_in_keyed_server() =>
             {
-                // On the heap, so that other calls do not copy it with their futures.
+                // Boxed to keep the futures of other calls small.
                 Box::pin(self.route_observed(node, key, call, timeout, method)).await
             }
             _ => self.route(key, call, timeout).await,
@@ -219,7 +228,8 @@ impl<P: Protocol> Keyed<P> {
         outcome
     }
 
-    /// Routes a call that has a span, or that may be part of a cycle.
+    /// Routes a call that is traced, or that comes from a keyed server and so may form a call
+    /// cycle.
     async fn route_observed(
         &self,
         node: &Node,
@@ -273,11 +283,11 @@ impl<P: Protocol> Keyed<P> {
             let now = node.driver.clock();
             timeout = locations.lock().on_call_failed(now, key, direct, error)?;
         }
-        // On the heap, so that direct calls do not copy it with their futures.
+        // Boxed to keep the futures of direct calls small.
         Box::pin(Self::call_router(node, router, key, call, timeout)).await
     }
 
-    /// Returns the counts of this node: shards, servers, waiting requests, moves and crashes.
+    /// Returns this node's counters: shards, servers, pending requests, shard moves and crashes.
     #[must_use]
     pub const fn counts(&self) -> &KeyedCounts {
         &self.counts
@@ -305,7 +315,7 @@ impl<P: Protocol> Keyed<P> {
             return Err(KeyedError::KeyTooLong);
         }
         let answer = fake.downcast_mut::<Fake<P::Call, P::Reply>>();
-        answer.expect("a handle keeps its messages")(key, call)
+        answer.expect("a handle's message types never change")(key, call)
     }
 
     async fn call_router(
@@ -378,14 +388,14 @@ fn spawn_router<'a>(
     let router = node.spawn_actor_with(spawn, router.sharing(locations.clone()));
     Boxed::new(async {
         if KeyRouter::needs_groups(node.config()) {
-            // What keeps this server from starting also fails the router below.
+            // Ignore the error, because the same cause also fails the router's start below.
             _ = node.start_groups().await;
         }
         Ok((router.await?, locations, counts))
     })
 }
 
-/// Gives the servers the clocks of their machine, so that they notice a suspend.
+/// Gives the servers access to the machine's clocks, so that they can detect a system suspend.
 fn with_clocks(node: &Node, options: KeyedOptions) -> KeyedOptions {
     let machine = AssertUnwindSafe(node.driver.machine.clone());
     let (now, steady) = machine.align_clocks();
@@ -394,7 +404,7 @@ fn with_clocks(node: &Node, options: KeyedOptions) -> KeyedOptions {
     options.align_clocks(now, steady)
 }
 
-/// Returns the error of the core, or the outcome for an error that only the driver has.
+/// Unwraps the core's `CallError`. An error from the driver becomes the call's final `KeyedError`.
 fn of_call(error: RequestError) -> Result<CallError, KeyedError> {
     match error {
         RequestError::Call(error) => Ok(error),
@@ -404,7 +414,7 @@ fn of_call(error: RequestError) -> Result<CallError, KeyedError> {
     }
 }
 
-/// The `error.type` of the span of a call.
+/// The `error.type` attribute for the call's tracing span.
 const fn class_of(error: &KeyedError) -> &'static str {
     match error {
         KeyedError::Timeout | KeyedError::Starting | KeyedError::Stopping => "timeout",

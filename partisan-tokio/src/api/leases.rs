@@ -23,7 +23,7 @@ use crate::io::files::fence::FenceFile;
 use crate::types::boxed::Boxed;
 use crate::types::sync::Mutex;
 
-/// The leases of the cluster, for the processes of one node: see [`Node::leases`].
+/// A handle through which local processes acquire the cluster's leases: see [`Node::leases`].
 #[derive(Clone, Debug)]
 #[doc(alias("lock", "distributed lock", "leader election", "singleton"))]
 pub struct Leases {
@@ -32,11 +32,12 @@ pub struct Leases {
     clocks: Arc<Mutex<Clocks>>,
 }
 
-/// A lease as its holder sees it: see [`Leases::hold`]. Dropping it does not give back the lease.
+/// A lease that a process holds: see [`Leases::hold`]. Dropping this value does not release it.
 ///
-/// The node kills a holder in time, but no kill can stop a task that never waits, nor precede the first
-/// step after a suspend of the machine. So call [`Lease::check`] before each step that must not happen
-/// twice. It is right after a suspend, and in the virtual time of a simulation.
+/// The node kills the holder before the lease expires. But it cannot stop a task that never yields,
+/// and after a system suspend the holder may run before the node does. So call [`Lease::check`]
+/// before each step that needs mutual exclusion. The check stays correct after a suspend, and in a
+/// simulation's virtual time.
 #[derive(Debug)]
 pub struct Lease {
     leases: Leases,
@@ -53,20 +54,20 @@ pub enum LeaseError {
     /// The node could not start its lease server.
     #[error("the lease server does not start: {0}")]
     Start(#[from] ServerStartError),
-    /// The lease server did not answer.
+    /// The lease server did not reply.
     #[error("the lease server does not answer: {0}")]
     Request(#[from] RequestError),
     /// Another process holds the lease.
     #[error("{0:?} holds this lease; try again when it has ended")]
     Taken(ProcessId),
-    /// Too few voters answer, or they have just started.
+    /// There is no quorum: too few voters reply, or they have only just started.
     #[error(
         "too few voters can vote: more than half of them must be connected, and have run for the \
          length of a lease"
     )]
     Unavailable,
-    /// This node and that one have different options, and this one must not go on. It is this node itself
-    /// if [`Node::leases`] was called with other options before.
+    /// This node must not proceed, because its options differ from those of the given node. The
+    /// given node is this one if [`Node::leases`] was called earlier with different options.
     #[error(
         "the `LeaseOptions` differ between this request and {0:?}; `Node::health` names the \
          difference. Give all nodes the same, and change them only with `LeaseOptions::previous`"
@@ -75,23 +76,24 @@ pub enum LeaseError {
     /// The process runs on another node.
     #[error("{0:?} runs on another node; make this request there")]
     NotHere(ProcessId),
-    /// The processes of this node hold too many leases.
-    #[error("the processes of this node hold {MAX_LEASES} leases; give some back first")]
+    /// The local processes hold too many leases.
+    #[error("the processes of this node hold {MAX_LEASES} leases; release some first")]
     Full,
-    /// The holder has ended.
-    #[error("{0:?} has ended and holds no lease; do no more work in its name")]
+    /// The holder has exited.
+    #[error("{0:?} has exited and holds no lease; do no more work on its behalf")]
     Ended(ProcessId),
 }
 
 /// # Leases
 impl Node {
-    /// Returns the leases of the cluster. A lease is a distributed lock that expires.
-    /// What leases promise is documented in [`partisan_proto::processes::leases`].
+    /// Returns a handle to the cluster's leases. A lease is a distributed lock that expires. See
+    /// [`partisan_proto::processes::leases`] for the guarantees.
     ///
-    /// Call this right after the start of each voter, and on each node whose processes need a lease,
-    /// always with the same options. A voter is not [ready](Node::ready) from then until it votes,
-    /// which takes the length of a lease unless it is a [single node](LeaseOptions::single_node). The lease
-    /// server may start also if the future is dropped.
+    /// Call this on each voter right after it starts, and on each node whose processes need a
+    /// lease, always with the same options. A voter is then not [ready](Node::ready) until it can
+    /// vote, which takes one lease duration unless it is a
+    /// [single node](LeaseOptions::single_node). The lease server may start even if the future is
+    /// dropped.
     ///
     /// ```
     /// use partisan_tokio::leases::LeaseOptions;
@@ -112,7 +114,7 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node uses others already.
+    /// [`LeaseError::Start`]; [`LeaseError::OtherOptions`] if the node already uses other options.
     pub async fn leases(&self, options: LeaseOptions) -> Result<Leases, LeaseError> {
         self.start_leases_boxed(options).await
     }
@@ -125,7 +127,7 @@ impl Node {
         options.voter_names().iter().for_each(|voter| self.driver.names.learn(voter));
         let name = ProcessName::new(LEASE_SERVER)?;
         let server = ServerProcess::new(self.lease_server(&options).await?);
-        // So that it ends the holders before the node stops.
+        // Trap exits, so that the server can stop the lease holders before the node shuts down.
         let start = StartOptions::default().name(name.clone()).trap_exit();
         match self.start_server_with(start, server).await {
             Ok(_) => self.driver.set_max_stall(options.max_stall()),
@@ -140,7 +142,7 @@ impl Node {
         Ok(leases)
     }
 
-    /// Creates a lease server. That of a voter uses the state directory, if the node has one.
+    /// Creates a lease server. A voter persists its fencing token in the state directory, if any.
     async fn lease_server(&self, options: &LeaseOptions) -> Result<LeaseServer, LeaseError> {
         let server = LeaseServer::new(options.clone());
         let is_voter = options.is_voter(self.id());
@@ -157,16 +159,17 @@ impl Node {
 }
 
 impl Leases {
-    /// Gets a lease for a process of this node. It is renewed until the process ends or gives it back. If it
-    /// cannot be renewed, the process is killed.
+    /// Acquires a lease for a local process. The node renews it until the process exits or releases
+    /// it, and kills the process if renewal fails.
     ///
-    /// A request that fails, or whose future is dropped, leaves no lease behind. One that the process has got
-    /// by another request stays.
+    /// If the request fails or its future is dropped, it leaves no lease behind. A lease that the
+    /// process acquired through another request is unaffected.
     ///
     /// # Errors
     /// [`LeaseError`].
     pub async fn hold(&self, name: &str, process: ProcessId) -> Result<Lease, LeaseError> {
-        // So that a suspend is noticed before the request, and does not count against its votes.
+        // Detect any earlier system suspend now. Detected after the request, it would invalidate
+        // the request's votes.
         self.trusted_from();
         let request = self.client.hold(name, process);
         let guard = WithdrawOnDrop::new(&self.node, &request);
@@ -176,10 +179,11 @@ impl Leases {
         Ok(lease)
     }
 
-    /// As [`Leases::hold`], for a holder that needs no check of its own.
+    /// Like [`Leases::hold`], for a holder that does not check the lease itself.
     ///
-    /// Returns the time until which the process may work if the lease is not renewed. Do not guard a step with
-    /// it: [`Instant`] stands still while the machine is suspended, and does not follow virtual time.
+    /// Returns the time until which the process may work if the lease is not renewed. Do not rely
+    /// on it for mutual exclusion, because [`Instant`] stops during a system suspend, and does not
+    /// follow virtual time.
     ///
     /// # Errors
     /// [`LeaseError`].
@@ -192,7 +196,7 @@ impl Leases {
             + lease.remaining(self.node.driver.clock(), partisan_proto::Instant::ZERO))
     }
 
-    /// Gives back the lease of a process of this node. If the future is dropped, that may or may not happen.
+    /// Releases a local process's lease. If the future is dropped, it may or may not be released.
     ///
     /// # Errors
     /// [`LeaseError::Name`]; [`LeaseError::Request`].
@@ -200,10 +204,10 @@ impl Leases {
         self.ask(self.client.release(name, process)).await
     }
 
-    /// The process that holds a lease, on whatever node.
+    /// The process that holds a lease, on any node.
     ///
     /// # Errors
-    /// [`LeaseError::Unavailable`] if too few voters can tell; others of [`LeaseError`].
+    /// [`LeaseError::Unavailable`] without a quorum of voters; any other [`LeaseError`].
     #[doc(alias = "leader")]
     pub async fn holder(&self, name: &str) -> Result<Option<ProcessId>, LeaseError> {
         self.ask(self.client.holder(name)).await
@@ -226,7 +230,8 @@ impl Leases {
         })
     }
 
-    /// The time since which the clock of the node has not stood still.
+    /// Checks for a system suspend, and returns the time since which the node's clock has not
+    /// paused.
     fn trusted_from(&self) -> partisan_proto::Instant {
         let driver = &self.node.driver;
         let reading = driver.machine.read_clocks();
@@ -235,12 +240,14 @@ impl Leases {
 }
 
 impl Lease {
-    /// Returns when the holder may take a step. That is at once while the lease [is valid](Lease::is_valid).
-    /// Otherwise this asks the lease server, and after a short suspend it waits for a renewal. A lease that has
-    /// expired during a suspend is lost. That of a [single node](LeaseOptions::single_node) never expires.
+    /// Waits until the holder can safely proceed, which is immediately while the lease
+    /// [is valid](Lease::is_valid). Otherwise this queries the lease server, and after a short
+    /// system suspend it waits for a renewal. A lease that expired during a suspend is lost. The
+    /// lease of a [single node](LeaseOptions::single_node) never expires.
     ///
     /// # Errors
-    /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost; [`LeaseError::Request`].
+    /// [`LeaseError::Ended`] or [`LeaseError::Unavailable`] if the lease is lost;
+    /// [`LeaseError::Request`].
     pub async fn check(&mut self) -> Result<(), LeaseError> {
         self.leases.node.budget.spend().await;
         let mut has_asked = false;
@@ -254,27 +261,27 @@ impl Lease {
         Ok(())
     }
 
-    /// Gets a fencing token: one that is greater than those of all earlier holders of this lease, and than
-    /// those that this holder got before. Pass it with each write, and let the database refuse a lower token
-    /// than it has seen. Each call asks the voters twice.
+    /// Gets a fencing token, which is greater than all tokens of earlier holders of this lease and
+    /// all earlier tokens of this holder. Pass it with each write, and have the database reject a
+    /// token lower than one it has seen. Each call takes two round trips to the voters.
     ///
     /// # Errors
-    /// [`LeaseError::Ended`]; [`LeaseError::Unavailable`] if the lease is lost, or too few voters have their
-    /// highest token.
+    /// [`LeaseError::Ended`]; [`LeaseError::Unavailable`] if the lease is lost, or too few voters
+    /// know their highest token.
     #[doc(alias("fencing token", "epoch"))]
     pub async fn fence(&self) -> Result<u64, LeaseError> {
         self.check_holder()?;
         self.leases.ask(self.lease.fence()).await
     }
 
-    /// Whether the holder may take a step now, for code that cannot wait. This value learns of renewals only
-    /// in [`Lease::check`], so `false` does not mean that the lease is lost.
+    /// Whether the holder can safely proceed now, for code that cannot await. Only [`Lease::check`]
+    /// updates this value with renewals, so `false` does not mean that the lease is lost.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// For how long no other process can get the lease, unless the holder ends or gives it back.
+    /// How long no other process can acquire the lease, unless the holder exits or releases it.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         let trusted_from = self.leases.trusted_from();
@@ -282,7 +289,8 @@ impl Lease {
         self.check_holder().map_or(Duration::ZERO, |()| self.lease.remaining(now, trusted_from))
     }
 
-    /// Gives back the lease. Unlike [`Leases::release`], this leaves no value that still counts as valid.
+    /// Releases the lease. Unlike [`Leases::release`], this consumes the `Lease`, so it cannot
+    /// claim to be valid afterwards.
     ///
     /// # Errors
     /// [`LeaseError::Request`].
@@ -302,7 +310,7 @@ mod tests {
     use crate::LocalCluster;
 
     #[tokio::test]
-    async fn after_a_suspend_a_lease_is_valid_only_when_it_was_renewed() {
+    async fn after_a_system_suspend_a_lease_is_invalid_until_renewed() {
         let cluster = LocalCluster::builder(1).start().await.unwrap();
         let node = cluster.node(0);
         let options = LeaseOptions::single_node(&node.name()).length(Duration::from_secs(2));
@@ -310,7 +318,7 @@ mod tests {
         let holder = node.spawn(|mut process| async move { _ = process.receive().await });
         let mut lease = leases.hold("writer", holder.await.unwrap()).await.unwrap();
         assert!(lease.is_valid());
-        // The time of day has gone on for a minute more than the clock of the node.
+        // Simulate a suspend: the wall clock has advanced a minute more than the monotonic clock.
         let (steady, of_day) = node.driver.machine.read_clocks();
         let earlier = (steady, of_day - Duration::from_secs(60));
         *leases.clocks.lock() = Clocks::new(earlier, partisan_proto::Instant::ZERO);

@@ -1,4 +1,4 @@
-//! Joining and leaving a cluster, and what a node knows of the others.
+//! Joining and leaving a cluster, and querying its members and connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,14 +23,14 @@ impl Node {
         Arc::clone(self.driver.published.load().members.by_name())
     }
 
-    /// The whole published state: members, connections, routes.
+    /// A snapshot of the node's state: members, connections and routes.
     #[must_use]
     pub fn view(&self) -> View {
         self.driver.published.load().view()
     }
 
-    /// The name of a node that this node has met: itself, a member, a former member or a peer.
-    /// When 20,000 names are known, those of former members are forgotten.
+    /// Looks up the name of this node, a member, a former member or a peer. Once 20,000 names are
+    /// cached, those of former members are evicted.
     ///
     /// ```
     /// # use partisan_tokio::{Node, NodeEvent};
@@ -70,7 +70,7 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn peer(&self, node: impl Into<Recipient>) -> Result<Option<PeerInfo>, NodeError> {
-        self.ask_loop(|reply| LoopRequest::Peer(node.into().id(), reply)).await
+        self.query_loop(|reply| LoopRequest::Peer(node.into().id(), reply)).await
     }
 
     /// Every open connection, by peer, channel and lane.
@@ -92,14 +92,14 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn views(&self) -> Result<Views, NodeError> {
-        self.ask_loop(LoopRequest::Views).await
+        self.query_loop(LoopRequest::Views).await
     }
 }
 
 /// # Changes of the cluster
 impl Node {
-    /// The events from now on. The first one is [`NodeEvent::Recovered`] when the stored membership
-    /// was unusable.
+    /// Subscribes to the node's future events. The first one is [`NodeEvent::Recovered`] if the
+    /// stored membership was unusable.
     #[must_use]
     pub fn events(&self) -> EventStream {
         let first = self.recovered().cloned().map(NodeEvent::Recovered);
@@ -143,7 +143,7 @@ impl Node {
         self.on(Edge::Up, node, None, callback)
     }
 
-    /// As [`Node::on_up`], each time a session ends.
+    /// Like [`Node::on_up`], each time a session ends.
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_down(
         &self,
@@ -153,7 +153,7 @@ impl Node {
         self.on(Edge::Down, node, None, callback)
     }
 
-    /// As [`Node::on_up`], each time the first lane of `channel` opens.
+    /// Like [`Node::on_up`], each time the first lane of `channel` opens.
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_channel_up(
         &self,
@@ -164,7 +164,7 @@ impl Node {
         self.on(Edge::Up, node, Some(channel), callback)
     }
 
-    /// As [`Node::on_up`], each time the last lane of `channel` closes.
+    /// Like [`Node::on_up`], each time the last lane of `channel` closes.
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn on_channel_down(
         &self,
@@ -194,7 +194,7 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub async fn join(&self, contact: impl Into<Contact>) -> Result<(), NodeError> {
-        self.done(Command::Join(contact.into())).await
+        self.run_command(Command::Join(contact.into())).await
     }
 
     /// Joins the contact's cluster, and waits until every lane to the contact is open and its
@@ -216,7 +216,7 @@ impl Node {
         }
     }
 
-    /// As [`Node::sync_join`], but the join ends with the deadline: see [`Command::TryJoin`].
+    /// Like [`Node::sync_join`], but cancels the join at the deadline: see [`Command::TryJoin`].
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::JoinTimeout`] when the deadline has passed.
@@ -239,19 +239,19 @@ impl Node {
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn joins(&self) -> Result<Vec<JoinInfo>, NodeError> {
-        self.ask_loop(LoopRequest::Joins).await
+        self.query_loop(LoopRequest::Joins).await
     }
 
     /// Leaves the cluster. The node continues alone, as a new incarnation: see [`Command::Leave`].
     ///
-    /// First it hands over its shards and leases, as [`Node::shutdown`] does. So its keyed servers and the
-    /// holders of its leases end, and no other process. It takes shards again when it has joined a cluster.
-    /// To end a node for good, use [`Node::retire`].
+    /// The node first hands off its shards and leases, as in [`Node::shutdown`]. So its keyed
+    /// servers and lease holders exit, while other processes keep running. It accepts shards again
+    /// once it has joined a cluster. To decommission a node permanently, use [`Node::retire`].
     ///
     /// # Errors
     /// [`NodeError`].
     pub async fn leave(&self) -> Result<(), NodeError> {
-        self.done(Command::Leave).await
+        self.run_command(Command::Leave).await
     }
 
     /// Removes another node from the cluster: see [`Command::Remove`].
@@ -259,7 +259,7 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub async fn remove(&self, node: impl Into<Recipient>) -> Result<(), NodeError> {
-        self.done(Command::Remove(node.into().id())).await
+        self.run_command(Command::Remove(node.into().id())).await
     }
 
     /// Replaces the list of members: see [`Command::UpdateMembers`].
@@ -267,7 +267,7 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub async fn update_members(&self, members: Vec<NodeSpec>) -> Result<(), NodeError> {
-        self.done(Command::UpdateMembers(members)).await
+        self.run_command(Command::UpdateMembers(members)).await
     }
 
     /// Closes all connections to a node. While that node is a member, it is dialed again.
@@ -275,6 +275,6 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub async fn disconnect(&self, node: impl Into<Recipient>) -> Result<(), NodeError> {
-        self.done(Command::Disconnect(node.into().id())).await
+        self.run_command(Command::Disconnect(node.into().id())).await
     }
 }

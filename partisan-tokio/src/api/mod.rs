@@ -1,7 +1,7 @@
-//! The top floor: the types and methods that applications use. It holds no rule of the protocol.
+//! The top layer: the types and methods that applications use. It implements no protocol rules.
 //!
-//! The page of [`Node`] shows its methods in the order of these modules, the most needed first.
-//! Blank lines keep rustfmt from sorting them.
+//! Rustdoc lists the methods of [`Node`] in the order of these modules, so the most used come
+//! first. Blank lines keep rustfmt from sorting them.
 
 mod start;
 

@@ -16,7 +16,7 @@ use crate::io::files::store::Recovered;
 use crate::types::error::NodeError;
 use crate::types::scheduling::Budget;
 
-/// A running node. This handle is cheap to clone, and usable from any task and thread.
+/// A handle to a running node. It is cheap to clone, and usable from any task and thread.
 ///
 /// Most services need only these methods:
 ///
@@ -25,12 +25,13 @@ use crate::types::scheduling::Budget;
 /// | start and stop, unless a `Service` does that | [`start`](Self::start), [`shutdown`](Self::shutdown) |
 /// | run a server for each key | [`leases`](Self::leases), then [`Keyed::start`](crate::Keyed::start) |
 /// | publish and subscribe | [`topic`](Self::topic) |
-/// | know who is present | [`group`](Self::group) |
-/// | know the cluster | [`name`](Self::name), [`members`](Self::members), [`ready`](Self::ready) |
+/// | track presence | [`group`](Self::group) |
+/// | inspect the cluster | [`name`](Self::name), [`members`](Self::members), [`ready`](Self::ready) |
 ///
-/// The others follow by task, each with its usual method first: [servers](#servers-and-supervisors),
-/// [messages](#send), [broadcasts](#broadcasts), [functions](#functions), [processes](#processes),
-/// [membership](#members-and-connections), [operations](#health) and [tests](#faults-for-tests).
+/// The other methods are grouped by task, with the most common one first in each group:
+/// [servers](#servers-and-supervisors), [messages](#send), [broadcasts](#broadcasts),
+/// [functions](#functions), [processes](#processes), [membership](#members-and-connections),
+/// [operations](#health) and [tests](#faults-for-tests).
 ///
 /// # Choose a way to call
 ///
@@ -38,8 +39,8 @@ use crate::types::scheduling::Budget;
 /// |---|---|---|
 /// | the server of a key, wherever it runs | [`Keyed::client_for`](crate::Keyed::client_for) | without an [`interface`](crate::behaviour::interface): [`Keyed::call`](crate::Keyed::call) |
 /// | a server that has a [name](Self::start_server_with) | [`server`](Self::server), then [`client`](crate::behaviour::ServerHandle::client) | without an interface: [`ServerHandle::call`](crate::behaviour::ServerHandle::call); on many nodes: [`servers`](Self::servers) |
-/// | a function | [`rpc`](Self::rpc) | answer later: [`rpc_async`](Self::rpc_async); no answer: [`rpc_cast`](Self::rpc_cast); on many nodes: [`rpc_multicall`](Self::rpc_multicall) |
-/// | a process that is no server | [`call`](Self::call) | answer later: [`send_request`](Self::send_request) |
+/// | a function | [`rpc`](Self::rpc) | await the reply later: [`rpc_async`](Self::rpc_async); no reply: [`rpc_cast`](Self::rpc_cast); on many nodes: [`rpc_multicall`](Self::rpc_multicall) |
+/// | a process that is not a server | [`call`](Self::call) | await the reply later: [`send_request`](Self::send_request) |
 ///
 /// # Choose a way to send
 ///
@@ -51,18 +52,19 @@ use crate::types::scheduling::Budget;
 /// | a node, or a mailbox on it | [`send`](Self::send) | to a process: [`send_to`](Self::send_to); without waiting: [`try_send`](Self::try_send) |
 /// | a node, with an acknowledgment | [`send_reliable`](Self::send_reliable) | many at once: [`begin_reliable`](Self::begin_reliable) |
 /// | all nodes | [`broadcast`](Self::broadcast) | |
-/// | a process, more than fits into a message | [`open_stream`](Self::open_stream) | |
+/// | a process, with data too large for one message | [`open_stream`](Self::open_stream) | |
 ///
 /// A method with `bytes` in its name takes a payload that you have serialized. Inside a
 /// [`Process`](crate::process::Process), use its methods of the same names.
 ///
 /// # The handle
 ///
-/// Methods that are not `async` answer at once from the state that the node last published.
+/// Methods that are not `async` return immediately. They read the latest snapshot of the node's
+/// state that its event loop has published.
 ///
-/// When the last handle is dropped, the node stops in the background as by [`Node::shutdown`], as
-/// long as the tokio runtime still runs. When the runtime ends first, the connections just break.
-/// Each running process holds a handle, except those that serve groups and topics.
+/// When the last handle is dropped, the node shuts down gracefully in the background, as with
+/// [`Node::shutdown`]. If the tokio runtime stops first, the connections close abruptly. Each
+/// running process holds a handle, except the built-in servers for groups and topics.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) id: NodeId,
@@ -74,7 +76,7 @@ pub struct Node {
 
 /// # This node
 impl Node {
-    /// A handle of a running node.
+    /// Creates a handle to a running node.
     pub(super) fn new(driver: Arc<Driver>, requests: mpsc::Sender<LoopRequest>) -> Self {
         let requests = driver.services.requests(requests);
         Self { id: driver.me, requests, driver, order: Order::default(), budget: Budget::default() }
@@ -133,7 +135,7 @@ impl Node {
         found.ok_or_else(|| NodeError::UnknownLabel(name.to_owned()))
     }
 
-    /// How often each event has occurred since the start of the node.
+    /// The node's event counters, cumulative since it started.
     #[must_use]
     pub fn counters(&self) -> NodeCounters {
         self.driver.counters()
@@ -155,7 +157,7 @@ impl Node {
     }
 
     /// Sends a request to the event loop, and waits for its reply.
-    pub(crate) async fn ask_loop<T>(
+    pub(crate) async fn query_loop<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> LoopRequest,
     ) -> Result<T, NodeError> {
@@ -165,10 +167,10 @@ impl Node {
     }
 
     pub(crate) async fn command(&self, command: Command) -> Result<Answer, NodeError> {
-        Ok(self.ask_loop(|reply| LoopRequest::Command(command, reply)).await??)
+        Ok(self.query_loop(|reply| LoopRequest::Command(command, reply)).await??)
     }
 
-    pub(super) async fn done(&self, command: Command) -> Result<(), NodeError> {
+    pub(super) async fn run_command(&self, command: Command) -> Result<(), NodeError> {
         self.command(command).await.map(|_| ())
     }
 }

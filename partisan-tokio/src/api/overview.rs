@@ -1,4 +1,4 @@
-//! What the application does on a node, for its operators.
+//! Overviews: snapshots of the application's activity on a node, for operators.
 
 use bytes::Bytes;
 use partisan_proto::built_in::{FULL_OVERVIEW, OVERVIEW};
@@ -12,12 +12,12 @@ use crate::api::sending::Recipient;
 
 /// # Overview
 impl Node {
-    /// The fullest mailboxes, and the groups, topics, leases and keyed servers of this node. Metrics,
-    /// `partisan ctl overview` and the live page show the same.
+    /// Returns this node's fullest mailboxes, and its groups, topics, leases and keyed servers.
+    /// Metrics, `partisan ctl overview` and the live page show the same data.
     ///
     /// This starts no server, and waits neither for a process nor for the event loop. A large node
-    /// reuses its last overview for 2 ms for each 1,024 mailboxes, groups and topics: two seconds at a
-    /// million.
+    /// caches its overview for 2 ms per 1,024 mailboxes, groups and topics, which is two seconds
+    /// for a million.
     ///
     /// ```
     /// use partisan_tokio::SendOptions;
@@ -42,7 +42,7 @@ impl Node {
     /// The [overview](Node::overview) of a connected node.
     ///
     /// # Errors
-    /// [`RequestError`]. A node before 0.1.2 answers
+    /// [`RequestError`]. A node older than 0.1.2 replies
     /// [`Failure::NoFunction`](crate::Failure::NoFunction).
     pub async fn overview_on(
         &self,

@@ -18,8 +18,8 @@ use serde::de::DeserializeOwned;
 use crate::types::sync::Mutex;
 use crate::{Group, GroupError, Node, SendError, Topic, TopicError};
 
-/// Opens topics and groups by name. Give a server this handle in place of its [`Node`], and a unit test can
-/// see what the server publishes and joins.
+/// Opens topics and groups by name. Give a server this handle instead of its [`Node`], so that a
+/// unit test can substitute a fake and check what the server publishes and joins.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -43,13 +43,13 @@ pub(super) enum Backend {
 
 pub(super) struct Fake {
     node: NodeId,
-    /// Calls the real server, so that a fake has the rules and limits of a node.
+    /// Calls a real group server, so that the fake has the same rules and limits as a node.
     groups: Mutex<CallServer>,
     published: Mutex<OrderedMap<String, Vec<Bytes>>>,
     sent: Mutex<OrderedMap<ProcessName, Vec<Bytes>>>,
 }
 
-/// Hides the type of the server, whose destructor every program with a topic would otherwise compile.
+/// Erases the server's type. Otherwise every program that uses topics would compile its destructor.
 type CallServer = Box<dyn FnMut(Bytes) -> Result<Bytes, CallError> + Send>;
 
 /// # Topics and groups for a server
@@ -62,11 +62,12 @@ impl Node {
 }
 
 impl PubSub {
-    /// Makes a handle for a unit test, without a node. Its topics and groups record their messages and deliver
-    /// none. A server in a `TestServer` can join its groups, and stays a member until it leaves.
+    /// Creates a fake for unit tests, which needs no node. Its topics and groups record messages
+    /// instead of delivering them. A server in a `TestServer` can join its groups, and stays a
+    /// member until it leaves.
     ///
-    /// What needs a process fails with [`CommandError::NotSupported`]: subscribing to a topic, and following
-    /// a group.
+    /// Subscribing to a topic and following a group need a process, so they fail with
+    /// [`CommandError::NotSupported`].
     #[must_use]
     pub fn fake() -> Self {
         let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
@@ -110,14 +111,15 @@ impl PubSub {
     /// Removes and returns what was published to a topic of a [fake](PubSub::fake), oldest first.
     ///
     /// # Panics
-    /// If this is no fake, or a message does not decode as `T`.
+    /// If this is not a fake, or a message does not decode as `T`.
     #[track_caller]
     pub fn take_published<T: DeserializeOwned>(&self, topic: &str) -> Vec<T> {
         let messages = self.expect_fake().published.lock().remove(topic);
         decode_all(messages)
     }
 
-    /// Removes and returns what was sent or offered to a group of a [fake](PubSub::fake), oldest first.
+    /// Removes and returns what was sent or offered to a group of a [fake](PubSub::fake), oldest
+    /// first.
     ///
     /// # Panics
     /// As [`PubSub::take_published`].
@@ -135,7 +137,7 @@ impl PubSub {
         }
     }
 
-    /// Checks that a channel can carry messages for many receivers. A fake has every channel.
+    /// Checks that a channel can carry fan-out messages. A fake accepts every channel.
     pub(super) fn check_fan_out(&self, channel: ChannelId) -> Result<(), SendError> {
         self.node().map_or(Ok(()), |node| Ok(check_fan_out(&node.config().channels, channel)?))
     }
@@ -156,7 +158,7 @@ impl Fake {
         topic: &TopicName,
         message: &impl Serialize,
     ) -> Result<(), TopicError> {
-        // Refuses what a real topic refuses.
+        // Apply the same validation as a real topic.
         TopicCall::publish(topic, ChannelId::DEFAULT, message)?;
         let payload = write_whole(message).map_err(SendError::Encode)?;
         self.published.lock().entry(topic.as_str().into()).or_default().push(payload);
@@ -168,7 +170,7 @@ impl Fake {
     }
 
     #[cold]
-    pub(super) fn ask_groups<T>(&self, mut request: Request<T>) -> Result<T, ServiceError> {
+    pub(super) fn call_groups<T>(&self, mut request: Request<T>) -> Result<T, ServiceError> {
         loop {
             let (_, payload, _) = request.write(self.node)?;
             let answer = self.groups.lock()(payload);
@@ -188,5 +190,5 @@ impl fmt::Debug for Fake {
 #[track_caller]
 fn decode_all<T: DeserializeOwned>(messages: Option<Vec<Bytes>>) -> Vec<T> {
     let decoded = messages.iter().flatten().map(|message| read_whole(message));
-    decoded.collect::<Result<_, _>>().expect("the messages have the type that the test names")
+    decoded.collect::<Result<_, _>>().expect("the recorded messages should decode as `T`")
 }

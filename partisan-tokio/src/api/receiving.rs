@@ -1,7 +1,7 @@
-//! Makes a [`Stream`] of each receiver whose method to receive is enough for that.
+//! [`Stream`] implementations that wrap a receiver's async receive method.
 //!
-//! These methods are cancel safe, and the waker stays with the queue when their future is dropped. So each poll
-//! can make a new future.
+//! Each poll can create a new future, because these methods are cancel safe and the waker stays
+//! registered with the queue when their future is dropped.
 
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};

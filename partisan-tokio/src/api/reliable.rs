@@ -1,4 +1,4 @@
-//! Messages that are sent until they are acknowledged.
+//! Acknowledged messages, which are retransmitted until the receiver acknowledges them.
 
 use bytes::Bytes;
 use partisan_proto::{Answer, Command, CommandError, LabelId, SendReliable};
@@ -9,14 +9,14 @@ use crate::types::error::{NodeError, SendError};
 
 /// # Acknowledged messages
 impl Node {
-    /// Sends a message until it is acknowledged. Returns when it is in its receiver's mailbox. With
-    /// a label, messages are delivered in causal order: see
+    /// Sends a message and retransmits it until it is acknowledged. Returns once it is in the
+    /// receiver's mailbox. With a label, messages are delivered in causal order: see
     /// [`delivery`](partisan_proto::messaging::delivery).
     ///
-    /// Canceling the wait does not take the message back. A receiver that is not a known member is
-    /// treated like one that is not connected: the message waits for it until it expires. When this
-    /// node leaves the cluster, or is removed from it, waiting messages fail with that error. A
-    /// message for a name waits until the name is registered. One for a process that has ended fails
+    /// Dropping the future does not cancel the message. If the receiving node is not connected, or
+    /// is not a known member, the message stays pending until it expires. If this node leaves the
+    /// cluster or is removed from it, pending messages fail with that error. A message to a name
+    /// stays pending until the name is registered. A message to a process that has exited fails
     /// with [`CommandError::NoReceiver`].
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
@@ -42,9 +42,9 @@ impl Node {
         self.begin_reliable(send).await?.await
     }
 
-    /// Sends a message as [`Node::send_reliable`] does, but returns as soon as this node has it. So one
-    /// task can have many messages on their way. They are sent in the order of these calls.
-    /// Cancel safe: when this future is dropped, nothing is sent.
+    /// Like [`Node::send_reliable`], but returns as soon as this node has queued the message, so
+    /// one task can have many messages in flight. They are sent in the order of these calls.
+    /// Cancel safe: if this future is dropped, nothing is sent.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -53,11 +53,11 @@ impl Node {
     /// # -> Result<(), Box<dyn std::error::Error>> {
     /// use partisan_tokio::messaging::SendReliable;
     ///
-    /// let mut on_their_way = Vec::new();
+    /// let mut in_flight = Vec::new();
     /// for part in ["one", "two", "three"] {
-    ///     on_their_way.push(node.begin_reliable(SendReliable::of(to, part)?).await?);
+    ///     in_flight.push(node.begin_reliable(SendReliable::of(to, part)?).await?);
     /// }
-    /// for delivery in on_their_way {
+    /// for delivery in in_flight {
     ///     delivery.await?;
     /// }
     /// # Ok(())
@@ -65,14 +65,14 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// [`SendError::Stopped`]. The handle tells all other errors, also that too many messages are on their
-    /// way (`delivery.max_outstanding`, 65,536 by default).
+    /// [`SendError::Stopped`]. The handle reports all other errors, including too many messages in
+    /// flight (`delivery.max_outstanding`, 65,536 by default).
     pub async fn begin_reliable(&self, send: SendReliable) -> Result<DeliveryHandle, SendError> {
         Ok(self.driver.intake.reserve().await?.add(send))
     }
 
-    /// The causal past of everything that this node sends with this label from now on. The
-    /// application stores it together with its own state, in one step, and passes it to
+    /// Returns the causal history that this node's future messages with this label depend on. The
+    /// application persists it atomically with its own state, and passes it to
     /// [`Node::recall_causal_past`] after a restart. See
     /// [`delivery`](partisan_proto::messaging::delivery).
     ///

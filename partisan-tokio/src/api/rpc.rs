@@ -25,12 +25,12 @@ use crate::driver::rpc::functions::{Factory, typed};
 use crate::driver::rpc::runners::REQUEST;
 use crate::types::error::NodeError;
 
-/// The place of a supervised child on another node, which has registered its code with
+/// Places a supervised child on another node, which must have registered the child's code with
 /// [`Node::register_spawnable`]: see
 /// [`ChildSpec::remote`](crate::api::behaviour::ChildSpec::remote).
 ///
-/// If the answer to the spawn is lost, the process runs on without its supervisor. To prevent this,
-/// let the process monitor another one that is named in its argument, or use a
+/// If the reply to the spawn request is lost, the process keeps running without a supervisor. To
+/// prevent this, have it monitor a process that you pass in its argument, or use a
 /// [host](crate::api::behaviour::supervisor::Place::host).
 ///
 /// # Errors
@@ -41,12 +41,13 @@ pub fn spawn_place<T: Serialize + ?Sized>(
     argument: &T,
     options: SpawnOptions,
 ) -> Result<Place, RequestError> {
-    let request = spawn_request(name, argument, options, false)?;
+    let held = false;
+    let request = spawn_request(name, argument, options, held)?;
     let payload = postcard::to_allocvec(&request).map_err(RequestError::Encode)?;
     Ok(Place::function(function(node, SPAWN)?, payload.into()))
 }
 
-/// With `held`, the process waits for permission to start: see
+/// Builds a remote spawn request. With `held`, the process does not start until it is released: see
 /// [`RemoteSpawn`](partisan_proto::built_in::RemoteSpawn).
 fn spawn_request(
     spawnable: &str,
@@ -71,8 +72,8 @@ pub(super) fn function(node: impl Into<Recipient>, name: &str) -> Result<Server,
 
 /// # Functions
 impl Node {
-    /// Registers a function that other nodes and this one can call by name. Requests that run at
-    /// the same time have different tasks, so a slow one does not delay others. At most
+    /// Registers a function that any node, including this one, can call by name. Concurrent
+    /// requests run in separate tasks, so a slow one does not delay others. At most
     /// [`DriverConfig::running_functions`](crate::DriverConfig::running_functions) run at a time.
     ///
     /// The caller gets the result of `run`. An `Err` arrives as [`Failure::Thrown`];
@@ -113,7 +114,7 @@ impl Node {
         self.call(function(node, name)?, argument, options).await
     }
 
-    /// As [`Node::register_function`], for a function that takes and returns bytes.
+    /// Like [`Node::register_function`], for a function that takes and returns bytes.
     ///
     /// # Errors
     /// As [`Node::register_function`].
@@ -131,16 +132,18 @@ impl Node {
         self.driver.functions.remove(name)
     }
 
-    /// In a function of this node: how long its caller still waits, or zero if it has gone. A function
-    /// that has begun is never canceled, so one that waits for a resource can ask before it goes on.
+    /// Called from a registered function, returns the time until its caller's timeout, or zero if
+    /// the caller no longer waits. A running function is never canceled, so one that has waited for
+    /// a resource can check this before it continues.
     ///
-    /// `None` in any other task, for a call without a timeout, and for a caller on a node before 0.1.3.
+    /// Returns `None` in any other task, for a call without a timeout, and for a caller on a node
+    /// older than 0.1.3.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.driver.time_left(&REQUEST.try_get().ok()?)
     }
 
-    /// As [`Node::rpc`], with bytes that are not serialized.
+    /// Like [`Node::rpc`], with raw bytes as argument and result.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
@@ -175,14 +178,14 @@ impl Node {
         self.send_request(function(node, name)?, argument, options).await
     }
 
-    /// Calls a function and ignores its result (`rpc:cast/4`). The timeout limits only the wait for
-    /// room on the lane.
+    /// Calls a function and ignores its result (`rpc:cast/4`). The timeout limits only how long the
+    /// request waits under backpressure from its lane.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
     /// # Errors
-    /// [`RequestError`] when the request could not be sent: [`Failure::Overloaded`] while
-    /// `calls.max_waiting_bytes` wait for its lane.
+    /// [`RequestError`] if the request could not be sent: [`Failure::Overloaded`] if
+    /// `calls.max_waiting_bytes` are already queued for its lane.
     pub async fn rpc_cast<T: Serialize + ?Sized>(
         &self,
         node: impl Into<Recipient>,
@@ -199,7 +202,8 @@ impl Node {
         own.gone().map_or(Ok(()), Err)?;
         let request = RequestId { owner: own.id.serial, number: own.number() };
         let call = Call { request, server, payload, timeout, lane };
-        let mut cast = PendingCall::any(Arc::clone(&self.driver), &self.order, call, true).await;
+        let is_cast = true;
+        let mut cast = PendingCall::any(Arc::clone(&self.driver), &self.order, call, is_cast).await;
         match std::future::poll_fn(|task| cast.poll(task)).await {
             Some(Ok(Err(refusal))) => Err(refusal.into()),
             _ => Ok(()),
@@ -225,7 +229,7 @@ impl Node {
             }
         };
         let servers = nodes.into_iter().map(|node| Server::Function(node, name.clone()));
-        self.ask_all(servers.collect(), argument, options.into()).await
+        self.call_all(servers.collect(), argument, options.into()).await
     }
 }
 
@@ -248,7 +252,7 @@ impl Node {
     ///
     /// # Errors
     /// [`RequestError`]; [`Failure::AnswerTooLarge`] when there are too many processes for one
-    /// answer.
+    /// reply.
     pub async fn processes_on(
         &self,
         node: impl Into<Recipient>,
@@ -260,7 +264,7 @@ impl Node {
     /// Whether a process on this node or another one is running (`is_process_alive/1`).
     ///
     /// # Errors
-    /// [`RequestError`] when its node cannot be asked.
+    /// [`RequestError`] if the call to its node fails.
     pub async fn is_alive(&self, process: ProcessId) -> Result<bool, RequestError> {
         self.rpc(process.node, IS_ALIVE, &process, CallOptions::default()).await
     }
@@ -269,7 +273,7 @@ impl Node {
     /// not running.
     ///
     /// # Errors
-    /// [`RequestError`] when its node cannot be asked.
+    /// [`RequestError`] if the call to its node fails.
     pub async fn process_info(
         &self,
         process: ProcessId,
@@ -291,8 +295,8 @@ impl Node {
         self.driver.functions.add_factory(name, spawnable(run))
     }
 
-    /// Removes code registered with [`Node::register_spawnable`]. Its processes run on. Returns
-    /// whether there was such a name.
+    /// Removes code registered with [`Node::register_spawnable`]. Its processes keep running.
+    /// Returns whether the name was registered.
     pub fn unregister_spawnable(&self, name: &str) -> bool {
         self.driver.functions.remove_factory(name)
     }
@@ -310,7 +314,8 @@ impl Node {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<ProcessId, RequestError> {
-        let request = spawn_request(name, argument, options, false)?;
+        let held = false;
+        let request = spawn_request(name, argument, options, held)?;
         self.rpc(node, SPAWN, &request, CallOptions::default()).await
     }
 }
@@ -327,14 +332,14 @@ impl Process {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<ProcessId, RequestError> {
-        let spawned = self.hold(node, name, argument, options).await?;
+        let spawned = self.spawn_held(node, name, argument, options).await?;
         self.link(spawned).await;
         self.release(spawned).await;
         Ok(spawned)
     }
 
     /// Spawns a process on a node, monitored by this process from its start (`spawn_monitor/4`).
-    /// Returns its identifier and the number of the monitor.
+    /// Returns its identifier and the monitor's ID.
     ///
     /// # Errors
     /// As [`Node::spawn_on`].
@@ -345,21 +350,23 @@ impl Process {
         argument: &T,
         options: SpawnOptions,
     ) -> Result<(ProcessId, u64), RequestError> {
-        let spawned = self.hold(node, name, argument, options).await?;
+        let spawned = self.spawn_held(node, name, argument, options).await?;
         let number = self.monitor(spawned).await;
         self.release(spawned).await;
         Ok((spawned, number))
     }
 
-    /// Spawns a process that waits for permission to start.
-    async fn hold<T: Serialize + ?Sized>(
+    /// Spawns a process that does not start until it is released, so that it cannot exit before the
+    /// link or the monitor is in place.
+    async fn spawn_held<T: Serialize + ?Sized>(
         &self,
         node: impl Into<Recipient>,
         name: &str,
         argument: &T,
         options: SpawnOptions,
     ) -> Result<ProcessId, RequestError> {
-        let request = spawn_request(name, argument, options, true)?;
+        let held = true;
+        let request = spawn_request(name, argument, options, held)?;
         self.call(function(node, SPAWN)?, &request, CallOptions::default()).await
     }
 
@@ -368,7 +375,7 @@ impl Process {
     }
 }
 
-/// Wraps the typed code of a process: decodes its argument.
+/// Wraps a typed process function in a factory that decodes its argument.
 fn spawnable<T, F, Fut>(run: F) -> Factory
 where
     T: DeserializeOwned + Send + 'static,

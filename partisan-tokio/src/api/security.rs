@@ -12,11 +12,10 @@ use crate::types::error::NodeError;
 
 /// # Security
 impl Node {
-    /// Replaces the shared secret while the node runs. New connections use the new one; open
-    /// connections stay. The `previous` secret is accepted, too.
+    /// Rotates the shared secret while the node runs. New connections use the new secret, and open
+    /// connections are unaffected. The `previous` secret is still accepted.
     ///
-    /// To change the secret of a cluster, first give each node the new secret with the old one as
-    /// `previous`. Then call this again on each node without `previous`.
+    /// To rotate a cluster's secret, first give each node the new secret with the old one as
     ///
     /// # Errors
     /// [`NodeError::Config`] for a secret that is too short; [`NodeError::NoSecret`];
@@ -32,7 +31,7 @@ impl Node {
         let error = SecretVariables::default().check(Some(&secret), previous.as_ref());
         let secrets = NewSecrets::new(secret, previous, self.config().cluster.clone()).await;
         let secrets = secrets.ok_or(NodeError::Stopped)?;
-        self.ask_loop(|reply| LoopRequest::Secrets(secrets, reply)).await??;
+        self.query_loop(|reply| LoopRequest::Secrets(secrets, reply)).await??;
         if let Some(error) = &error {
             tracing::error!("{error}");
         }

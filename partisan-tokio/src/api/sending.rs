@@ -1,4 +1,8 @@
-//! Sending plain messages: the options, serialization, and the wait while a message is blocked.
+//! Sending plain messages: options, serialization and backpressure.
+//!
+//! A send first tries the fast path, which writes to the lane's send queue or to a local mailbox.
+//! If that is blocked, it waits for the cause to clear and retries. Relayed messages and those on
+//! monotonic channels go through the event loop.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -18,13 +22,13 @@ use crate::driver::connections::{Admit, Outgoing, Payload};
 use crate::driver::sending::{Awaited, Envelope, SendBlocked};
 use crate::types::error::{NodeError, SendError};
 
-/// The capacity, in bytes, that the serialization buffer of a thread keeps.
-const KEEP: usize = 64 << 10;
-/// The usual length of the frame of a signal.
+/// The maximum capacity, in bytes, that a thread's serialization buffer retains between messages.
+const MAX_RETAINED_BUFFER_BYTES: usize = 64 << 10;
+/// The typical frame length of a signal.
 const SIGNAL_BYTES: usize = 32;
 
-/// The receiver of a message: a node, given by its identifier or by its name. A name costs one
-/// hash.
+/// The node that receives a message, given by its identifier or its name. Converting a name
+/// computes its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recipient(NodeId);
 
@@ -46,8 +50,8 @@ impl From<&NodeName> for Recipient {
     }
 }
 
-/// How a message is sent. By default it goes to the receiver's inbox, on the default channel and
-/// without a key.
+/// Options for sending a message. By default it goes to the receiver's inbox, on the default
+/// channel and without an ordering key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendOptions {
     envelope: Envelope,
@@ -57,7 +61,8 @@ pub struct SendOptions {
 
 impl Default for SendOptions {
     fn default() -> Self {
-        Self::from_parts(ChannelId::DEFAULT, None, false)
+        let relay = false;
+        Self::from_parts(ChannelId::DEFAULT, None, relay)
     }
 }
 
@@ -69,41 +74,41 @@ impl SendOptions {
         self
     }
 
-    /// Messages with the same key arrive in the order in which they were sent, however many lanes
-    /// the channel has.
+    /// Sets the ordering key. Messages with the same ordering key arrive in FIFO order, however
+    /// many lanes the channel has.
     #[must_use]
     pub const fn key(mut self, key: u64) -> Self {
         self.envelope.key = Some(key);
         self
     }
 
-    /// Sends the message through other nodes while the receiver is not connected (`transitive` in
-    /// Partisan), hop by hop: see [`relay`](partisan_proto::messaging::relay).
+    /// Relays the message hop by hop if the receiver is not directly connected (`transitive` in
+    /// Erlang's Partisan): see [`relay`](partisan_proto::messaging::relay).
     ///
-    /// The receiver can tell by [`Message::relayed`](crate::Message::relayed). When the message
-    /// cannot travel on, and a node notices it, that node reports
+    /// The receiver sees this in [`Message::relayed`](crate::Message::relayed). A node that detects
+    /// that it cannot forward the message reports
     /// [`Notification::RelayFailed`](partisan_proto::Notification::RelayFailed). Messages with the
-    /// same key keep their order only while the route stays the same.
+    /// same ordering key stay in order only while the route does not change.
     #[must_use]
     pub const fn relay(mut self) -> Self {
         self.relay = true;
         self
     }
 
-    /// Limits how long sending waits for room. After that, sending fails with the reason for the
-    /// wait, as [`Node::try_send`](crate::Node::try_send) does. Without a deadline, two receivers
-    /// that send to each other while both their mailboxes are full wait forever.
+    /// Limits how long a send waits under backpressure. After that it fails with the error that
+    /// [`Node::try_send`](crate::Node::try_send) would return. Without a deadline, two tasks
+    /// deadlock if they send to each other while both their mailboxes are full.
     #[must_use]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = Some(deadline);
         self
     }
 
-    pub(crate) const fn chosen_channel(&self) -> ChannelId {
+    pub(crate) const fn channel_id(&self) -> ChannelId {
         self.envelope.channel
     }
 
-    pub(crate) const fn time_limit(&self) -> Option<Duration> {
+    pub(crate) const fn timeout(&self) -> Option<Duration> {
         self.deadline
     }
 
@@ -135,11 +140,12 @@ impl SendOptions {
 impl Node {
     /// Sends a message to a node of the cluster, or to this node itself. Delivery is best effort.
     ///
-    /// This waits while the queue or the receiver's mailbox is full, and while the lane is dialed
-    /// again. [`SendOptions::deadline`] limits the wait. When this returns, the message is queued;
-    /// the sender does not learn whether it arrives. Cancel safe: when the wait is canceled,
-    /// nothing is sent and no place in a queue is kept. Only a relayed message, or one on a monotonic
-    /// channel, may have been sent.
+    /// This applies backpressure: it waits while the send queue or the receiver's mailbox is full,
+    /// and while the lane reconnects. [`SendOptions::deadline`] limits the wait. When this returns,
+    /// the message is queued; the sender does not learn whether it arrives.
+    ///
+    /// Cancel safe: if the future is dropped, nothing is sent and no queue slot stays reserved. The
+    /// exceptions are relayed messages and those on monotonic channels, which may have been sent.
     ///
     /// The message is serialized with postcard. The receiver reads it with
     /// [`Message::decode`](crate::Message::decode).
@@ -147,8 +153,8 @@ impl Node {
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// # Errors
-    /// [`SendError`]. `QueueFull` and `LaneDown` occur only after a deadline, since this waits
-    /// until they are over.
+    /// [`SendError`]. `QueueFull` and `LaneDown` occur only when a deadline expires, because this
+    /// otherwise waits for those conditions to clear.
     pub async fn send<T: Serialize + ?Sized + Sync>(
         &self,
         to: impl Into<Recipient>,
@@ -161,7 +167,7 @@ impl Node {
             let payload = Payload::Borrowed(payload);
             match self.attempt(to, payload, options) {
                 Ok(()) => Ok(None),
-                Err(blocked) if blocked.is_final(options) => Err(refused(to, blocked)),
+                Err(blocked) if blocked.is_final(options) => Err(to_send_error(to, blocked)),
                 Err(_) => Ok(Some(payload.to_bytes())),
             }
         });
@@ -172,7 +178,7 @@ impl Node {
     }
 
     /// Sends a message to a process, given by its identifier or its name, as [`Node::send`] does. A
-    /// destination in `options` is replaced. When the process has ended, its node drops the
+    /// destination in `options` is replaced. If the process has exited, its node drops the
     /// message.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
@@ -190,7 +196,7 @@ impl Node {
         self.send(target.node(), message, &options).await
     }
 
-    /// As [`Node::send_to`], with a payload that is sent unchanged.
+    /// Like [`Node::send_to`], with raw bytes as the payload.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -214,7 +220,7 @@ impl Node {
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
     /// # Errors
-    /// [`SendError`]; [`SendError::is_full`] is true when there is no room.
+    /// [`SendError`]; [`SendError::is_full`] is true under backpressure.
     pub fn try_send<T: Serialize + ?Sized>(
         &self,
         to: impl Into<Recipient>,
@@ -224,11 +230,11 @@ impl Node {
         let to = to.into().id();
         self.serialized(message, |payload| {
             self.attempt(to, Payload::Borrowed(payload), options)
-                .map_err(|blocked| refused(to, blocked))
+                .map_err(|blocked| to_send_error(to, blocked))
         })?
     }
 
-    /// Sends a payload unchanged, and waits as [`Node::send`] does. Long payloads are not copied.
+    /// Sends raw bytes, with backpressure as in [`Node::send`]. Large payloads are not copied.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -244,12 +250,12 @@ impl Node {
         self.before_sending(options).await;
         match self.attempt(to, Payload::Shared(&payload), options) {
             Ok(()) => Ok(()),
-            Err(blocked) if blocked.is_final(options) => Err(refused(to, blocked)),
+            Err(blocked) if blocked.is_final(options) => Err(to_send_error(to, blocked)),
             Err(_) => self.send_when_possible(to, payload, options).await,
         }
     }
 
-    /// Sends a payload if that needs no wait. Returns `false` if the sender must wait.
+    /// Tries to send a payload without waiting. Returns `false` if the sender must wait.
     #[inline]
     pub(crate) fn send_now(
         &self,
@@ -259,31 +265,31 @@ impl Node {
     ) -> Result<bool, SendError> {
         match self.attempt(to, Payload::Shared(payload), options) {
             Ok(()) => Ok(true),
-            Err(blocked) if blocked.is_final(options) => Err(refused(to, blocked)),
+            Err(blocked) if blocked.is_final(options) => Err(to_send_error(to, blocked)),
             Err(_) => Ok(false),
         }
     }
 
-    /// Whether a message for this destination could overtake what the event loop must perform first.
+    /// Whether a message to this destination could overtake operations queued for the event loop.
     #[inline]
     pub(crate) fn could_overtake(&self, destination: &Destination) -> bool {
         Fence::stops(destination) && self.is_behind()
     }
 
-    /// Gives way to other tasks from time to time. Before a message to a process, also waits for what the
-    /// event loop must perform first.
+    /// Yields to other tasks periodically. For a message to a process, also waits until the event
+    /// loop has performed the operations that the message must not overtake.
     async fn before_sending(&self, options: &SendOptions) {
         self.budget.spend().await;
         if self.could_overtake(&options.envelope.header.destination) {
-            // On the heap because this is rare: see `send_when_possible`.
+            // Boxed because this is rare: see `send_when_possible`.
             Box::pin(self.in_order()).await;
         }
     }
 
     /// Waits until the message can be sent, within the deadline if there is one.
     ///
-    /// The future is on the heap because few messages wait: inside the futures of `send` and
-    /// `send_bytes`, it would be copied with every message.
+    /// The future is boxed because few messages wait. Inlined, it would enlarge the futures of
+    /// `send` and `send_bytes`, which are moved for every message.
     fn send_when_possible<'a>(
         &'a self,
         to: NodeId,
@@ -291,8 +297,8 @@ impl Node {
         options: &'a SendOptions,
     ) -> Pin<Box<impl Future<Output = Result<(), SendError>> + 'a>> {
         Box::pin(async move {
-            // A monotonic channel takes each message at once. A deadline could only end the wait for
-            // the event loop, which would send the message all the same.
+            // Ignore the deadline on a monotonic channel, which never applies backpressure. It
+            // could only cut short the wait for the event loop, which sends the message anyway.
             let is_monotonic =
                 to != self.id && self.config().channels.is_monotonic(options.envelope.channel);
             let Some(deadline) = options.deadline.filter(|_| !is_monotonic) else {
@@ -314,31 +320,34 @@ impl Node {
     ) -> Result<(), SendError> {
         let Envelope { channel, header, .. } = &options.envelope;
         let share = Share::of_message(&header.destination, &payload);
-        let mut place = None;
+        let mut queue_position = None;
         loop {
-            // Subscribed before the attempt, so that a change after the attempt is noticed.
+            // Subscribe first, so that a change right after a failed attempt is not missed.
             let mut version = self.driver.version.subscribe();
             match self.attempt(to, Payload::Shared(&payload), options) {
                 Ok(()) => return Ok(()),
-                Err(blocked) if blocked.is_final(options) => return Err(refused(to, blocked)),
+                Err(blocked) if blocked.is_final(options) => {
+                    return Err(to_send_error(to, blocked));
+                }
                 Err(SendBlocked::Failed(error)) => return Err(error),
                 Err(SendBlocked::Monotonic) => return self.relay(to, payload, options).await,
-                // Another node may have the connection that is missing here.
-                Err(blocked) if blocked.may_relay(&payload, options) => match self
-                    .relay(to, payload.clone(), options)
-                    .await
-                {
-                    Err(SendError::Command(CommandError::QueueFull(hop))) if place.is_none() => {
-                        let line = self.driver.line(Awaited::Relay(hop, *channel, share));
-                        place = Some(line.lock_owned().await);
+                // Another node may be connected to the receiver.
+                Err(blocked) if blocked.may_relay(&payload, options) => {
+                    match self.relay(to, payload.clone(), options).await {
+                        Err(SendError::Command(CommandError::QueueFull(hop)))
+                            if queue_position.is_none() =>
+                        {
+                            let line = self.driver.line(Awaited::Relay(hop, *channel, share));
+                            queue_position = Some(line.lock_owned().await);
+                        }
+                        Err(SendError::Command(
+                            CommandError::QueueFull(_) | CommandError::LaneDown(_),
+                        )) => version.changed().await.map_err(|_| SendError::Stopped)?,
+                        result => return result,
                     }
-                    Err(SendError::Command(
-                        CommandError::QueueFull(_) | CommandError::LaneDown(_),
-                    )) => version.changed().await.map_err(|_| SendError::Stopped)?,
-                    result => return result,
-                },
+                }
                 Err(blocked) => {
-                    place = None;
+                    queue_position = None;
                     match blocked {
                         SendBlocked::Held => self.driver.resumed(to, &header.destination).await,
                         SendBlocked::MailboxFull(mailbox) => mailbox.room().await,
@@ -348,7 +357,8 @@ impl Node {
                             (&mut turn).await;
                             let frame =
                                 Outgoing::App { header, payload: Payload::Shared(&payload) };
-                            // A closed lane leaves the routes soon; then the next attempt decides.
+                            // This fails if the lane closed during the wait. The lane then soon
+                            // leaves the routes, and the next attempt picks a route afresh.
                             if self.driver.enqueue_behind_calls(&lane, frame, Admit::Always).is_ok()
                             {
                                 return Ok(());
@@ -361,7 +371,7 @@ impl Node {
         }
     }
 
-    /// Sends a payload unchanged, and does not wait.
+    /// Sends raw bytes without waiting.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -375,7 +385,8 @@ impl Node {
         options: &SendOptions,
     ) -> Result<(), SendError> {
         let to = to.into().id();
-        self.attempt(to, Payload::Shared(payload), options).map_err(|blocked| refused(to, blocked))
+        self.attempt(to, Payload::Shared(payload), options)
+            .map_err(|blocked| to_send_error(to, blocked))
     }
 
     /// Lets the event loop send the message, to relay it or because its channel is monotonic.
@@ -396,7 +407,7 @@ impl Node {
         }
     }
 
-    /// Waits until there is room for signals between processes on the connections to a node.
+    /// Waits until the connections to `node` have capacity for process signals.
     pub(crate) async fn signal_room(&self, node: NodeId) {
         if node == self.id {
             return;
@@ -441,22 +452,22 @@ impl Node {
         thread_local! {
             static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
         }
-        // The buffer is taken out, so that a message whose serialization sends another one finds a
-        // new buffer.
+        // Take the buffer instead of borrowing it, because a `Serialize` implementation may itself
+        // send a message and reenter this function.
         let mut buffer = BUFFER.take();
         buffer.clear();
         let mut buffer = append(buffer, message).map_err(SendError::Encode)?;
         let result = then(&buffer);
         buffer.clear();
-        buffer.shrink_to(KEEP);
+        buffer.shrink_to(MAX_RETAINED_BUFFER_BYTES);
         BUFFER.set(buffer);
         Ok(result)
     }
 }
 
 impl SendBlocked {
-    /// Whether the core may find another way for the message. It relays a publication if
-    /// `max_sessions` leaves no room for its session.
+    /// Whether the core may be able to relay the message. It relays a topic publication even
+    /// without the relay option, if `max_sessions` prevents a session on demand.
     fn may_relay(&self, payload: &[u8], options: &SendOptions) -> bool {
         let destination = &options.envelope.header.destination;
         match self {
@@ -468,7 +479,7 @@ impl SendBlocked {
         }
     }
 
-    /// Whether waiting cannot help.
+    /// Whether the failure is permanent, so that waiting cannot help.
     const fn is_final(&self, options: &SendOptions) -> bool {
         match self {
             Self::Failed(_) => true,
@@ -483,7 +494,7 @@ impl SendBlocked {
     }
 }
 
-fn refused(to: NodeId, blocked: SendBlocked) -> SendError {
+fn to_send_error(to: NodeId, blocked: SendBlocked) -> SendError {
     match blocked {
         SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Held => {
             CommandError::QueueFull(to).into()

@@ -8,33 +8,36 @@ use crate::types::error::NodeError;
 
 /// # Stop
 impl Node {
-    /// Stops the node without leaving the cluster, so that it can come back later. The node stops
-    /// being ready, hands over its shards, and ends its processes in
-    /// [order](partisan_proto::processes::host::Stop). Then it writes what is queued, tells its peers, and
-    /// waits for all its tasks, each within the configured deadlines. A second call waits for the first one to finish.
+    /// Shuts the node down gracefully without leaving the cluster, so that it can rejoin later.
+    ///
+    /// The node stops being ready, hands off its shards, and stops its processes in a defined
+    /// [order](partisan_proto::processes::host::Stop). Then it flushes its send queues, notifies
+    /// its peers, and waits for all its tasks, each within the configured deadlines. A second call
+    /// waits for the first one to finish.
     pub async fn shutdown(&self) {
-        // An error means that the node is stopping already; the next line waits for the end in any
-        // case.
+        // An error means that the node is already stopping, so just wait for it to finish.
         let _ = self.command(Command::Stop).await;
         self.stopped().await;
     }
 
-    /// Stops the node for good. As [`Node::shutdown`], but the node leaves its cluster when its processes have
-    /// ended. So its peers do not keep it as a member that is down. A node that is cut off from all peers can
-    /// tell none of them: [remove](Node::remove) it on another node then.
+    /// Decommissions the node. This is like [`Node::shutdown`], but the node also leaves its
+    /// cluster once its processes have exited, so its peers do not keep it as a member that is
+    /// down. A node that is partitioned from all its peers cannot notify them. In that case,
+    /// [remove](Node::remove) it from another node.
     ///
-    /// A voter of [leases](Node::leases) stays a voter: change the voters first.
+    /// A voter for [leases](Node::leases) remains a voter, so change the set of voters first.
     ///
     /// # Errors
-    /// [`NodeError`] if the node has stopped without leaving. [Remove](Node::remove) it on another node then.
+    /// [`NodeError`] if the node stopped without leaving. In that case, [remove](Node::remove) it
+    /// from another node.
     #[doc(alias = "decommission")]
     pub async fn retire(&self) -> Result<(), NodeError> {
-        let left = self.ask_loop(LoopRequest::Retire).await;
+        let left = self.query_loop(LoopRequest::Retire).await;
         self.stopped().await;
         Ok(left?.map(drop)?)
     }
 
-    /// Stops the node at once, as a crash would: peers are not told, and queues are not flushed.
+    /// Stops the node immediately, like a crash: peers are not notified, and queues not flushed.
     pub async fn abort(&self) {
         let _ = self.send_to_loop(LoopRequest::Abort).await;
         self.stopped().await;

@@ -37,11 +37,11 @@ impl Program for WeakNode {
     }
 }
 
-/// A program that stops its node by itself when it is told to, as on SIGTERM.
+/// A simulated program that shuts its node down gracefully on request, as on SIGTERM.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "service"), allow(dead_code))]
 pub(crate) struct Terminable {
-    /// Ends when the node has stopped.
+    /// The program's task, which finishes when the node has stopped.
     pub(crate) task: AbortHandle,
     pub(crate) stop: CancellationToken,
 }
@@ -57,8 +57,8 @@ impl Program for Terminable {
 }
 
 impl SimulatedNetwork {
-    /// Stops the node of a machine in order, and waits for that. A `Service` stops as on SIGTERM, and any other
-    /// node by [`Node::shutdown`].
+    /// Shuts down a machine's node gracefully, and waits until it has stopped. A `Service` stops as
+    /// on SIGTERM, and any other node with [`Node::shutdown`].
     pub async fn terminate(&self, id: NodeId) {
         let Some(node) = self.node(id) else { return };
         let programs = self.programs(id);
@@ -78,15 +78,15 @@ impl SimulatedNetwork {
         latest_first.find_map(<dyn Any>::downcast_ref::<WeakNode>)?.upgrade()
     }
 
-    /// Pauses the receivers of a node until [`SimulatedNetwork::resume_receivers`], so that their
-    /// mailboxes fill. Receivers are the application's processes that have a name now, and the
-    /// futures of [`SimulatedNetwork::pausable`]. The node and its other processes go on.
+    /// Pauses a node's receivers until [`SimulatedNetwork::resume_receivers`], so that their
+    /// mailboxes fill up. This affects the application's currently named processes, and the futures
+    /// wrapped in [`SimulatedNetwork::pausable`]. The node and its other processes keep running.
     pub fn pause_receivers(&self, node: NodeId) {
         let named = self.node(node).map(|node| node.registered()).unwrap_or_default();
-        let is_of_node = |name: &ProcessName| {
+        let is_built_in = |name: &ProcessName| {
             name.as_str().starts_with("partisan.") || is_service(name.as_str())
         };
-        let own = named.iter().filter(|(name, _)| !is_of_node(name));
-        self.pause_processes(node, own.map(|(_, process)| process.serial).collect());
+        let of_application = named.iter().filter(|(name, _)| !is_built_in(name));
+        self.pause_processes(node, of_application.map(|(_, process)| process.serial).collect());
     }
 }

@@ -15,7 +15,8 @@ use crate::types::error::StartError;
 /// # Start
 impl Node {
     /// Starts a node: binds its listeners, reads its stored membership and runs it in the
-    /// background. For a whole service, with a settings file, joins and signals, use `Service::start`.
+    /// background. For a complete service, with a settings file, joins and signal handling, use
+    /// `Service::start`.
     ///
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
@@ -23,8 +24,8 @@ impl Node {
         Ok(Self::start_with_events(settings).await?.0)
     }
 
-    /// As [`Node::start`], and returns all events since the start. [`Node::events`] may come too late
-    /// for the first ones: a node dials its stored members and begins its discovery at once.
+    /// Like [`Node::start`], but also returns all events since the start. [`Node::events`] may miss
+    /// the first ones, because a node immediately dials its stored members and starts discovery.
     ///
     /// # Errors
     /// [`StartError`]. Nothing of the node is left running then.
@@ -32,8 +33,8 @@ impl Node {
         Self::start_built_in(settings).await
     }
 
-    /// As [`Node::start`], with a membership manager of the application in place of the configured
-    /// one. `manager` creates it when the node's name, addresses and incarnation are known.
+    /// Like [`Node::start`], with a custom membership manager instead of the configured one.
+    /// `manager` creates it once the node's name, addresses and incarnation are known.
     ///
     /// ```
     /// use partisan_proto::membership::pluggable::Pluggable;
@@ -59,13 +60,15 @@ impl Node {
         settings: Settings,
         manager: impl FnOnce(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
     ) -> Result<Self, StartError> {
-        Ok(Self::start_as(settings, false, |options| manager(options).map(Some)).await?.0)
+        let built_in = false;
+        Ok(Self::start_as(settings, built_in, |options| manager(options).map(Some)).await?.0)
     }
 
     fn start_built_in(
         settings: Settings,
     ) -> Boxed<'static, Result<(Self, EventStream), StartError>> {
-        Boxed::new(Self::start_as(settings, true, |_| Ok(None)))
+        let built_in = true;
+        Boxed::new(Self::start_as(settings, built_in, |_| Ok(None)))
     }
 
     async fn start_as(

@@ -17,12 +17,11 @@ impl Node {
         self.driver.tags.lock().to_vec()
     }
 
-    /// Changes the tags of this node for as long as it runs. Other nodes see them by
-    /// [`Node::member_tags`].
+    /// Changes this node's tags until it restarts. Other nodes see them with [`Node::member_tags`].
     ///
-    /// [`NodeSpec::tags`](partisan_proto::NodeSpec::tags) keeps the tags with which the node started.
-    /// They go on to decide which nodes are servers and clients of the client-server manager, and for
-    /// which nodes HyParView reserves places.
+    /// [`NodeSpec::tags`](partisan_proto::NodeSpec::tags) keeps the tags that the node started
+    /// with. Those still decide which nodes are servers or clients under the client-server manager,
+    /// and for which nodes HyParView reserves slots in the active view.
     ///
     /// # Errors
     /// [`SpecError::TooManyTags`].
@@ -32,9 +31,9 @@ impl Node {
         Ok(())
     }
 
-    /// The present tags of all members, this node included. Asks the connected ones, all at the same
-    /// time. A node that is not connected or does not answer within `deadline` has the tags with which
-    /// it started, and so has a node of an older version.
+    /// The current tags of all members, including this node. It queries the connected members
+    /// concurrently. For a member that is not connected, does not reply within `deadline` or runs
+    /// an older version, it returns the tags that the member started with.
     pub async fn member_tags(&self, deadline: Duration) -> BTreeMap<NodeId, Vec<Tag>> {
         let view = self.view();
         let members = view.members.iter();

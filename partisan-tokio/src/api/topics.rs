@@ -33,7 +33,7 @@ use crate::{
     Node, NodeError, Process, RequestError, SendError, SendOptions, ServerStartError, SpawnOptions,
 };
 
-/// A topic whose messages have the type `T`. What it promises is documented in
+/// A cluster-wide pub/sub topic whose messages have the type `T`. Its guarantees are documented in
 /// [`partisan_proto::processes::topics`].
 ///
 /// ```
@@ -57,7 +57,7 @@ pub struct Topic<T> {
     message: PhantomData<fn(T) -> T>,
 }
 
-/// The events of a topic, as a [`Stream`]. Dropping it ends the subscription.
+/// A subscription to a topic, as a [`Stream`] of events. Dropping it unsubscribes.
 #[doc(alias = "consumer")]
 pub struct Subscriber<T> {
     id: ProcessId,
@@ -70,7 +70,7 @@ pub struct Subscriber<T> {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopicError {
-    /// A name, a message or a request is beyond a limit, or not valid.
+    /// A name, a message or a request is invalid or exceeds a limit.
     #[error(transparent)]
     Refused(#[from] TopicRefusal),
     /// The node could not start a server for topics.
@@ -79,26 +79,27 @@ pub enum TopicError {
     /// The node could not create the process of a [`Subscriber`].
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The topic server did not answer, or a subscriber with [`WhenFull::Wait`] held up a new one for 30 s.
+    /// The topic server did not reply, or a subscriber with [`WhenFull::Wait`] blocked a new
+    /// subscription for 30 s.
     #[error("the topic server does not answer: {0}")]
     Request(#[from] RequestError),
-    /// The channel cannot carry topics, a node takes no message of this length, or this node has
-    /// stopped.
+    /// The channel cannot carry topics, the message is too large for a receiving node, or this node
+    /// has stopped.
     #[error(transparent)]
     Send(#[from] SendError),
 }
 
 /// # Topics
 impl Node {
-    /// Returns a topic. Its name is any text of at most 255 bytes. The first use of topics on a node
-    /// starts its servers for topics and groups.
+    /// Returns a handle to a topic. The name is any text of at most 255 bytes. The first use of
+    /// topics on a node starts its topic server and its group server.
     ///
     /// # Errors
     /// [`TopicError::Refused`] if the name is too long; [`TopicError::Start`].
     pub async fn topic<T>(&self, name: &str) -> Result<Topic<T>, TopicError> {
         let name = TopicName::new(name)?;
         self.start_groups().await?;
-        if self.lacks_service(TopicServer::on(self.id()).target()).await {
+        if self.is_service_missing(TopicServer::on(self.id()).target()).await {
             self.spawn_topic_server().await?;
         }
         Ok(Topic::new(self.pubsub(), &name))
@@ -108,8 +109,8 @@ impl Node {
         Boxed::new(self.spawn_service(TopicServer::on(self.id()), &self.driver.services.topics))
     }
 
-    /// The numbers of topics and subscribers; zero until the node uses topics. This waits for
-    /// the lock of the topic server, which that server holds for one input at a time.
+    /// The numbers of topics and subscribers, which are zero until the node uses topics. This
+    /// blocks on the topic server's lock, which the server holds while it handles one input.
     #[must_use]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn topic_counts(&self) -> TopicCounts {
@@ -132,8 +133,8 @@ impl<T> Topic<T> {
         self.turn.topic.as_str()
     }
 
-    /// Returns the same topic, for publications on another channel. Subscribers get those of all
-    /// channels.
+    /// Returns a handle to the same topic that publishes on `channel`. Subscribers receive the
+    /// messages of all channels.
     ///
     /// # Errors
     /// [`TopicError::Send`] if the channel does not exist, is reserved, or is monotonic.
@@ -142,9 +143,12 @@ impl<T> Topic<T> {
         Ok(Self { channel, ..self })
     }
 
-    /// Subscribes. Returns when every node with topics has confirmed it, so their later publications
-    /// arrive. A node that takes more than 0.7 s causes a [`TopicEvent::Gap`] instead. A subscriber that
-    /// lets its mailbox fill up misses publications, and is told how many. Cancel safe: nothing stays.
+    /// Subscribes to the topic. Returns once every node that uses topics has acknowledged the
+    /// subscription, so everything that they publish afterwards arrives. A node that takes more
+    /// than 0.7 s to acknowledge causes a [`TopicEvent::Gap`] instead.
+    ///
+    /// A subscriber whose mailbox is full misses messages, and is told how many. Cancel safe:
+    /// dropping the future leaves no subscription behind.
     ///
     /// # Errors
     /// [`TopicError`].
@@ -152,7 +156,8 @@ impl<T> Topic<T> {
         self.subscribe_with(WhenFull::Miss, SpawnOptions::default()).await
     }
 
-    /// As [`Topic::subscribe`]. A subscriber is a process, and `options` can bound its mailbox.
+    /// Like [`Topic::subscribe`], but `when_full` chooses between dropping messages and
+    /// backpressure. A subscriber is a process, and `options` can set its mailbox's capacity.
     ///
     /// # Errors
     /// [`TopicError`].
@@ -167,36 +172,44 @@ impl<T> Topic<T> {
         Ok(Subscriber { id: process.id(), process: Some(process), message: PhantomData })
     }
 
-    /// Subscribes a process of this node, as [`Topic::subscribe`] does, until it ends. It gets
-    /// messages that [`TopicEvent::read`] decodes.
+    /// Subscribes an existing local process until it exits, as [`Topic::subscribe`] does. The
+    /// process receives messages that [`TopicEvent::read`] decodes.
     ///
     /// # Errors
-    /// [`TopicError`]. After a timeout, or if this is canceled, the process may still become a subscriber.
+    /// [`TopicError`]. After a timeout or a cancellation, the process may still be subscribed.
     pub async fn feed(&self, process: ProcessId, when_full: WhenFull) -> Result<(), TopicError> {
-        ask(self.pubsub.node()?, TopicCall::Subscribe(self.turn.topic.clone(), process, when_full))
-            .await
+        call_topic_server(
+            self.pubsub.node()?,
+            TopicCall::Subscribe(self.turn.topic.clone(), process, when_full),
+        )
+        .await
     }
 
-    /// Ends the subscription of a process. Publications that have reached the node may still arrive.
+    /// Unsubscribes a process. Messages that have already reached the node may still be delivered.
     ///
     /// # Errors
     /// [`TopicError`].
     pub async fn unsubscribe(&self, process: ProcessId) -> Result<(), TopicError> {
-        ask(self.pubsub.node()?, TopicCall::Unsubscribe(self.turn.topic.clone(), process)).await
+        call_topic_server(
+            self.pubsub.node()?,
+            TopicCall::Unsubscribe(self.turn.topic.clone(), process),
+        )
+        .await
     }
 
-    /// Sends one copy to each node that has a subscriber.
+    /// Publishes a message, sending one copy to each node that has a subscriber.
     ///
-    /// This waits for room on the connections, and for subscribers that chose [`WhenFull::Wait`]. A node
-    /// without such a subscriber is passed over after 0.7 s without progress. If this is canceled, some
-    /// nodes may have got the message. The subscribers that do not get it are told.
+    /// This waits under backpressure from the connections, and from subscribers that chose
+    /// [`WhenFull::Wait`]. A node without such a subscriber is skipped after 0.7 s without
+    /// progress. If you drop the future, some nodes may already have the message, and the
+    /// subscribers that miss it are notified.
     ///
-    /// A node that has just begun to use topics, or has been alone, first learns the subscriptions of the
-    /// connected nodes: for at most 3 s, and for 0.7 s if one does not answer. All these timeouts grow with
-    /// the round-trip time.
+    /// A node that has just started to use topics, or has been isolated, first fetches the
+    /// subscriptions of the connected nodes. It waits at most 3 s for that, and 0.7 s for a node
+    /// that does not reply. All these timeouts grow with the round-trip time.
     ///
     /// # Errors
-    /// [`TopicError`]. A node that has gone is no error.
+    /// [`TopicError`]. It is not an error if a subscriber's node is down.
     pub async fn publish(&self, message: &T) -> Result<(), TopicError>
     where
         T: Serialize + Sync,
@@ -210,7 +223,8 @@ impl<T> Topic<T> {
             }
         };
         node.budget.spend().await;
-        // To await a free lock would yield to other tasks so often that connections write short batches.
+        // Try the lock first. Always awaiting it would yield to other tasks so often that
+        // connections would write only small batches.
         let mut draft = match self.turn.draft.try_lock() {
             Ok(draft) => draft,
             Err(_) => self.turn.draft.lock().await,
@@ -218,61 +232,62 @@ impl<T> Topic<T> {
         draft.write(topic, message)?;
         let (lane, sending) = loop {
             let Some(server) = node.driver.services.topics.get() else {
-                // The application runs the server itself, or it has ended.
+                // The application runs its own topic server, or the server has exited.
                 let call = TopicCall::publish(topic, self.channel, message)?;
-                return ask(node, call).await;
+                return call_topic_server(node, call).await;
             };
             let lane = server.write().begin_publication(topic, self.channel, &mut draft);
             match lane {
-                Some(lane) => break (lane, Sending { server, topic }),
-                None => ask(node, TopicCall::AwaitReady).await?,
+                Some(lane) => break (lane, PublicationGuard { server, topic }),
+                None => call_topic_server(node, TopicCall::AwaitReady).await?,
             }
         };
-        let mut may_spin = draft.is_for_nobody();
+        let mut should_yield = draft.is_for_nobody();
         let unsent = draft.send(|forwarder, copy| {
             let header = AppHeader { destination: Destination::of(&forwarder.into()) };
             let envelope = Envelope { channel: lane.channel, key: lane.key, header };
             node.driver.try_send(forwarder.node, &envelope, Payload::Record(copy)).is_ok()
         });
         if !unsent.is_empty() {
-            sending.all_when_possible(node, lane, unsent).await?;
-            may_spin = true;
+            sending.send_all_when_possible(node, lane, unsent).await?;
+            should_yield = true;
         }
         drop((sending, draft));
-        if may_spin {
-            // There may be no queue that makes a task wait that publishes in a loop.
+        if should_yield {
+            // Yield, because a task that publishes in a loop may never meet backpressure.
             coop::consume_budget().await;
         }
         Ok(())
     }
 }
 
-/// Tells the server when a publication is sent or given up.
-struct Sending<'a> {
+/// A guard that notifies the topic server when a publication has been sent or abandoned.
+struct PublicationGuard<'a> {
     server: Arc<RwLock<TopicServer>>,
     topic: &'a TopicName,
 }
 
-impl Drop for Sending<'_> {
+impl Drop for PublicationGuard<'_> {
     fn drop(&mut self) {
         self.server.write().end_publication(self.topic);
     }
 }
 
-impl Sending<'_> {
-    /// All copies wait at the same time, so that a slow node delays no other. On the heap because it is rare,
-    /// and would be copied with each publication.
-    fn all_when_possible<'a>(
+impl PublicationGuard<'_> {
+    /// Sends the blocked copies concurrently, so that a slow node does not delay the others. The
+    /// future is boxed because this path is rare, and would enlarge the future of every `publish`.
+    fn send_all_when_possible<'a>(
         &'a self,
         node: &'a Node,
         lane: Lane,
         copies: Vec<(ProcessId, Bytes)>,
     ) -> Boxed<'a, Result<(), SendError>> {
-        let sends = join_all(copies.into_iter().map(|copy| self.when_possible(node, lane, copy)));
+        let sends =
+            join_all(copies.into_iter().map(|copy| self.send_when_possible(node, lane, copy)));
         Boxed::new(sends.map(Result::from_iter))
     }
 
-    /// Asks for the session with a node, and returns `true`, if a copy has to wait for it.
+    /// If a copy has to wait for a session on demand, requests that session and returns `true`.
     fn request_session(&self, node: &Node, copy: &WaitingCopy<'_>, to: NodeId) -> bool {
         let published = node.driver.published.load();
         let routes = &published.routes;
@@ -286,8 +301,8 @@ impl Sending<'_> {
         true
     }
 
-    /// Sends a copy on the way that the server names.
-    async fn when_possible(
+    /// Sends a blocked copy directly or by relay, or delays or skips it, as the server decides.
+    async fn send_when_possible(
         &self,
         node: &Node,
         lane: Lane,
@@ -295,22 +310,22 @@ impl Sending<'_> {
     ) -> Result<(), SendError> {
         let driver = &node.driver;
         let copy = WaitingCopy::new(driver.clock(), self.topic, forwarder, lane);
-        let look = || {
+        let choose_way = || {
             let idle_since = driver.idle_since(forwarder.node, lane.channel, lane.key);
             let published = driver.published.load();
             self.server.write().way_of(driver.clock(), &copy, &published.routes, idle_since)
         };
-        let mut way = look();
+        let mut way = choose_way();
         while way != CopyWay::PassedOver {
             if way == CopyWay::Later {
                 sleep(way.pause()).await;
-                way = look();
+                way = choose_way();
                 continue;
             }
             let mut version = driver.version.subscribe();
             if way == CopyWay::Direct && self.request_session(node, &copy, forwarder.node) {
                 _ = timeout(way.pause(), version.changed()).await;
-                way = look();
+                way = choose_way();
                 continue;
             }
             let options = SendOptions::from_parts(lane.channel, lane.key, way == CopyWay::Relayed);
@@ -320,7 +335,7 @@ impl Sending<'_> {
                 way = match timeout(way.pause(), &mut send).await {
                     Ok(Err(SendError::Command(error))) => way.after(error)?,
                     Ok(result) => return result,
-                    Err(_) => look(),
+                    Err(_) => choose_way(),
                 };
             }
         }
@@ -329,8 +344,8 @@ impl Sending<'_> {
 }
 
 impl<T> Subscriber<T> {
-    /// The process of the subscriber. It ends with the subscription, so it can stand for a user in a
-    /// [`Group`](crate::Group).
+    /// The subscriber's process. It exits when the subscription ends, so it can represent a user in
+    /// a [`Group`](crate::Group).
     #[must_use]
     pub const fn id(&self) -> ProcessId {
         self.id
@@ -338,8 +353,8 @@ impl<T> Subscriber<T> {
 }
 
 impl<T: DeserializeOwned> Subscriber<T> {
-    /// The next event. `None` once the subscription has ended with its node or its server. Cancel
-    /// safe: no event is lost.
+    /// Receives the next event. Returns `None` once the subscription has ended because the node or
+    /// its topic server stopped. This method is cancel safe.
     pub async fn recv(&mut self) -> Option<TopicEvent<T>> {
         self.next().await
     }
@@ -397,15 +412,15 @@ fn subscribe(
 ) -> Boxed<'_, Result<Process, TopicError>> {
     Boxed::new(async move {
         let mut process = node.attach(options).await?;
-        // `poll_next` needs an input for each entry, and ignores requests.
+        // Disable load shedding, because `poll_next` expects every entry to yield an input.
         process.carry_out_late_requests();
-        ask(node, TopicCall::Subscribe(topic, process.id(), when_full)).await?;
+        call_topic_server(node, TopicCall::Subscribe(topic, process.id(), when_full)).await?;
         Ok(process)
     })
 }
 
 /// Calls the topic server of a node.
-fn ask(node: &Node, call: TopicCall) -> Boxed<'_, Result<(), TopicError>> {
+fn call_topic_server(node: &Node, call: TopicCall) -> Boxed<'_, Result<(), TopicError>> {
     Boxed::new(async move {
         let server = node.server::<TopicServer>(TopicServer::on(node.id()));
         let result = server.call_untraced(&call, REQUEST_PATIENCE.into()).await?.into_result();

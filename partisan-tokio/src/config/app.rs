@@ -1,7 +1,8 @@
-//! Fits environment variables to the application's type for `[app]`.
+//! Maps environment variables onto the application's type for the `[app]` table.
 //!
-//! Serde does not reveal the fields of a tagged enum or a flattened struct, nor which names are aliases. So this
-//! module deserializes candidate tables, and lets each error choose the next candidate.
+//! Serde does not reveal the fields of a tagged enum or a flattened struct, nor which names are
+//! aliases. So this module uses a backtracking search: it deserializes a candidate table, and
+//! derives the next candidate from the error.
 
 use serde::de::{DeserializeOwned, Unexpected};
 use toml::{Table, Value};
@@ -10,7 +11,8 @@ use crate::config::environment::{Setting, Variables, put};
 use crate::config::shape::Shape;
 use crate::types::excerpt::excerpt;
 
-/// The most candidates. An untagged enum does not say which value it rejects, so the search is exponential.
+/// The maximum number of candidates to try. The search can be exponential, because an untagged enum
+/// does not say which value it rejects.
 const MAX_ATTEMPTS: usize = 4_096;
 
 /// Adjusts the keys and values of the variables, so that `T` accepts them on top of `base`.
@@ -26,13 +28,13 @@ pub(super) fn fit<T: DeserializeOwned>(variables: &mut Variables, base: &Table) 
     };
     unknown.extend(settings.extract_if(.., replaces_value).map(|it| excerpt(&it.variable)));
     for setting in settings.iter_mut() {
-        follow_base::<T>(setting, &all, base);
+        align_with_base::<T>(setting, &all, base);
     }
     let mut attempts = 0;
     if let Some(found) = search::<T>(settings.clone(), 0, base, &mut attempts) {
         *settings = found;
     }
-    // The type skips a key if it accepts a nonsensical value there.
+    // If the type accepts even a nonsense value for a key, it must be ignoring that key.
     let whole = apply::<T>(settings, base);
     let is_skipped = |setting: &mut Setting| {
         let mut table = whole.clone();
@@ -42,8 +44,8 @@ pub(super) fn fit<T: DeserializeOwned>(variables: &mut Variables, base: &Table) 
     unknown.extend(settings.extract_if(.., is_skipped).map(|it| excerpt(&it.variable)));
 }
 
-/// Spells and nests the keys of a setting as `base` does, so that the setting overrides its value there.
-fn follow_base<T: DeserializeOwned>(setting: &mut Setting, all: &[Setting], base: &Table) {
+/// Matches a setting's keys to the spelling and nesting in `base`, so that it overrides that value.
+fn align_with_base<T: DeserializeOwned>(setting: &mut Setting, all: &[Setting], base: &Table) {
     for depth in 1.. {
         let Some(key) = setting.keys.get(depth).cloned() else { return };
         let Some(Value::Table(siblings)) = get(base, &setting.keys[..depth]) else { return };
@@ -62,7 +64,7 @@ fn follow_base<T: DeserializeOwned>(setting: &mut Setting, all: &[Setting], base
     }
 }
 
-/// Whether `T` takes the last of `keys` and its sibling `other` in `base` for the same field.
+/// Whether the last of `keys` and its sibling `other` in `base` are aliases for one field of `T`.
 fn is_alias<T: DeserializeOwned>(
     keys: &[String],
     other: &str,
@@ -72,7 +74,8 @@ fn is_alias<T: DeserializeOwned>(
     let other = [&keys[..keys.len() - 1], &[other.into()]].concat();
     let is_duplicate =
         |table: &Table| error_of::<T>(table).is_some_and(|it| it.starts_with("duplicate field"));
-    // A table that lacks a field fails before its duplicate is noticed, and variables may supply that field.
+    // Serde may report a missing field before a duplicate one, so first add the fields that
+    // variables supply.
     let mut whole = base.clone();
     for setting in all {
         if let Some(rest @ [_, ..]) = setting.keys.strip_prefix(keys) {
@@ -95,8 +98,9 @@ fn is_alias<T: DeserializeOwned>(
     })
 }
 
-/// Searches depth first for readings without a type error. Blind guesses change only the settings from `first`
-/// on, so that each combination is tried once.
+/// Searches depth-first for an interpretation of the values that causes no type error. If the error
+/// does not identify a value, only settings from index `first` on are varied, so that each
+/// combination is tried once.
 fn search<T: DeserializeOwned>(
     mut settings: Vec<Setting>,
     first: usize,
@@ -118,22 +122,24 @@ fn search<T: DeserializeOwned>(
         }
         return if has_moved { search::<T>(settings, 0, base, attempts) } else { Some(settings) };
     }
-    let is_blind = error.contains("did not match any variant");
-    if !is_blind && !error.starts_with("invalid type") {
+    let is_unattributed = error.contains("did not match any variant");
+    if !is_unattributed && !error.starts_with("invalid type") {
         return Some(settings);
     }
     settings.iter().enumerate().find_map(|(index, setting)| {
-        let is_suspect = if is_blind { index >= first } else { is_named(&setting.value, &error) };
+        let is_suspect =
+            if is_unattributed { index >= first } else { may_have_caused(&setting.value, &error) };
         if !is_suspect || setting.alternatives.is_empty() {
             return None;
         }
         let mut next = settings.clone();
         next[index].value = next[index].alternatives.remove(0);
-        search::<T>(next, if is_blind { index } else { 0 }, base, attempts)
+        search::<T>(next, if is_unattributed { index } else { 0 }, base, attempts)
     })
 }
 
-/// Reads the last key of an opaque setting as `field` or as a key inside it: `db_url` as `db-url` or `db.url`.
+/// Reinterprets the last key of an opaque setting as `field` or as a key inside it, for example
+/// `db_url` as `db-url` or `db.url`.
 fn moved_to(setting: &Setting, field: &str) -> Option<Setting> {
     let mut moved = setting.clone();
     let is_opaque = matches!(setting.shape, None | Some(Shape::Opaque));
@@ -147,13 +153,15 @@ fn moved_to(setting: &Setting, field: &str) -> Option<Setting> {
 }
 
 /// Whether a type error may be about this value.
-fn is_named(value: &Value, error: &str) -> bool {
+fn may_have_caused(value: &Value, error: &str) -> bool {
     let unexpected = match value {
         Value::String(text) => Unexpected::Str(text),
         Value::Integer(number) => Unexpected::Signed(*number),
         Value::Float(number) => Unexpected::Float(*number),
         Value::Boolean(value) => Unexpected::Bool(*value),
-        Value::Array(items) if items.iter().any(|item| is_named(item, error)) => return true,
+        Value::Array(items) if items.iter().any(|item| may_have_caused(item, error)) => {
+            return true;
+        }
         Value::Array(_) => Unexpected::Seq,
         Value::Datetime(_) | Value::Table(_) => Unexpected::Map,
     };

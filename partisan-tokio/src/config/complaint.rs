@@ -1,8 +1,7 @@
-//! Describes mistakes in settings files: the line, the key, the value found and what to write
-//! instead.
+//! Error messages for settings files: the line, the key, the value found and what to write instead.
 //!
-//! A slip can put a secret on any line. So a description repeats only what it knows to be another
-//! setting, and all of that passes through [`excerpt`].
+//! A typo can put a secret on any line. So a message quotes only text that is known to belong to a
+//! non-secret setting, and passes all of it through [`excerpt`].
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -15,10 +14,10 @@ use crate::config::layers::APP;
 use crate::config::shape::shape;
 use crate::types::excerpt::excerpt;
 
-/// Stands for a value that is not repeated.
+/// The placeholder for a redacted value.
 const HIDDEN: &str = "a value that is not shown";
 
-const CURLY: [char; 8] = ['“', '”', '„', '‟', '‘', '’', '‚', '‛'];
+const CURLY_QUOTES: [char; 8] = ['“', '”', '„', '‟', '‘', '’', '‚', '‛'];
 
 /// Decodes a text in UTF-8, or in UTF-16 with or without a byte order mark. Lines that end with a
 /// carriage return alone are accepted as well.
@@ -38,8 +37,8 @@ fn characters(bytes: &[u8]) -> io::Result<String> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        // UTF-16 without a byte order mark: settings begin with an ASCII character, and text has no
-        // zero bytes.
+        // UTF-16 without a byte order mark is recognizable, because settings begin with an ASCII
+        // character and UTF-8 text has no zero bytes.
         [1..=255, 0, ..] => wide(bytes, u16::from_le_bytes),
         [0, 1..=255, ..] => wide(bytes, u16::from_be_bytes),
         _ => {
@@ -55,8 +54,8 @@ fn characters(bytes: &[u8]) -> io::Result<String> {
     }
 }
 
-/// Describes a mistake in settings of the type `T`, with the file, the line and the key.
-pub(crate) fn complaint<T: DeserializeOwned>(
+/// Formats a parse error in settings of the type `T`, with the file, the line and the key.
+pub(crate) fn format_error<T: DeserializeOwned>(
     file: &Path,
     text: &str,
     error: &toml::de::Error,
@@ -73,13 +72,17 @@ pub(crate) fn complaint<T: DeserializeOwned>(
         Ok(table) => path(table.get_ref(), span.start).unwrap_or_default(),
         Err(_) => keys_of_line(text, number),
     };
-    // A comment may hold an earlier secret.
+    // Strip any comment, because it may contain an old secret.
     let code = line.split('#').next().unwrap_or("").trim_end();
-    let is_shown = is_public::<T>(&keys, code) && code.matches('=').count() == 1;
+    let is_shown = is_safe_to_quote::<T>(&keys, code) && code.matches('=').count() == 1;
     let found = &text[span];
     let what = match &parsed {
-        Ok(table) => wrong_value::<T>(table.get_ref(), &keys, message, found),
-        Err(_) => wrong_syntax(message, line, (is_shown && code.contains(found)).then_some(found)),
+        Ok(table) => describe_invalid_value::<T>(table.get_ref(), &keys, message, found),
+        Err(_) => describe_syntax_error(
+            message,
+            line,
+            (is_shown && code.contains(found)).then_some(found),
+        ),
     };
     let key = excerpt(&keys.join("."));
     let key = if key.is_empty() { key } else { format!(", `{key}`") };
@@ -87,22 +90,26 @@ pub(crate) fn complaint<T: DeserializeOwned>(
     format!("{file}, line {number}{key}: {what}{line}")
 }
 
-/// Says what to write in place of the one setting in `text`, which came from elsewhere than a file.
-pub(crate) fn correction<T: DeserializeOwned>(text: &str, error: &toml::de::Error) -> String {
+/// Formats a parse error without a file and line, for settings that did not come from a file.
+pub(crate) fn format_correction<T: DeserializeOwned>(
+    text: &str,
+    error: &toml::de::Error,
+) -> String {
     let message = error.message().trim();
     match (error.span(), DeTable::parse(text)) {
         (Some(span), Ok(table)) if text.get(span.clone()).is_some() => {
             let keys = path(table.get_ref(), span.start).unwrap_or_default();
-            let what = wrong_value::<T>(table.get_ref(), &keys, message, &text[span]);
+            let what = describe_invalid_value::<T>(table.get_ref(), &keys, message, &text[span]);
             what.replace(", without quotes", "")
         }
         _ => excerpt(message),
     }
 }
 
-/// Whether a text at these keys may be repeated: they lead to a setting that is neither a secret nor a
-/// private key, and the text holds no further settings. Any setting of the application may be a secret.
-fn is_public<T: DeserializeOwned>(keys: &[String], text: &str) -> bool {
+/// Whether `text` is safe to quote in an error. `keys` must name a known setting other than a
+/// secret or a private key, and `text` must contain no nested settings. Application settings are
+/// never quoted, because any of them may be a secret.
+fn is_safe_to_quote<T: DeserializeOwned>(keys: &[String], text: &str) -> bool {
     let is_private = |key: &String| key.contains("secret") || key == "key";
     keys.first().is_some_and(|first| first != APP)
         && shape::<T>(keys).is_some()
@@ -137,7 +144,7 @@ fn search(table: &DeTable<'_>, wanted: Wanted<'_>) -> Option<Vec<String>> {
     })
 }
 
-/// The keys of a line that cannot be parsed, with those of the table above it.
+/// The key path of a line that does not parse, including the enclosing table's keys.
 fn keys_of_line(text: &str, number: usize) -> Vec<String> {
     let before: Vec<&str> = text.lines().take(number).collect();
     let key = before.last().and_then(|line| line.split_once('=')).map(|(key, _)| key.trim());
@@ -148,19 +155,19 @@ fn keys_of_line(text: &str, number: usize) -> Vec<String> {
 }
 
 /// Says what to write in place of a value that is valid TOML but not a valid setting.
-fn wrong_value<T: DeserializeOwned>(
+fn describe_invalid_value<T: DeserializeOwned>(
     table: &DeTable<'_>,
     keys: &[String],
     message: &str,
     found: &str,
 ) -> String {
     let last = excerpt(keys.last().map_or("", String::as_str));
-    let is_shown = is_public::<T>(keys, found);
+    let is_shown = is_safe_to_quote::<T>(keys, found);
     let is_table = found.contains('\n') || found.starts_with('{');
     let found = if is_shown { excerpt(found) } else { HIDDEN.into() };
     if message.starts_with("wanted exactly 1 element") {
         let all = excerpt(&names_below(table, keys).join("` and `"));
-        return format!("found `{all}`, of which only one can be; remove the others");
+        return format!("found `{all}`, of which only one is allowed; remove the others");
     }
     if message.contains("expected newtype variant") {
         let name = found.trim_matches(['"', '\'']);
@@ -182,7 +189,7 @@ fn wrong_value<T: DeserializeOwned>(
         Some((kind, expected)) => {
             // The span of a table is its header.
             let shown = if is_table || kind == "map" { "a table" } else { &found };
-            format!("found {shown}; write {}", right(expected))
+            format!("found {shown}; write {}", describe_type(expected))
         }
         None if !is_shown && keys.iter().any(|key| key.contains("secret")) => {
             format!("found {HIDDEN}; write a text in quotes")
@@ -204,7 +211,7 @@ fn names_below(table: &DeTable<'_>, keys: &[String]) -> Vec<String> {
 }
 
 /// Describes a type that serde expects, in plain words.
-fn right(expected: &str) -> String {
+fn describe_type(expected: &str) -> String {
     match expected {
         "u8" => "a whole number from 0 to 255, without quotes".into(),
         "u16" => "a whole number from 0 to 65535, without quotes".into(),
@@ -219,12 +226,12 @@ fn right(expected: &str) -> String {
     }
 }
 
-/// Says what to write in place of text that is not valid TOML. `found` is that text, if it may be
-/// repeated.
-fn wrong_syntax(message: &str, line: &str, found: Option<&str>) -> String {
+/// Says what to write in place of text that is not valid TOML. `found` is that text, if it is safe
+/// to quote.
+fn describe_syntax_error(message: &str, line: &str, found: Option<&str>) -> String {
     let found = found.map(excerpt);
     let (shown, example) = found.as_deref().map_or((HIDDEN, "..."), |found| (found, found));
-    if line.contains(CURLY) {
+    if line.contains(CURLY_QUOTES) {
         return "found curly quotes; write straight ones: \"...\"".into();
     }
     if line.contains('\u{a0}') {
@@ -234,7 +241,7 @@ fn wrong_syntax(message: &str, line: &str, found: Option<&str>) -> String {
         return format!("found {shown}; a text needs quotes: \"{example}\"");
     }
     if message.starts_with("invalid boolean") {
-        return format!("found {shown}; write true or false, in small letters");
+        return format!("found {shown}; write true or false, in lowercase");
     }
     if message.starts_with("duplicate key") {
         let key = found.map_or_else(|| "the key".into(), |key| format!("`{key}`"));
@@ -254,13 +261,13 @@ mod tests {
     use super::*;
     use crate::config::settings::Settings;
 
-    fn told(text: &str) -> String {
+    fn error_text(text: &str) -> String {
         let error = toml::from_str::<Settings>(text).unwrap_err();
-        complaint::<Settings>(Path::new("p.toml"), text, &error)
+        format_error::<Settings>(Path::new("p.toml"), text, &error)
     }
 
     #[test]
-    fn a_mistake_is_described_with_its_line_its_key_and_a_correction() {
+    fn errors_give_the_line_the_key_and_a_correction() {
         for (text, expected) in [
             (
                 "name='a'\n[driver]\nread_chunk = \"5\"\n",
@@ -302,8 +309,8 @@ mod tests {
             ("name: 'a'\n", "line 1: the value is missing; write: key = value"),
             ("name='a'\nstate_dir=\"C:\\users\"\n", "line 2, `state_dir`: a backslash within"),
         ] {
-            let told = told(text);
-            assert!(told.contains(expected), "{told}\ninstead of {expected}");
+            let error_text = error_text(text);
+            assert!(error_text.contains(expected), "{error_text}\ninstead of {expected}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The settings of discovery.
+//! Settings for peer discovery.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -13,15 +13,15 @@ use crate::io::network::records::Records;
 use crate::types::discovery_error::DiscoveryError;
 use crate::types::error::StartError;
 
-/// Where the node finds others to join: the table `[discovery]`. Without any of `dns`, `srv` and
-/// `file` it joins only the contacts that it is given.
+/// Where the node discovers peers to join: the `[discovery]` table. If none of `dns`, `srv` and
+/// `file` is set, the node joins only the contacts that it is given.
 ///
 /// [`discovery`](crate::discovery) says how discovery works, and how to write another provider.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DiscoveryConfig {
-    /// A host name that stands for all nodes, and the port that they all use.
+    /// A host name that resolves to all nodes, and the port that they all listen on.
     #[serde(with = "host_text", skip_serializing_if = "Option::is_none")]
     pub dns: Option<Address>,
     /// The name of a service (SRV records) that lists the hosts and ports of all nodes.
@@ -30,11 +30,11 @@ pub struct DiscoveryConfig {
     /// A file with one address on each line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<PathBuf>,
-    /// The resolvers to ask for `dns` and `srv`, in place of those of the system.
+    /// The DNS resolvers to query for `dns` and `srv`, instead of the system's.
     #[serde(with = "resolvers_text")]
     pub resolvers: Vec<SocketAddr>,
-    /// The longest time between two looks. Names are looked up earlier if the lifetime of their
-    /// records is shorter, but at most once a second. Default 10 s.
+    /// The maximum interval between lookups. A DNS name is looked up sooner if its records have a
+    /// shorter TTL, but at most once a second. Default 10 s.
     #[serde(with = "duration_text")]
     pub every: Duration,
 }
@@ -144,7 +144,7 @@ mod resolvers_text {
         let read = |text: String| {
             let advice = "write an IP address, with a port if it is not 53";
             resolver(&text)
-                .ok_or_else(|| de::Error::custom(format!("`{text}` is no resolver; {advice}")))
+                .ok_or_else(|| de::Error::custom(format!("`{text}` is not a resolver; {advice}")))
         };
         texts.into_iter().map(read).collect()
     }
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_names_providers_and_survives_toml() {
+    fn discovery_table_configures_providers_and_round_trips_through_toml() {
         let config = read(
             "dns = 'store.default:9000'\nsrv = '_partisan._tcp.store.default'\nfile = 'nodes'\n\
              resolvers = ['10.0.0.2', '[::1]:5353']\nevery = '3s'\n",
@@ -189,12 +189,12 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_value_is_named_with_a_correction() {
+    fn errors_name_the_invalid_value_and_suggest_a_fix() {
         for (table, expected) in [
             ("dns = 'store'", "`store` is no address"),
             ("dns = '10.0.0.1:9000'", "`10.0.0.1:9000` is no host name with a port; write"),
             ("srv = 'store.example'", "`store.example` is no service name; write one such as"),
-            ("resolvers = ['dns.example']", "`dns.example` is no resolver; write an IP address"),
+            ("resolvers = ['dns.example']", "`dns.example` is not a resolver; write an IP address"),
             ("names = 'a'", "there is no key `names`"),
         ] {
             let error = read(table).unwrap_err();

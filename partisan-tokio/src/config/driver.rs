@@ -20,81 +20,80 @@ use crate::io::tls::TlsConfig;
 #[serde(default, deny_unknown_fields)]
 pub struct DriverConfig {
     /// The maximum bytes of application frames on one connection, queued or being written: 1 KiB to
-    /// 1 GiB. A longer frame waits until the queue is empty. When the queue is full, `send` waits
-    /// and `try_send` fails. Default 1 MiB.
+    /// 1 GiB. A larger frame waits until the queue is empty. A full queue applies backpressure:
+    /// `send` waits and `try_send` fails. Default 1 MiB.
     pub lane_queue_bytes: usize,
-    /// The maximum number of control frames that wait on one connection: 16 to 65,536. Short frames count
-    /// together, as one for each 4 KiB. At the limit the peer evidently does not read, and the connection is
-    /// closed as stalled. Default 1,024.
+    /// The maximum number of control frames queued on one connection: 16 to 65,536. Small frames
+    /// count as one per 4 KiB. Reaching the limit means that the peer is not reading, so the
+    /// connection is closed as stalled. Default 1,024.
     pub control_queue_frames: usize,
-    /// The maximum bytes of signals between processes (monitors, links, exit signals; not messages
-    /// and calls) that wait on one connection: 64 KiB to 1 GiB, and at least twice `loop_bytes`. At
-    /// half of this limit, processes that send more signals wait. At the full limit the peer
-    /// evidently does not read, and the connection is closed as stalled. Default 32 MiB.
+    /// The maximum bytes of process signals (monitors, links and exit signals, but not messages or
+    /// calls) queued on one connection: 64 KiB to 1 GiB, and at least twice `loop_bytes`.
+    /// Backpressure starts at half of this limit. Reaching the limit means that the peer is not
+    /// reading, so the connection is closed as stalled. Default 32 MiB.
     pub signal_queue_bytes: usize,
-    /// The maximum number of messages in a mailbox, in addition to the batch that its reader has
-    /// taken. When the mailbox is full, its senders wait: the node asks their nodes to pause. Nodes
-    /// of 0.1.0 do not understand this request, so their connections are not read
-    /// until there is room. Default 65,536.
+    /// The maximum number of messages in a mailbox, not counting the batch that its reader has
+    /// prefetched. A full mailbox applies backpressure by asking the sending nodes to pause.
+    /// Version 0.1.0 does not understand this request, so the node instead stops reading those
+    /// peers' connections until the mailbox has capacity. Default 65,536.
     pub mailbox_messages: usize,
     /// The maximum bytes of payload in a mailbox, counted as for `mailbox_messages`. The message
     /// that crosses the limit is still accepted. Default 16 MiB.
     pub mailbox_bytes: usize,
-    /// The maximum bytes that all mailboxes together hold beyond their own limits. These are
-    /// messages that were on their way when a full mailbox asked their senders to pause. At this
-    /// limit the connections that bring more are not read until there is room. Default 256 MiB.
+    /// The maximum total bytes that mailboxes hold beyond their own limits. This absorbs messages
+    /// that were in flight when a full mailbox asked their senders to pause. At this limit, the
+    /// node stops reading connections that deliver more, until there is capacity. Default 256 MiB.
     pub overflow_bytes: usize,
-    /// The maximum bytes that the event loop is given at a time, 64 KiB to 1 GiB: relayed and
-    /// broadcast messages, requests, answers and other actions of processes. A longer message waits
-    /// until it is alone. At this limit the connections that bring such messages are not read, and
-    /// processes wait. Default 16 MiB.
+    /// The maximum bytes queued for the event loop: 64 KiB to 1 GiB. This covers relayed and
+    /// broadcast messages, requests, replies and other process actions. A larger message waits
+    /// until the queue is empty. A full queue applies backpressure: the node stops reading
+    /// connections that deliver such messages, and processes wait. Default 16 MiB.
     pub loop_bytes: usize,
-    /// How long a connection that is closed on purpose may take to write its queue and to see the
-    /// peer close its side. Default 5 s.
+    /// How long a gracefully closing connection may take to flush its queue and see the peer close
+    /// its side. Default 5 s.
     #[serde(with = "duration_text")]
     pub flush_deadline: Duration,
-    /// How long a shutdown waits for all connections together before it drops them. With at least
-    /// twice the flush deadline, every connection has its full deadline. Default 12 s.
+    /// How long a shutdown waits in total for connections to close before it drops them. If this is
+    /// at least twice `flush_deadline`, every connection gets its full deadline. Default 12 s.
     #[serde(with = "duration_text")]
     pub shutdown_grace: Duration,
-    /// The maximum number of accepted connections that are in their handshake or are being closed.
-    /// No further connection is accepted until there is room. Choose more than
-    /// `connections.max_pending`, at which the node closes idle connections to make room.
-    /// Default 1,024.
+    /// The maximum number of accepted connections that are handshaking or closing. At this limit
+    /// the node stops accepting. Set it above `connections.max_pending`, the point at which the
+    /// node evicts idle connections. Default 1,024.
     pub accept_backlog: usize,
-    /// How long a broadcast store or a cost oracle of the application may take for one answer. The
-    /// default is 5 s.
+    /// The timeout for one query to the application's broadcast store or cost oracle. Default 5 s.
     #[serde(with = "duration_text")]
     pub answer_deadline: Duration,
-    /// How long processes that trap exits may take to end when the node stops, and running functions and
-    /// handlers to finish. Then they are killed. Default 5 s.
+    /// The shutdown grace period for processes that trap exits, and for running functions and
+    /// handlers. They are killed when it expires. Default 5 s.
     #[serde(with = "duration_text")]
     pub process_grace: Duration,
-    /// The maximum number of registered functions that run for requests at a time: 1 to 1,048,576.
-    /// Further requests are answered with
+    /// The maximum number of concurrent calls to registered functions: 1 to 1,048,576. Further
+    /// requests fail with
     /// [`Failure::Overloaded`](partisan_proto::types::Failure::Overloaded). Default 4,096.
     pub running_functions: usize,
     /// The maximum number of messages that interposers delay at a time: up to 1,048,576. Further
-    /// messages pass at once, and are counted. Default 65,536.
+    /// messages pass without delay, and are counted. Default 65,536.
     pub delayed_messages: usize,
-    /// How many bytes one read from a connection asks for: 1 KiB to 16 MiB. Default 64 KiB.
+    /// How many bytes each socket read requests: 1 KiB to 16 MiB. Default 64 KiB.
     pub read_chunk: usize,
-    /// How many events wait for a slow subscriber before it misses the oldest. Default 1,024.
+    /// How many events are buffered before a slow subscriber misses the oldest. Default 1,024.
     pub event_queue: usize,
-    /// How long a connection is silent before the operating system probes it. Default 30 s.
+    /// How long a connection is idle before TCP keepalive probes start. Default 30 s.
     #[serde(with = "duration_text")]
     pub tcp_timeout: Duration,
-    /// Encryption and certificates. In files this is the table `[tls]` at the top.
+    /// Encryption and certificates. In a settings file, this is the top-level `[tls]` table.
     #[serde(skip)]
     pub tls: TlsConfig,
-    /// Whether the node refuses to start without a secret or a certificate authority, or with a placeholder such
-    /// as `${PARTISAN_SECRET}` for a secret. In files this is `require_secret` at the top. Default `false`.
+    /// Whether the node refuses to start if it has neither a secret nor a certificate authority, or
+    /// if its secret is a placeholder such as `${PARTISAN_SECRET}`. In a settings file, this is the
+    /// top-level key `require_secret`. Default `false`.
     #[serde(skip)]
     pub require_secret: bool,
-    /// Where the node finds others to join. In files this is the table `[discovery]` at the top.
+    /// Peer discovery. In a settings file, this is the top-level `[discovery]` table.
     #[serde(skip)]
     pub discovery: DiscoveryConfig,
-    /// Runs the node in a simulated network, for tests. Not in files. Default: TCP.
+    /// Runs the node in a simulated network, for tests. A file cannot set this. Default: TCP.
     #[serde(skip)]
     pub network: Option<SimulatedNetwork>,
     #[doc(hidden)]
@@ -133,23 +132,23 @@ impl Default for DriverConfig {
 }
 
 impl DriverConfig {
-    /// Checks every range.
+    /// Checks that every value is within its range.
     ///
     /// # Errors
     /// The first [`ConfigError`] found; it names the key and says what to write instead.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        within("driver.lane_queue_bytes", self.lane_queue_bytes, 1 << 10, 1 << 30)?;
-        within("driver.control_queue_frames", self.control_queue_frames, 16, 1 << 16)?;
-        within("driver.signal_queue_bytes", self.signal_queue_bytes, 64 << 10, 1 << 30)?;
-        within("driver.mailbox_messages", self.mailbox_messages, 1, 1 << 30)?;
-        within("driver.mailbox_bytes", self.mailbox_bytes, 1, 1 << 36)?;
-        within("driver.overflow_bytes", self.overflow_bytes, 0, 1 << 36)?;
-        within("driver.loop_bytes", self.loop_bytes, 64 << 10, 1 << 30)?;
-        within("driver.accept_backlog", self.accept_backlog, 1, 1 << 20)?;
-        within("driver.running_functions", self.running_functions, 1, 1 << 20)?;
-        within("driver.delayed_messages", self.delayed_messages, 0, 1 << 20)?;
-        within("driver.read_chunk", self.read_chunk, 1 << 10, 16 << 20)?;
-        within("driver.event_queue", self.event_queue, 1, 1 << 20)?;
+        check_range("driver.lane_queue_bytes", self.lane_queue_bytes, 1 << 10, 1 << 30)?;
+        check_range("driver.control_queue_frames", self.control_queue_frames, 16, 1 << 16)?;
+        check_range("driver.signal_queue_bytes", self.signal_queue_bytes, 64 << 10, 1 << 30)?;
+        check_range("driver.mailbox_messages", self.mailbox_messages, 1, 1 << 30)?;
+        check_range("driver.mailbox_bytes", self.mailbox_bytes, 1, 1 << 36)?;
+        check_range("driver.overflow_bytes", self.overflow_bytes, 0, 1 << 36)?;
+        check_range("driver.loop_bytes", self.loop_bytes, 64 << 10, 1 << 30)?;
+        check_range("driver.accept_backlog", self.accept_backlog, 1, 1 << 20)?;
+        check_range("driver.running_functions", self.running_functions, 1, 1 << 20)?;
+        check_range("driver.delayed_messages", self.delayed_messages, 0, 1 << 20)?;
+        check_range("driver.read_chunk", self.read_chunk, 1 << 10, 16 << 20)?;
+        check_range("driver.event_queue", self.event_queue, 1, 1 << 20)?;
         for (key, span) in [
             ("driver.flush_deadline", self.flush_deadline),
             ("driver.shutdown_grace", self.shutdown_grace),
@@ -178,11 +177,16 @@ impl DriverConfig {
     }
 }
 
-/// The bounds have 64 bits on every platform, so the same settings are valid everywhere.
-const fn within(key: &'static str, given: usize, least: u64, most: u64) -> Result<(), ConfigError> {
+/// Checks a range. The bounds are `u64`, so that the same settings are valid on every platform.
+const fn check_range(
+    key: &'static str,
+    given: usize,
+    min: u64,
+    max: u64,
+) -> Result<(), ConfigError> {
     let given = given as u64;
-    if given < least || given > most {
-        return Err(ConfigError::Range { key, given, least, most });
+    if given < min || given > max {
+        return Err(ConfigError::Range { key, given, least: min, most: max });
     }
     Ok(())
 }

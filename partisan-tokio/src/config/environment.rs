@@ -6,8 +6,8 @@ use std::net::Ipv6Addr;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
-use crate::config::complaint::correction;
-use crate::config::file::mistake;
+use crate::config::complaint::format_correction;
+use crate::config::file::settings_error;
 use crate::config::kubernetes::{is_service_link, may_be_service_link};
 use crate::config::layers::APP;
 use crate::config::literal::{self, unquoted};
@@ -16,22 +16,22 @@ use crate::types::error::StartError;
 use crate::types::excerpt::excerpt;
 
 const PREFIX: &str = "PARTISAN_";
-/// The table whose keys stand at the top in the names of variables.
+/// The table whose name is omitted from variable names.
 const CONFIG: &str = "config";
 
-/// The keys that lead to a setting, and its [shape](Setting::shape).
+/// A setting's key path and its [shape](Setting::shape).
 type Place = (Vec<String>, Option<Shape>);
 
-/// The settings that environment variables contain.
+/// The settings found in environment variables.
 ///
-/// The variable of a key is `PARTISAN_` and the key in capitals, with `_` in place of `.` and `-`, and
-/// without `config.`: `PARTISAN_LISTEN`, `PARTISAN_TLS_ENCRYPTION`, `PARTISAN_CLUSTER`.
+/// A key's variable name is `PARTISAN_` followed by the key in uppercase, with `_` for `.` and `-`,
+/// and without `config.`: `PARTISAN_LISTEN`, `PARTISAN_TLS_ENCRYPTION`, `PARTISAN_CLUSTER`.
 #[derive(Default)]
 pub(crate) struct Variables {
     pub(super) settings: Vec<Setting>,
-    /// The variables that begin like settings and are none.
+    /// The variables that have the `PARTISAN_` prefix but match no setting.
     pub(crate) unknown: Vec<String>,
-    /// The warnings about literal quotes and references.
+    /// Warnings about literal quotes and unexpanded variable references.
     pub(super) warnings: Vec<String>,
 }
 
@@ -41,9 +41,9 @@ pub(super) struct Setting {
     pub(super) variable: String,
     pub(super) keys: Vec<String>,
     pub(super) value: Value,
-    /// Other readings of the text, if the type does not tell what it expects.
+    /// Other ways to parse the text, to try if the expected type is unknown.
     pub(super) alternatives: Vec<Value>,
-    /// `None` if the setting is inside an [opaque](Shape::Opaque) value, so that it may not exist.
+    /// `None` if the setting is inside an [opaque](Shape::Opaque) value, and so may not exist.
     pub(super) shape: Option<Shape>,
 }
 
@@ -56,7 +56,10 @@ impl Variables {
         for (name, value) in variables {
             let Some(name) = name.to_str() else { continue };
             let Some(key) = name.strip_prefix(PREFIX) else { continue };
-            let text = value.to_str().ok_or_else(|| wrong(name, "the value is not UTF-8"))?.trim();
+            let text = value
+                .to_str()
+                .ok_or_else(|| variable_error(name, "the value is not UTF-8"))?
+                .trim();
             if text.is_empty() || is_service_link(name, text, variables) {
                 continue;
             }
@@ -66,7 +69,7 @@ impl Variables {
                 None => read.unknown.push(excerpt(name)),
             }
         }
-        // Variables come in no order. A whole table has to come before single keys of it.
+        // The environment is unordered, and a whole table must be applied before its single keys.
         read.unknown.sort_unstable();
         read.warnings.sort_unstable();
         read.settings.sort_by(|one, other| one.keys.cmp(&other.keys));
@@ -81,14 +84,15 @@ impl Variables {
     ) -> Result<(), StartError> {
         let mut alternatives = Vec::new();
         let value = match shape.filter(|shape| *shape != Shape::Opaque || keys[0] != APP) {
-            // A path, a name or a secret is valid with its quotes, so it never loses them.
+            // Strip quotes only if the value is invalid with them. A path, a name or a secret is
+            // valid with its quotes, so it keeps them.
             Some(shape) => parse::<T>(&keys, shape, text)
                 .or_else(|error| {
                     unquoted(text).map_or(Err(error), |it| parse::<T>(&keys, shape, it))
                 })
                 .map_err(|error| {
                     let cause = literal::warning("it", unquoted(text).unwrap_or(text));
-                    wrong(name, &cause.unwrap_or(error))
+                    variable_error(name, &cause.unwrap_or(error))
                 })?,
             None => {
                 alternatives.extend(toml_value(text));
@@ -103,7 +107,7 @@ impl Variables {
         Ok(())
     }
 
-    /// The names of variables that nothing reads, without those that are ignored anyway.
+    /// The names to report if nothing reads these variables. Omits empty ones and service links.
     pub(crate) fn names(variables: &[(OsString, OsString)]) -> impl Iterator<Item = String> {
         variables.iter().filter_map(|(name, value)| {
             let name = name.to_str()?;
@@ -114,7 +118,7 @@ impl Variables {
         })
     }
 
-    /// Puts the settings in place of those in the table.
+    /// Writes the settings into `table`, overriding existing values.
     pub(crate) fn apply<T: DeserializeOwned>(self, table: &mut Table) {
         let is_set = |key| self.settings.iter().any(|it| it.keys == [CONFIG, key]);
         let secrets = ["secret", "previous_secret"].map(|key| (key, is_set(key)));
@@ -137,7 +141,7 @@ impl Variables {
     }
 }
 
-/// The keys that a variable stands for, and what the last one holds.
+/// Resolves a variable name to its key path and the shape of its value.
 fn find<T: DeserializeOwned>(name: &str) -> Option<Place> {
     if name.is_empty() {
         return None;
@@ -147,8 +151,8 @@ fn find<T: DeserializeOwned>(name: &str) -> Option<Place> {
     top.or_else(|| search::<T>(&mut vec![CONFIG.to_owned()], name))
 }
 
-/// Searches below the keys in `above` for a key with this name. Keys contain underscores themselves,
-/// so several ways to divide the name are tried.
+/// Searches under the key path `above` for a key with this name. It tries several ways to split the
+/// name, because keys contain underscores too.
 fn search<T: DeserializeOwned>(above: &mut Vec<String>, name: &str) -> Option<Place> {
     let found = shape::<T>(above)?;
     if name.is_empty() {
@@ -160,7 +164,8 @@ fn search<T: DeserializeOwned>(above: &mut Vec<String>, name: &str) -> Option<Pl
         above.pop();
         found
     };
-    // A setting that is known to exist beats a guess, and a guess below a longer key beats one below its prefix.
+    // Prefer a setting that is known to exist over a guess, and among guesses the one that matches
+    // more of the name to known keys.
     let rank = |(keys, shape): &Place| shape.is_none().then(|| keys.last().map(String::len));
     match found {
         Shape::Table(keys) | Shape::Choice(keys) => {
@@ -188,7 +193,7 @@ fn parse<T: DeserializeOwned>(keys: &[String], shape: Shape, text: &str) -> Resu
             return checked::<T>(keys, list_of_strings(text))
                 .or_else(|error| as_toml().ok_or(error));
         }
-        // A shell turns `["a","b"]` into `[a,b]`, so the brackets are not what is missing.
+        // A shell turns `["a","b"]` into `[a,b]`, so point out the missing quotes.
         Shape::List if toml_value(text).is_none() => {
             return checked::<T>(keys, text.into())
                 .map_err(|error| format!("{error}, with quotes around each string; or write a,b"));
@@ -219,17 +224,17 @@ fn checked<T: DeserializeOwned>(keys: &[String], value: Value) -> Result<Value, 
     put::<T>(&mut alone, keys, 0, value.clone());
     let written = toml::to_string(&alone).map_err(|error| error.to_string())?;
     match toml::from_str::<T>(&written) {
-        Err(error) if !is_incomplete(&error) => Err(correction::<T>(&written, &error)),
+        Err(error) if !is_incomplete(&error) => Err(format_correction::<T>(&written, &error)),
         _ => Ok(value),
     }
 }
 
-/// Whether a key is missing, which another place of the settings may have.
+/// Whether the error is only a missing key, which another source of settings may supply.
 pub(super) fn is_incomplete(error: &toml::de::Error) -> bool {
     error.message().starts_with("missing field")
 }
 
-/// Puts a value into a table. Of several choices, the new one replaces the old one.
+/// Inserts a value at a key path. For an enum, the new variant replaces the old one.
 pub(super) fn put<T: DeserializeOwned>(
     table: &mut Table,
     keys: &[String],
@@ -253,6 +258,6 @@ pub(super) fn put<T: DeserializeOwned>(
     }
 }
 
-fn wrong(variable: &str, what: &str) -> StartError {
-    mistake(format!("the environment variable {variable}: {what}"))
+fn variable_error(variable: &str, what: &str) -> StartError {
+    settings_error(format!("the environment variable {variable}: {what}"))
 }

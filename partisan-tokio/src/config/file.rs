@@ -1,4 +1,4 @@
-//! Reading settings files, in the encodings in which editors save them.
+//! Reading settings files and secret files, in UTF-8 or UTF-16.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,11 @@ use partisan_proto::{Address, Config, NodeName, Tag};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::config::complaint::{complaint, decode};
+use crate::config::complaint::{decode, format_error};
 use crate::config::discovery::DiscoveryConfig;
 use crate::config::driver::DriverConfig;
 use crate::config::layers::Layers;
-use crate::config::leases::{LeaseKeys, span};
+use crate::config::leases::{LeaseKeys, optional_duration};
 use crate::config::settings::{Settings, addresses_as_text, loopback};
 use crate::config::unapplied::Unapplied;
 use crate::io::files::disk::read_bounded;
@@ -22,19 +22,20 @@ use crate::io::tls::TlsConfig;
 use crate::types::error::StartError;
 use crate::types::excerpt::path_of_secret;
 
-/// The longest file with settings or a secret, in MiB.
-const TEXT_MIB_MAX: u64 = 1;
-/// The longest path, in bytes: `PATH_MAX` of Linux. Errors repeat paths.
+/// The maximum size of a settings file or a secret file, in MiB.
+const MAX_FILE_MIB: u64 = 1;
+/// The maximum path length in bytes, as on Linux. It bounds the errors that quote paths.
 const PATH_MAX: usize = 4096;
-/// With the default of `stop_grace`, a whole stop takes less than the 30 s that Kubernetes gives it.
+/// The default `stop_grace`. It keeps a whole shutdown within Kubernetes' default of 30 s.
 const STOP_GRACE: Duration = Duration::from_secs(3);
 
-/// The settings file of a service: [`Settings`], and the keys beside them. `Service::start` reads it and
-/// applies all keys. [`Node::start`](crate::Node::start) applies only `settings`, and warns of the others.
+/// A service's settings file: the node's [`Settings`] plus the service-level keys. `Service::start`
+/// reads it and applies all keys. [`Node::start`](crate::Node::start) applies only `settings`, and
+/// warns about the others.
 ///
-/// The file is TOML in UTF-8, or in UTF-16 as some editors save it. A leading `~` in a path means
-/// the home directory. Errors name the file, the line and the key, and say what to write instead.
-/// They never repeat a secret. The file has at most 1 MiB.
+/// The file is TOML in UTF-8, or in UTF-16 as some editors save it, and at most 1 MiB. A leading
+/// `~` in a path means the home directory. Errors name the file, the line and the key, and say what
+/// to write instead. They never contain a secret.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct SettingsFile {
@@ -44,19 +45,19 @@ pub struct SettingsFile {
     pub join: Vec<Address>,
     /// The path of the control socket.
     pub control: Option<PathBuf>,
-    /// The address at which the node answers HTTP requests: see `Node::serve_http`.
+    /// The address on which the node serves HTTP: see `Node::serve_http`.
     pub http: Option<Address>,
-    /// Host names under which it answers them, besides `localhost` and IP addresses.
+    /// The host names that the HTTP server accepts, besides `localhost` and IP addresses.
     pub http_hosts: Vec<String>,
-    /// The voters and the length of leases: the table `[leases]`.
+    /// The voters and the lease duration: the `[leases]` table.
     pub leases: Option<LeaseOptions>,
-    /// How long the work of the application may go on after a service was told to stop.
+    /// How long the application's work may continue after a shutdown is requested.
     pub stop_grace: Duration,
     /// The file from which the secret in `settings` was read.
     pub secret_file: Option<PathBuf>,
-    /// The file from which the secret before that one was read.
+    /// The file from which the previous secret was read.
     pub previous_secret_file: Option<PathBuf>,
-    /// The environment variables that begin with `PARTISAN_` and are no settings, after
+    /// The environment variables that begin with `PARTISAN_` but match no setting. Filled in by
     /// [`SettingsFile::read_with_variables`].
     pub unknown_variables: Vec<String>,
 }
@@ -84,7 +85,7 @@ pub(super) struct Keys {
     previous_secret_file: Option<PathBuf>,
     #[serde(default)]
     require_secret: bool,
-    #[serde(default, deserialize_with = "span")]
+    #[serde(default, deserialize_with = "optional_duration")]
     stop_grace: Option<Duration>,
     leases: Option<LeaseKeys>,
     #[serde(rename = "app")]
@@ -105,7 +106,7 @@ impl Keys {
         name: NodeName,
         unknown_variables: Vec<String>,
     ) -> Result<SettingsFile, StartError> {
-        let keys = self.beside_settings();
+        let keys = self.service_keys();
         let Self { listen, advertise, tags, state_dir, config, mut driver, .. } = self;
         driver.unapplied =
             Unapplied { keys, variables: unknown_variables.clone(), ..Unapplied::default() };
@@ -141,8 +142,8 @@ impl Keys {
         })
     }
 
-    /// The keys that are set and have no place in [`Settings`].
-    fn beside_settings(&self) -> Vec<&'static str> {
+    /// The service-level keys that are set, which [`Settings`] cannot hold.
+    fn service_keys(&self) -> Vec<&'static str> {
         let keys = [
             ("join", !self.join.is_empty()),
             ("control", self.control.is_some()),
@@ -156,7 +157,7 @@ impl Keys {
 }
 
 impl SettingsFile {
-    /// Reads a settings file, and the files with secrets that it names. A `name` given here takes
+    /// Reads a settings file, and the secret files that it names. A `name` given here takes
     /// precedence over the one in the file.
     ///
     /// # Errors
@@ -166,12 +167,12 @@ impl SettingsFile {
         Self::read_with_variables(Some(path.as_ref()), name, [])
     }
 
-    /// Reads the settings from environment variables and from a file, if one is given. Variables take
-    /// precedence over the file, and a `name` given here over both.
+    /// Reads the settings from environment variables and from a file, if one is given. Variables
+    /// take precedence over the file, and a `name` given here over both.
     ///
-    /// The variable of a key is `PARTISAN_` and the key in capitals, with `_` in place of `.` and `-`,
-    /// and without `config.`, such as `PARTISAN_LISTEN`, `PARTISAN_TLS_ENCRYPTION` and
-    /// `PARTISAN_CLUSTER`. Lists are separated by commas. Empty variables are ignored.
+    /// A key's variable name is `PARTISAN_` followed by the key in uppercase, with `_` for `.` and
+    /// `-`, and without `config.`. Examples are `PARTISAN_LISTEN`, `PARTISAN_TLS_ENCRYPTION` and
+    /// `PARTISAN_CLUSTER`. Lists are comma-separated. Empty variables are ignored.
     ///
     /// ```
     /// # use partisan_tokio::SettingsFile;
@@ -206,7 +207,9 @@ impl SettingsFile {
     pub fn full_path(path: &Path) -> Result<PathBuf, StartError> {
         let length = path.as_os_str().len();
         if length > PATH_MAX {
-            return Err(mistake(format!("a path has {length} bytes; the limit is {PATH_MAX}")));
+            return Err(settings_error(format!(
+                "a path has {length} bytes; the limit is {PATH_MAX}"
+            )));
         }
         let Some(first) = path.iter().next().filter(|first| first.as_encoded_bytes()[0] == b'~')
         else {
@@ -229,8 +232,8 @@ impl Settings {
         Ok(self)
     }
 
-    /// As [`Settings::secret_file`], for the secret before the present one, which is accepted too. An
-    /// empty file contains none.
+    /// Like [`Settings::secret_file`], for the previous secret, which the node also accepts during
+    /// a rotation. An empty file means no previous secret.
     ///
     /// # Errors
     /// [`StartError::SettingsFile`] when the file cannot be read.
@@ -245,14 +248,14 @@ fn read_secret(path: &Path) -> Result<Secret, StartError> {
     let path = full_path_of_secret(path)?;
     let failed = |error| StartError::SettingsFile { path: path_of_secret(&path), error };
     let text =
-        read_bounded(&path, TEXT_MIB_MAX).and_then(|bytes| decode(&bytes)).map_err(failed)?;
+        read_bounded(&path, MAX_FILE_MIB).and_then(|bytes| decode(&bytes)).map_err(failed)?;
     if let Some(warning) = SettingsFile::secret_warning(&path) {
         tracing::warn!("{warning}");
     }
     Ok(Secret(text.trim().to_owned()))
 }
 
-/// As [`SettingsFile::full_path`], for a text that may be the secret itself.
+/// Like [`SettingsFile::full_path`], but redacts the path in errors, in case it is the secret.
 fn full_path_of_secret(path: &Path) -> Result<PathBuf, StartError> {
     SettingsFile::full_path(path).map_err(|error| match error {
         StartError::NoHome { path } => StartError::NoHome { path: path_of_secret(&path) },
@@ -263,7 +266,7 @@ fn full_path_of_secret(path: &Path) -> Result<PathBuf, StartError> {
 /// Reads a text file in any of the supported encodings.
 pub(crate) fn read_text(path: &Path) -> Result<String, StartError> {
     let failed = |error| StartError::SettingsFile { path: path.to_owned(), error };
-    decode(&read_bounded(path, TEXT_MIB_MAX).map_err(failed)?).map_err(failed)
+    decode(&read_bounded(path, MAX_FILE_MIB).map_err(failed)?).map_err(failed)
 }
 
 impl TlsConfig {
@@ -278,14 +281,14 @@ impl TlsConfig {
     }
 }
 
-/// Reads settings from the text of a file. The parser's own error holds the whole text, secrets
-/// included, so it goes no further.
+/// Parses the text of a settings file. The parser's own error is never returned, because it holds
+/// the whole text, including secrets.
 pub(crate) fn parse<T: DeserializeOwned>(file: &Path, text: &str) -> Result<T, StartError> {
-    toml::from_str(text).map_err(|error| mistake(complaint::<T>(file, text, &error)))
+    toml::from_str(text).map_err(|error| settings_error(format_error::<T>(file, text, &error)))
 }
 
-/// Wraps the complete description of a mistake in a settings file.
-pub(crate) fn mistake(text: String) -> StartError {
+/// Wraps a fully formatted error message in [`StartError::Settings`].
+pub(crate) fn settings_error(text: String) -> StartError {
     StartError::Settings(Box::new(serde::de::Error::custom(text)))
 }
 
@@ -302,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_in_every_encoding_that_editors_use() {
+    fn reads_utf8_and_utf16_with_or_without_a_byte_order_mark() {
         let text = "name = \"knoten-\u{fc}\"\r\njoin = [\"10.0.0.1:9000\"]\r\n";
         let utf16 = |bytes: fn(u16) -> [u8; 2], mark: &str| -> Vec<u8> {
             format!("{mark}{text}").encode_utf16().flat_map(bytes).collect()
@@ -325,8 +328,8 @@ mod tests {
     }
 
     #[test]
-    fn no_slip_puts_a_secret_into_an_error() {
-        let slips = [
+    fn no_typo_leaks_a_secret_into_an_error() {
+        let typos = [
             "secret = S",
             "secret = \"S",
             "secret = “S”",
@@ -350,13 +353,16 @@ mod tests {
             "[tls]\nkey = S",
         ];
         let inline = ["config = { secret = \"S\", cluster = 5 }", "config = [{ secret = \"S\" }]"];
-        let texts = slips.map(|slip| format!("[config]\n{slip}"));
+        let texts = typos.map(|typo| format!("[config]\n{typo}"));
         for text in texts.iter().map(String::as_str).chain(inline) {
             for secret in ["hush hush, not a word", "hush0123456789abcdef=", "hush.1.2.3.4.5.6.7"] {
                 let text = format!("name = 'a'\n{}\n", text.replace('S', secret));
                 for error in [read(&text).unwrap_err(), Settings::from_toml(&text).unwrap_err()] {
-                    let told = format!("{error} {error:?}");
-                    assert!(!told.contains("hush") && told.contains(", line "), "{text}{told}");
+                    let message = format!("{error} {error:?}");
+                    assert!(
+                        !message.contains("hush") && message.contains(", line "),
+                        "{text}{message}"
+                    );
                 }
             }
         }
@@ -367,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn long_files_and_long_lines_get_a_short_refusal() {
+    fn oversized_files_and_lines_give_short_errors() {
         let error = read(vec![b'#'; (1 << 20) + 1]).unwrap_err().to_string();
         assert!(error.contains("more than 1 MiB"), "{error}");
         #[cfg(unix)]
@@ -400,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_file_is_used_or_fails_however_the_settings_are_read() {
+    fn no_way_of_reading_settings_silently_ignores_a_secret_file() {
         let directory = tempfile::tempdir().unwrap();
         let [file, path] = ["p.toml", "secret"].map(|name| directory.path().join(name));
         let secret = Some(Secret("0123456789abcdef".into()));

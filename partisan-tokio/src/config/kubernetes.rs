@@ -1,12 +1,13 @@
 //! Recognizes the service links of Kubernetes.
 //!
-//! For a Service named `partisan-app`, every pod of the namespace gets variables such as
-//! `PARTISAN_APP_PORT=tcp://10.0.0.1:80` and `PARTISAN_APP_SERVICE_HOST=10.0.0.1`. They look like settings.
+//! For a Service named `partisan-app`, every pod in the namespace gets variables such as
+//! `PARTISAN_APP_PORT=tcp://10.0.0.1:80` and `PARTISAN_APP_SERVICE_HOST=10.0.0.1`. They look like
+//! settings, but must be ignored.
 
 use std::ffi::OsString;
 
-/// Whether a variable is a service link even if a setting has its name. All links of a Service repeat a part of
-/// one of its URLs, so a variable that the user has overridden is none.
+/// Whether a variable is a service link, even if its name matches a setting. A link's value is
+/// always part of one of the Service's URLs, so a variable that the user has overridden is not one.
 pub(super) fn is_service_link(name: &str, value: &str, all: &[(OsString, OsString)]) -> bool {
     let service_of = |(other, url): &(OsString, OsString)| {
         url.to_str().filter(|url| is_url(url) && url.contains(value))?;
@@ -17,10 +18,11 @@ pub(super) fn is_service_link(name: &str, value: &str, all: &[(OsString, OsStrin
     all.iter().filter_map(service_of).any(|suffix| is_link_suffix(suffix, value))
 }
 
-/// Whether a variable that is no setting needs no warning. `key` is its name without `PARTISAN_`.
+/// Whether an unknown variable looks like a service link, and so needs no warning. `key` is its
+/// name without `PARTISAN_`.
 pub(super) fn may_be_service_link(key: &str, value: &str) -> bool {
     match key.strip_prefix("APP_") {
-        // The settings of an application may have such words anywhere.
+        // Be stricter here, because an application's own settings may contain these words.
         Some(suffix) => is_link_suffix(suffix, value),
         None => key.contains("SERVICE_") || key.contains("PORT_") || is_url(value),
     }

@@ -1,4 +1,5 @@
-//! Settings from several places, each over those before it: values, texts, a file, variables.
+//! Merges settings from several sources. In increasing precedence, they are a `Settings` value,
+//! inline TOML, a file and environment variables.
 #![cfg_attr(not(feature = "service"), allow(dead_code))]
 
 use std::ffi::OsString;
@@ -9,37 +10,37 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
-use crate::config::complaint::{complaint, correction};
+use crate::config::complaint::{format_correction, format_error};
 use crate::config::environment::{Variables, is_incomplete};
-use crate::config::file::{Keys, SettingsFile, mistake, parse, read_text};
+use crate::config::file::{Keys, SettingsFile, parse, read_text, settings_error};
 use crate::config::settings::Settings;
 use crate::config::shape::{Shape, shape};
 use crate::config::{app, literal};
 use crate::types::error::StartError;
 use crate::types::excerpt::excerpt;
 
-/// The table of the application.
+/// The name of the application's own table.
 pub(super) const APP: &str = "app";
 
 /// The names and values of environment variables.
 pub(crate) type Environment = Vec<(OsString, OsString)>;
 
-/// The places of settings, in the order in which they count.
+/// The sources of settings, in increasing precedence.
 #[derive(Default)]
 pub(crate) struct Layers {
     pub(crate) base: Option<Settings>,
-    /// Each with the name that errors give it.
+    /// TOML documents, each with the source name to show in errors.
     texts: Vec<(PathBuf, String)>,
-    /// The file that the last text is from.
+    /// The file that the last entry of `texts` was read from.
     pub(crate) file: Option<PathBuf>,
     pub(crate) variables: Environment,
     /// The warnings about the variables of the application.
     app_warnings: Vec<String>,
 }
 
-/// All tables, of which only that of the application is read.
+/// Deserializes only the `[app]` table, and ignores the others.
 #[derive(Deserialize)]
-struct OfApp<A> {
+struct AppTable<A> {
     app: A,
 }
 
@@ -54,11 +55,11 @@ impl Layers {
         Ok(())
     }
 
-    /// Reads all but the table of the application. Also returns what the texts and variables say. A `name`
-    /// given here takes precedence over them.
+    /// Reads everything but the `[app]` table. Also returns the table merged from the TOML
+    /// documents and the variables. A `name` given here takes precedence over them.
     pub(crate) fn read(&self, name: Option<NodeName>) -> Result<(SettingsFile, Table), StartError> {
         let (of_app, others): (Environment, Environment) =
-            self.variables.iter().cloned().partition(is_of_app);
+            self.variables.iter().cloned().partition(is_app_variable);
         let mut variables = Variables::read::<Keys>(&others)?;
         let mut unknown = std::mem::take(&mut variables.unknown);
         unknown.extend(Variables::names(&of_app));
@@ -67,12 +68,12 @@ impl Layers {
             [self.check_texts(), variables.warnings.clone(), self.app_warnings.clone()].concat();
         let is_alone = self.base.is_none() && variables.is_empty();
         let (keys, written): (Keys, Table) = match &self.texts[..] {
-            // A table has no room for the greatest numbers that a text may hold.
+            // Parse the text directly, because a `Table` cannot hold integers above `i64::MAX`.
             [(file, text)] if is_alone => (parse(file, text)?, text.parse().unwrap_or_default()),
             _ => {
                 let written = self.combine::<Keys>(variables)?;
                 let base = self.base.as_ref().map(Table::try_from).transpose();
-                let mut all = base.map_err(unfit)?.unwrap_or_default();
+                let mut all = base.map_err(serialization_error)?.unwrap_or_default();
                 merge::<Keys>(&mut all, written.clone(), &mut Vec::new());
                 (self.convert(&all, "the settings do not fit together")?, written)
             }
@@ -83,7 +84,8 @@ impl Layers {
         };
         let name = name.or_else(|| keys.name.clone()).ok_or_else(nameless)?;
         let mut file = keys.into_file(name, unknown).map_err(|error| match error {
-            // The error may hide the path of a secret file, and with it the cause.
+            // The error may redact the path of a secret file, so append the warnings, which may
+            // explain what is wrong with the path.
             StartError::SettingsFile { path, error } if !literals.is_empty() => {
                 let error =
                     std::io::Error::new(error.kind(), format!("{error}; {}", literals.join("; ")));
@@ -101,30 +103,30 @@ impl Layers {
         Ok((file, written))
     }
 
-    /// Reads the table of the application, and removes its variables except the unknown ones.
+    /// Reads the `[app]` table, and consumes the variables that apply to it. Unknown ones remain.
     pub(crate) fn take_app<A: DeserializeOwned>(&mut self) -> Result<(A, Table), StartError> {
-        let of_app = self.variables.iter().filter(|variable| is_of_app(variable)).cloned();
-        let mut variables = Variables::read::<OfApp<A>>(&Vec::from_iter(of_app))?;
-        let mut all = self.combine::<OfApp<A>>(Variables::default())?;
+        let of_app = self.variables.iter().filter(|variable| is_app_variable(variable)).cloned();
+        let mut variables = Variables::read::<AppTable<A>>(&Vec::from_iter(of_app))?;
+        let mut all = self.combine::<AppTable<A>>(Variables::default())?;
         all.retain(|key, _| key == APP);
-        app::fit::<OfApp<A>>(&mut variables, &all);
+        app::fit::<AppTable<A>>(&mut variables, &all);
         self.app_warnings = std::mem::take(&mut variables.warnings);
         let is_unknown =
             |name: &OsString| variables.unknown.contains(&excerpt(&name.to_string_lossy()));
-        self.variables.retain(|variable| !is_of_app(variable) || is_unknown(&variable.0));
-        variables.apply::<OfApp<A>>(&mut all);
+        self.variables.retain(|variable| !is_app_variable(variable) || is_unknown(&variable.0));
+        variables.apply::<AppTable<A>>(&mut all);
         let app = all.remove(APP);
         let table = if let Some(Value::Table(table)) = app { table } else { Table::new() };
-        refuse_unknown::<OfApp<A>>(&table, &mut vec![APP.into()])?;
+        reject_unknown_keys::<AppTable<A>>(&table, &mut vec![APP.into()])?;
         let alone = Table::from_iter([(APP.into(), table.clone().into())]);
-        Ok((self.convert::<OfApp<A>>(&alone, "the table [app]")?.app, table))
+        Ok((self.convert::<AppTable<A>>(&alone, "the table [app]")?.app, table))
     }
 
-    /// For a program that reads no table of its own.
+    /// Rejects an `[app]` table, for a program that does not read one.
     pub(crate) fn refuse_app(&self) -> Result<(), StartError> {
         let has_app = |text: &str| text.parse::<Table>().is_ok_and(|table| table.contains_key(APP));
         match self.texts.iter().find(|(_, text)| has_app(text)) {
-            Some((file, _)) => Err(mistake(format!(
+            Some((file, _)) => Err(settings_error(format!(
                 "{}: this program reads no table [app]; remove it, or read it with \
                  `Service::start_with_app`",
                 file.display()
@@ -133,7 +135,8 @@ impl Layers {
         }
     }
 
-    /// Warns of literal quotes and references. The application may expand those of its own table.
+    /// Warns about literal quotes and unexpanded variable references. Skips `[app]`, because the
+    /// application may expand references itself.
     fn check_texts(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for mut table in self.texts.iter().filter_map(|(_, text)| text.parse::<Table>().ok()) {
@@ -143,11 +146,11 @@ impl Layers {
         warnings
     }
 
-    /// Checks each text, and lays the texts and the variables over each other.
+    /// Validates each TOML document, and merges the documents and the variables.
     fn combine<T: DeserializeOwned>(&self, variables: Variables) -> Result<Table, StartError> {
         let mut all = Table::new();
         for (file, text) in &self.texts {
-            let wrong = |error| mistake(complaint::<T>(file, text, &error));
+            let wrong = |error| settings_error(format_error::<T>(file, text, &error));
             if let Some(error) = toml::from_str::<T>(text).err().filter(|it| !is_incomplete(it)) {
                 return Err(wrong(error));
             }
@@ -157,30 +160,30 @@ impl Layers {
         Ok(all)
     }
 
-    /// Reads the combined table. A mistake in it is a missing key, or stands behind one.
+    /// Deserializes the merged table. Each source is already validated, so an error here is a
+    /// missing key, or an error that a missing key masked.
     fn convert<T: DeserializeOwned>(&self, all: &Table, what: &str) -> Result<T, StartError> {
-        let combined = toml::to_string(all).map_err(unfit)?;
+        let combined = toml::to_string(all).map_err(serialization_error)?;
         toml::from_str(&combined).map_err(|error| {
             let in_text = self.texts.iter().rev().find_map(|(file, text)| {
                 let same =
                     toml::from_str::<T>(text).err().filter(|it| it.message() == error.message());
-                same.map(|error| complaint::<T>(file, text, &error))
+                same.map(|error| format_error::<T>(file, text, &error))
             });
-            mistake(
-                in_text
-                    .unwrap_or_else(|| format!("{what}: {}", correction::<T>(&combined, &error))),
-            )
+            settings_error(in_text.unwrap_or_else(|| {
+                format!("{what}: {}", format_correction::<T>(&combined, &error))
+            }))
         })
     }
 }
 
-fn is_of_app((name, _): &(OsString, OsString)) -> bool {
+fn is_app_variable((name, _): &(OsString, OsString)) -> bool {
     let rest = name.to_str().and_then(|name| name.strip_prefix("PARTISAN_APP"));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
 }
 
-/// Lays one table over another, both at `keys`. Of several choices, the new one replaces the old one, and a
-/// secret replaces the file that held one. Voters replace `single_node`.
+/// Merges `above` into `below`, which are both at the key path `keys`. For an enum, the new variant
+/// replaces the old one. A secret overrides a secret file, and `voters` overrides `single_node`.
 fn merge<T: DeserializeOwned>(below: &mut Table, above: Table, keys: &mut Vec<String>) {
     if matches!(shape::<T>(keys), Some(Shape::Choice(_))) {
         below.retain(|key, _| above.contains_key(key));
@@ -205,8 +208,8 @@ fn merge<T: DeserializeOwned>(below: &mut Table, above: Table, keys: &mut Vec<St
     }
 }
 
-/// Finds the keys that a type of the application would skip.
-fn refuse_unknown<T: DeserializeOwned>(
+/// Rejects keys that the application's type would silently ignore.
+fn reject_unknown_keys<T: DeserializeOwned>(
     table: &Table,
     keys: &mut Vec<String>,
 ) -> Result<(), StartError> {
@@ -216,19 +219,19 @@ fn refuse_unknown<T: DeserializeOwned>(
             let key = excerpt(key);
             let above = excerpt(&keys.join("."));
             let known = known.join("`, `");
-            return Err(mistake(format!(
+            return Err(settings_error(format!(
                 "there is no key `{key}` in [{above}]; write one of `{known}`"
             )));
         }
         if let Value::Table(inner) = value {
             keys.push(key.clone());
-            refuse_unknown::<T>(inner, keys)?;
+            reject_unknown_keys::<T>(inner, keys)?;
             keys.pop();
         }
     }
     Ok(())
 }
 
-fn unfit(error: toml::ser::Error) -> StartError {
-    mistake(format!("the settings cannot be combined: {}", excerpt(&error.to_string())))
+fn serialization_error(error: toml::ser::Error) -> StartError {
+    settings_error(format!("the settings cannot be combined: {}", excerpt(&error.to_string())))
 }

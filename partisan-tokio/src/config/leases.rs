@@ -8,13 +8,13 @@ use partisan_proto::processes::leases::LeaseOptions;
 use partisan_proto::types::ordered::OrderedSet;
 use serde::{Deserialize, Deserializer};
 
-use crate::config::file::mistake;
+use crate::config::file::settings_error;
 use crate::types::error::StartError;
 
-/// The memory of a quorum grows with the square of its voters.
+/// Bounds memory use, which grows quadratically with the number of voters.
 const MAX_VOTERS: usize = 1_024;
 
-/// [`LeaseOptions`] as they are written.
+/// The TOML representation of [`LeaseOptions`].
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LeaseKeys {
@@ -22,24 +22,24 @@ pub(super) struct LeaseKeys {
     voters: Vec<NodeName>,
     #[serde(default)]
     single_node: bool,
-    #[serde(default, deserialize_with = "span")]
+    #[serde(default, deserialize_with = "optional_duration")]
     length: Option<Duration>,
     #[serde(default)]
     previous_voters: Vec<NodeName>,
-    #[serde(default, deserialize_with = "span")]
+    #[serde(default, deserialize_with = "optional_duration")]
     previous_length: Option<Duration>,
 }
 
 impl LeaseKeys {
-    /// The options of the node with this name. Values that [`LeaseOptions`] would correct are errors.
+    /// Builds the options for `node`. Rejects values that [`LeaseOptions`] would silently adjust.
     pub(super) fn into_options(self, node: &NodeName) -> Result<LeaseOptions, StartError> {
         let count = self.voters.len().max(self.previous_voters.len());
         if count > MAX_VOTERS {
-            return Err(mistake(format!(
+            return Err(settings_error(format!(
                 "`leases` names {count} voters, and the limit is {MAX_VOTERS}; name three or five nodes"
             )));
         }
-        self.check().map_err(|text| mistake(text.into()))?;
+        self.check().map_err(|text| settings_error(text.into()))?;
         let with = |options: LeaseOptions, length| match length {
             Some(length) => options.length(length),
             None => options,
@@ -57,7 +57,7 @@ impl LeaseKeys {
     }
 
     fn check(&self) -> Result<(), &'static str> {
-        let has_twins = |names: &Vec<NodeName>| {
+        let has_duplicates = |names: &Vec<NodeName>| {
             names.iter().map(NodeName::id).collect::<OrderedSet<_>>().len() < names.len()
         };
         let mut lengths = self.length.iter().chain(&self.previous_length);
@@ -67,7 +67,7 @@ impl LeaseKeys {
             )
         } else if !self.single_node && self.voters.is_empty() {
             Err("`leases.voters` is missing; name three or five nodes, or set `leases.single_node`")
-        } else if has_twins(&self.voters) || has_twins(&self.previous_voters) {
+        } else if has_duplicates(&self.voters) || has_duplicates(&self.previous_voters) {
             Err("`leases` names a voter twice; remove one")
         } else if lengths.any(|length| *length < Duration::from_secs(1)) {
             Err("`leases` has a length of less than a second; write at least \"1s\"")
@@ -81,8 +81,10 @@ impl LeaseKeys {
     }
 }
 
-/// Reads a duration that may be missing.
-pub(super) fn span<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Duration>, D::Error> {
+/// Deserializes an optional duration.
+pub(super) fn optional_duration<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<Duration>, D::Error> {
     duration_text::deserialize(from).map(Some)
 }
 
@@ -96,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_can_say_all_that_the_options_can() {
+    fn the_table_can_express_every_lease_option() {
         let names = ["a", "b", "c"].map(|name| NodeName::new(name).unwrap());
         let one = LeaseOptions::new(&names[..1]);
         let three = LeaseOptions::new(&names);
@@ -115,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_would_not_count_is_an_error() {
+    fn values_that_would_be_ignored_or_adjusted_are_errors() {
         for (table, expected) in [
             ("length = '3s'", "`leases.voters` is missing"),
             ("single_node = true\nvoters = ['a']", "no other key"),

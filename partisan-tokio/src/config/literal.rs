@@ -1,7 +1,8 @@
-//! Recognizes quotes and references to variables that a shell would have removed.
+//! Detects quotes and variable references that a shell would have removed or expanded.
 //!
-//! Env files, systemd units and Kubernetes manifests pass them on literally. Such a value is still a valid path,
-//! name or secret, and stored state may depend on it. So it gets a warning, and is never rewritten.
+//! Env files, systemd units and Kubernetes manifests pass them on literally. Such a value is still
+//! a valid path, name or secret, and stored state may depend on it. So it gets a warning, and is
+//! never rewritten.
 
 use toml::{Table, Value};
 
@@ -19,7 +20,7 @@ pub(super) fn is_placeholder(text: &str) -> bool {
     let between = |(open, close): (&str, &str)| text.strip_prefix(open)?.strip_suffix(close);
     let is_name = |name: &str| {
         let is_of_name = |c: char| c.is_ascii_alphanumeric() || "_- ".contains(c);
-        // A random password may begin with such a mark too, but it mixes cases.
+        // A random password may also begin with `$`, but unlike a variable name it mixes cases.
         let is_mixed = name.contains(char::is_lowercase) && name.contains(char::is_uppercase);
         name.starts_with(char::is_alphabetic) && name.chars().all(is_of_name) && !is_mixed
     };
@@ -30,7 +31,7 @@ pub(super) fn is_placeholder(text: &str) -> bool {
             .any(is_name)
 }
 
-/// The warning for the value `text` of `setting`. It does not repeat the value, which may be a secret.
+/// The warning, if any, for the value `text` of `setting`. It omits the value, which may be secret.
 pub(crate) fn warning(setting: &str, text: &str) -> Option<String> {
     let has_reference = text.split_once("${").is_some_and(|(_, rest)| rest.contains('}'))
         || text.split(['/', ':', '@', ',', '.']).any(is_placeholder);
@@ -44,7 +45,7 @@ pub(crate) fn warning(setting: &str, text: &str) -> Option<String> {
     }
 }
 
-/// Adds the warnings for all strings in a table. `prefix` is its name with a dot.
+/// Adds the warnings for all strings in a table. `prefix` is the table's name with a trailing dot.
 pub(super) fn check_table(table: &Table, prefix: &str, warnings: &mut Vec<String>) {
     for (key, value) in table {
         let name = format!("{prefix}{key}");

@@ -1,10 +1,10 @@
-//! Detects a secret that was meant to protect a node, and does not.
+//! Detects a secret that leaves the node unprotected because it is empty or a placeholder.
 
 use std::ffi::OsString;
 
 use partisan_proto::config::Secret;
 
-use crate::config::file::mistake;
+use crate::config::file::settings_error;
 use crate::config::literal::is_placeholder;
 use crate::config::settings::Settings;
 use crate::types::error::StartError;
@@ -32,7 +32,8 @@ impl SecretVariables {
         self.placeholder = find(&[SECRET, PREVIOUS_SECRET], is_placeholder).or(self.placeholder);
     }
 
-    /// The error if either secret is a placeholder. The previous secret admits peers as the present one does.
+    /// Returns an error message if either secret is a placeholder. The previous secret matters too,
+    /// because it admits peers just as the current one does.
     pub(crate) fn check(
         &self,
         secret: Option<&Secret>,
@@ -48,7 +49,7 @@ impl SecretVariables {
 }
 
 impl Settings {
-    /// Whether peers must prove a secret or show a certificate.
+    /// Whether peers must authenticate with a secret or a certificate.
     pub(super) fn is_authenticating(&self) -> bool {
         self.config.secret.is_some() || self.driver.tls.encrypts(false)
     }
@@ -75,6 +76,6 @@ impl Settings {
                  or `tls.authority`"
             ),
         };
-        Err(mistake(format!("`require_secret` is set, but {cause}")))
+        Err(settings_error(format!("`require_secret` is set, but {cause}")))
     }
 }

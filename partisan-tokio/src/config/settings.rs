@@ -40,12 +40,11 @@ pub struct Settings {
     /// The addresses to listen at. With port 0 the operating system chooses a free port. A node
     /// with an empty list accepts no connections, but it can dial others. Default `127.0.0.1:0`.
     pub listen: Vec<Address>,
-    /// The addresses to tell other nodes, in place of those in `listen`. Needed behind network
-    /// address translation.
+    /// The addresses to advertise to other nodes instead of those in `listen`. Needed behind NAT.
     pub advertise: Vec<Address>,
     /// Tags that other nodes see.
     pub tags: Vec<Tag>,
-    /// The directory in which the node keeps its membership across restarts. It is created when
+    /// The directory in which the node persists its membership across restarts. It is created when
     /// missing. Without it, the membership is lost when the node stops.
     pub state_dir: Option<PathBuf>,
     /// The configuration of the protocol.
@@ -82,7 +81,7 @@ impl Settings {
         self
     }
 
-    /// Tells other nodes these addresses in place of those it listens at.
+    /// Advertises these addresses to other nodes instead of the listen addresses.
     #[must_use]
     pub fn advertise(mut self, addresses: impl IntoIterator<Item = Address>) -> Self {
         self.advertise = addresses.into_iter().collect();
@@ -96,15 +95,15 @@ impl Settings {
         self
     }
 
-    /// Keeps the membership in this directory.
+    /// Persists the membership in this directory.
     #[must_use]
     pub fn state_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.state_dir = Some(directory.into());
         self
     }
 
-    /// Uses this configuration of the protocol. If it has no secret, the secrets that were set before
-    /// stay. To remove them, write to the field `config`.
+    /// Sets the protocol configuration. If it has no secret, secrets that were set earlier are
+    /// preserved. To remove them, assign to the `config` field.
     #[must_use]
     pub fn config(mut self, mut config: Config) -> Self {
         if config.secret.is_none() {
@@ -115,9 +114,11 @@ impl Settings {
         self
     }
 
-    /// Uses these limits of the driver. If their `tls` is the default, the one that was set before
-    /// stays. If it names no file, the files stay. To remove them, call [`Settings::tls`].
-    /// `require_secret` stays set too.
+    /// Sets the driver configuration, but preserves security settings that were made earlier.
+    ///
+    /// If `driver.tls` is the default, the earlier TLS configuration is kept. If it names no files,
+    /// the earlier files are kept; call [`Settings::tls`] to remove them. `require_secret` also
+    /// stays set.
     #[must_use]
     pub fn driver(mut self, mut driver: DriverConfig) -> Self {
         if driver.tls == TlsConfig::default() {
@@ -138,22 +139,22 @@ impl Settings {
         self
     }
 
-    /// Encrypts connections in this way, and uses these certificates.
+    /// Sets the encryption mode and the certificates.
     #[must_use]
     pub fn tls(mut self, tls: TlsConfig) -> Self {
         self.driver.tls = tls;
         self
     }
 
-    /// Finds other nodes in this way, and joins them.
+    /// Sets how the node discovers peers to join.
     #[must_use]
     pub fn discovery(mut self, discovery: DiscoveryConfig) -> Self {
         self.driver.discovery = discovery;
         self
     }
 
-    /// The files of the machine on which a node with these settings runs, for an application that
-    /// is tested in a [`SimulatedNetwork`](crate::SimulatedNetwork).
+    /// The file system of the machine on which a node with these settings runs. Use it in an
+    /// application that you test in a [`SimulatedNetwork`](crate::SimulatedNetwork).
     #[must_use]
     pub fn disk(&self) -> Disk {
         self.machine().disk()
@@ -171,8 +172,9 @@ impl Settings {
         parse(Path::new("settings"), text)
     }
 
-    /// Reads settings from a TOML file. A leading `~` in `state_dir` means the home directory. The
-    /// keys of a whole service, such as `join` and `[leases]`, are errors here: `Service::start` applies them.
+    /// Reads settings from a TOML file. A leading `~` in `state_dir` means the home directory.
+    /// Service-level keys such as `join` and `[leases]` are errors here, because only
+    /// `Service::start` applies them.
     ///
     /// # Errors
     /// [`StartError::SettingsFile`] when the file cannot be read; [`StartError::Settings`], with
@@ -283,7 +285,7 @@ pub(crate) mod addresses_as_text {
         texts.iter().map(|text| read(text)).collect()
     }
 
-    /// Reads a single address that may be missing.
+    /// Deserializes an optional single address.
     pub(crate) fn deserialize_one<'de, D: Deserializer<'de>>(
         from: D,
     ) -> Result<Option<Address>, D::Error> {
@@ -300,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_survive_toml() {
+    fn settings_round_trip_through_toml() {
         let settings = Settings::new(NodeName::new("a@h").unwrap())
             .listen(["[::1]:0".parse().unwrap()])
             .state_dir("/tmp/x");

@@ -1,5 +1,5 @@
-//! Finds out which keys a type of settings has and what they hold, from its `Deserialize`
-//! implementation.
+//! Reflection for settings types: probes a `Deserialize` implementation to find out which keys it
+//! has, and what kind of value each one holds.
 
 use std::cell::Cell;
 
@@ -21,21 +21,21 @@ pub(crate) enum Shape {
     Choice(&'static [&'static str]),
     List,
     Text,
-    /// A number, or true or false.
+    /// A number or a boolean.
     Plain,
-    /// The type does not tell, as for a tagged enum or a field under `flatten`.
+    /// The type does not reveal its shape, as for a tagged enum or a field under `flatten`.
     Opaque,
 }
 
 /// What the key at a path holds, or `None` if there is no such key.
 pub(crate) fn shape<T: DeserializeOwned>(path: &[String]) -> Option<Shape> {
     let found = Cell::new(None);
-    // This always fails: it goes no further than to the key.
+    // This always fails, because the probe aborts deserialization once it reaches the key.
     let _ = T::deserialize(Probe { path, found: &found });
     found.get()
 }
 
-/// Leads a `Deserialize` implementation along a path, and notes what it asks for at the end.
+/// A deserializer that follows a key path, and records which type is requested at its end.
 #[derive(Clone, Copy)]
 struct Probe<'a> {
     path: &'a [String],
@@ -43,8 +43,8 @@ struct Probe<'a> {
 }
 
 impl<'a> Probe<'a> {
-    /// Notes the shape if the path ends here. Otherwise returns the next key and the probe behind
-    /// it.
+    /// Records the shape if the path ends here. Otherwise returns the next key, and a probe for the
+    /// rest of the path.
     fn step(self, shape: Shape) -> Result<(&'a str, Self), Error> {
         let Some((next, path)) = self.path.split_first() else {
             self.found.set(Some(shape));
@@ -131,7 +131,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-/// The next key of the path, and the probe behind it.
+/// The next key of the path, and a probe for the rest of it.
 struct Below<'a>((&'a str, Probe<'a>));
 
 impl<'de> MapAccess<'de> for Below<'_> {

@@ -2,19 +2,20 @@
 
 use crate::config::secret::SecretVariables;
 
-/// What was read together with some settings, and has no place in them. It travels with the settings, so
-/// that the start can tell it. All values are equal: settings compare by what they do.
+/// Keys and warnings that were read along with the settings but are not part of them. They are
+/// carried with the settings so that the node can log them at startup. All values compare equal, so
+/// that they do not affect the equality of settings.
 #[derive(Clone, Debug, Default)]
 pub struct Unapplied {
     pub(super) keys: Vec<&'static str>,
     pub(super) variables: Vec<String>,
-    /// The warnings about literal quotes and references.
+    /// Warnings about literal quotes and unexpanded variable references.
     pub(crate) literals: Vec<String>,
     pub(super) secrets: SecretVariables,
 }
 
 impl Unapplied {
-    /// Forgets what a service applies or reports itself.
+    /// Clears the keys and variables that a `Service` applies or reports itself.
     #[cfg(feature = "service")]
     pub(crate) fn mark_applied(&mut self) {
         self.keys.clear();
@@ -43,7 +44,7 @@ impl PartialEq for Unapplied {
 
 impl Eq for Unapplied {}
 
-/// The warning of a variable that begins like a setting and is none.
+/// The warning for a variable that has the `PARTISAN_` prefix but matches no setting.
 pub(crate) fn stray(variable: &str) -> String {
     format!("the environment variable {variable} is no setting and is ignored; is it misspelled?")
 }

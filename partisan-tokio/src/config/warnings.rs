@@ -1,4 +1,4 @@
-//! Settings and files that protect less than their owner may think.
+//! Warnings about insecure settings and file permissions.
 
 use std::path::Path;
 
@@ -7,12 +7,12 @@ use crate::config::settings::Settings;
 use crate::io::tls::EncryptionMode;
 
 impl Settings {
-    /// What an operator should know about these settings before the node serves others. The node
-    /// logs it when it starts.
+    /// Warnings that an operator should see before the node goes into service. The node logs them
+    /// at startup.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let reached = self.listen.iter().find(|address| !address.is_loopback());
-        let open = reached.filter(|_| !self.is_authenticating()).map(|address| {
+        let exposed = self.listen.iter().find(|address| !address.is_loopback());
+        let open = exposed.filter(|_| !self.is_authenticating()).map(|address| {
             format!(
                 "anybody who reaches {address} can join this cluster and control its nodes, and \
                  nothing is encrypted; run `partisan secret` and give all nodes that secret"
@@ -61,8 +61,8 @@ impl Settings {
 }
 
 impl SettingsFile {
-    /// What to do if other users of this machine may use the secret in this file. `None` if they may
-    /// not, if only its group may read it, and on systems other than Unix.
+    /// Returns a warning if other users of this machine can access this secret file. Read access
+    /// for the file's group is allowed. On systems other than Unix, this is always `None`.
     #[must_use]
     pub fn secret_warning(path: &Path) -> Option<String> {
         let is_open = is_exposed(path);
@@ -75,8 +75,8 @@ impl SettingsFile {
     }
 }
 
-/// The group may read: that is how Kubernetes (`fsGroup`) and systemd (`LoadCredential=`) hand a secret to a
-/// service that does not own the file.
+/// Group read access is allowed, because Kubernetes (`fsGroup`) and systemd (`LoadCredential=`) use
+/// it to give a secret to a service that does not own the file.
 #[cfg(unix)]
 fn is_exposed(path: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
@@ -97,17 +97,17 @@ mod tests {
     const AUTHORITY: &str = "tls.authority = 'a'\n";
     const LIST: &str = "tls.revocation_list = 'l'\n";
     const OFF: &str = "tls.encryption = 'off'\n";
-    const REACHED: &str = "listen = ['0.0.0.0:9000']\n";
+    const EXPOSED: &str = "listen = ['0.0.0.0:9000']\n";
 
     #[test]
-    fn settings_that_protect_less_than_they_seem_to_are_warned_of() {
+    fn insecure_settings_cause_warnings() {
         let cases: [(&[&str], &[&str]); 12] = [
             (&[], &[]),
-            (&[REACHED], &["partisan secret"]),
-            (&[REACHED, SECRET], &[]),
-            (&[REACHED, CERTIFICATE, AUTHORITY, LIST], &[]),
-            (&[REACHED, SECRET, CERTIFICATE, AUTHORITY], &[]),
-            (&[REACHED, CERTIFICATE, AUTHORITY, OFF], &["anybody", "`tls.authority` is not used"]),
+            (&[EXPOSED], &["partisan secret"]),
+            (&[EXPOSED, SECRET], &[]),
+            (&[EXPOSED, CERTIFICATE, AUTHORITY, LIST], &[]),
+            (&[EXPOSED, SECRET, CERTIFICATE, AUTHORITY], &[]),
+            (&[EXPOSED, CERTIFICATE, AUTHORITY, OFF], &["anybody", "`tls.authority` is not used"]),
             (&[SECRET, CERTIFICATE, AUTHORITY, OFF], &["`tls.authority` is not used"]),
             (&[SECRET, CERTIFICATE, OFF], &["`tls.certificate` is not used"]),
             (&[CERTIFICATE], &["`tls.certificate` is not used"]),
@@ -116,16 +116,19 @@ mod tests {
             (&["config.connections.max_pending = 1024"], &["accept_backlog"]),
         ];
         for (lines, expected) in cases {
-            let told = Settings::from_toml(&format!("name = 'a'\n{}", lines.concat()));
-            let told = told.unwrap().warnings();
-            let fits = told.iter().zip(expected).all(|(told, expected)| told.contains(expected));
-            assert!(fits && told.len() == expected.len(), "{lines:?}: {told:?}");
+            let warnings = Settings::from_toml(&format!("name = 'a'\n{}", lines.concat()));
+            let warnings = warnings.unwrap().warnings();
+            let fits = warnings
+                .iter()
+                .zip(expected)
+                .all(|(warnings, expected)| warnings.contains(expected));
+            assert!(fits && warnings.len() == expected.len(), "{lines:?}: {warnings:?}");
         }
     }
 
     #[cfg(unix)]
     #[test]
-    fn a_secret_that_others_may_read_is_a_warning_unless_they_are_its_group() {
+    fn secret_file_permissions_beyond_group_read_cause_a_warning() {
         use std::os::unix::fs::PermissionsExt;
         let file = tempfile::NamedTempFile::new().unwrap();
         let set = |mode| std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();

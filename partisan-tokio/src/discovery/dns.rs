@@ -1,8 +1,8 @@
-//! Finds nodes in the domain name system.
+//! DNS-based discovery.
 //!
-//! The system resolves host names (`getaddrinfo`), as it does for dials, because only the system knows
-//! its hosts file, search list and other sources. The price is a second query, for the lifetime of the
-//! records.
+//! Host names go through the system resolver (`getaddrinfo`), as they do for dialing, because only
+//! the system knows its hosts file, search list and other sources. It returns no TTL, so getting
+//! that costs a second query.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -23,17 +23,16 @@ use super::{Discover, Discovering, DiscoveryError, Found, MAX_FOUND};
 use crate::io::network::records::Records;
 use crate::io::network::resolve::resolve;
 
-/// How many hosts of one service are looked up at a time.
+/// The maximum number of concurrent lookups for the targets of one SRV name.
 const MAX_LOOKUPS: usize = 16;
-/// How long an answer of the system waits for the lifetime of its records.
-const LIFETIME_PATIENCE: Duration = Duration::from_millis(500);
+/// The timeout for the extra TTL query that follows a lookup through the system resolver.
+const TTL_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Finds nodes by a name in the domain name system: the addresses of a host, or the hosts and ports
-/// of a service.
+/// Discovers nodes through DNS: from the addresses of a host name, or from SRV records.
 ///
-/// A host name resolves as for every other program of the machine (`getent ahosts`), unless
-/// [`Dns::resolvers`] names others. The name is looked up again when the lifetime of its records
-/// ends, but at least once in the interval of [`Dns::every`].
+/// A host name resolves as it does for every other program on the machine (`getent ahosts`), unless
+/// you set [`Dns::resolvers`]. The name is looked up again when its records' TTL expires, but at
+/// least once per [`Dns::every`] interval.
 #[derive(Clone, Debug)]
 pub struct Dns {
     records: Records,
@@ -62,28 +61,28 @@ impl Dns {
         Self { records, resolvers: Vec::new(), every: Duration::from_secs(10) }
     }
 
-    /// Asks these resolvers in place of those that the system is configured for. Names are then
-    /// complete: no search domain is appended.
+    /// Queries these resolvers instead of the system's. Names are then treated as fully qualified:
+    /// no search domain is appended.
     #[must_use]
     pub fn resolvers(mut self, resolvers: impl IntoIterator<Item = SocketAddr>) -> Self {
         self.resolvers = resolvers.into_iter().collect();
         self
     }
 
-    /// The longest time between two lookups. Default 10 s.
+    /// Sets the maximum interval between lookups. Default 10 s.
     #[must_use]
     pub const fn every(mut self, interval: Duration) -> Self {
         self.every = interval;
         self
     }
 
-    /// A resolver for one lookup, because the configuration of the system may change.
+    /// Creates a resolver. Each lookup gets a new one, because the system configuration may change.
     fn open(&self) -> Result<TokioResolver, NetError> {
         let provider = TokioRuntimeProvider::default();
         let mut builder = if self.resolvers.is_empty() {
             let (mut config, mut options) =
                 read_system_conf().map_err(|error| error.to_string())?;
-            // As in the C library, the host's own domain counts only without a search list.
+            // As in the C library, the host's own domain applies only if there is no search list.
             if !config.search.is_empty() {
                 config.domain = None;
             }
@@ -98,22 +97,22 @@ impl Dns {
         };
         let options = builder.options_mut();
         options.ip_strategy = LookupIpStrategy::Ipv4AndIpv6;
-        // The lifetime of the records decides when to ask again.
+        // Disable the cache, because discovery schedules the next lookup by the TTL itself.
         options.cache_size = 0;
         builder.build()
     }
 
-    /// The addresses and their lifetime, or the failure in plain words.
+    /// Returns the addresses and their TTL, or a readable error message.
     async fn find(&self) -> Result<Answer, String> {
         match &self.records {
             Records::Host(name, port) if self.resolvers.is_empty() => {
-                self.ask_system(name, *port).await
+                self.query_system(name, *port).await
             }
-            _ => self.ask_resolvers().await.map_err(|error| reason(&error)),
+            _ => self.query_resolvers().await.map_err(|error| reason(&error)),
         }
     }
 
-    async fn ask_resolvers(&self) -> Result<Answer, NetError> {
+    async fn query_resolvers(&self) -> Result<Answer, NetError> {
         let resolver = self.open()?;
         match &self.records {
             Records::Host(name, port) => addresses(&resolver, name, *port).await,
@@ -121,29 +120,29 @@ impl Dns {
         }
     }
 
-    /// The system finds the addresses. It tells no lifetime, so that comes from the records, if they have
-    /// the same addresses.
-    async fn ask_system(&self, name: &str, port: u16) -> Result<Answer, String> {
+    /// Resolves the name with the system resolver. That returns no TTL, so the TTL comes from a
+    /// direct DNS query, provided that the query returns the same addresses.
+    async fn query_system(&self, name: &str, port: u16) -> Result<Answer, String> {
         let address = Address { host: Host::Name(name.into()), port };
         let found = resolve(address).await.map_err(|error| error.to_string())?;
         let found: OrderedSet<SocketAddr> = found.into_iter().collect();
-        let lifetime = match timeout(LIFETIME_PATIENCE, self.ask_resolvers()).await {
-            Ok(Ok((recorded, lifetime))) if recorded == found => lifetime,
+        let ttl = match timeout(TTL_QUERY_TIMEOUT, self.query_resolvers()).await {
+            Ok(Ok((recorded, ttl))) if recorded == found => ttl,
             _ => self.every,
         };
-        Ok((found, lifetime))
+        Ok((found, ttl))
     }
 }
 
 impl Discover for Dns {
     fn discover(&mut self) -> Discovering<'_> {
         Box::pin(async move {
-            let (addresses, lifetime) = self.find().await.map_err(|reason| {
+            let (addresses, ttl) = self.find().await.map_err(|reason| {
                 let (Records::Host(name, _) | Records::Service(name)) = self.records.clone();
                 DiscoveryError::Lookup { name, reason }
             })?;
             let contacts = addresses.into_iter().map(|address| Contact::at(address.into()));
-            Ok(Found { contacts: contacts.collect(), again: lifetime.min(self.every) })
+            Ok(Found { contacts: contacts.collect(), again: ttl.min(self.every) })
         })
     }
 
@@ -160,13 +159,13 @@ type Answer = (OrderedSet<SocketAddr>, Duration);
 async fn addresses(resolver: &TokioResolver, name: &str, port: u16) -> Result<Answer, NetError> {
     let found = resolver.lookup_ip(Name::from_str_relaxed(name)?).await?;
     let addresses = found.iter().map(|ip| SocketAddr::new(ip, port)).collect();
-    Ok((addresses, lifetime(found.as_lookup().answers())))
+    Ok((addresses, min_ttl(found.as_lookup().answers())))
 }
 
 async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetError> {
     let found = resolver.srv_lookup(Name::from_str_relaxed(name)?).await?;
     let target = |record: &Record| match &record.data {
-        // The root as the target says that the service is not available.
+        // A target of "." means that the service is not available (RFC 2782).
         RData::SRV(service) if !service.target.is_root() && service.port != 0 => {
             Some((service.target.clone(), service.port))
         }
@@ -174,7 +173,7 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
     };
     let targets: OrderedSet<(Name, u16)> =
         found.answers().iter().filter_map(target).take(MAX_FOUND).collect();
-    // Most servers send the addresses of the targets along.
+    // Most servers include the targets' addresses in the additional section.
     let mut known: OrderedMap<&Name, Vec<IpAddr>> = OrderedMap::new();
     for record in found.additionals() {
         if let Some(ip) = record.data.ip_addr() {
@@ -182,7 +181,7 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
         }
     }
     let mut addresses = OrderedSet::new();
-    let mut lifetime = lifetime(found.answers());
+    let mut ttl = min_ttl(found.answers());
     let mut lookups = JoinSet::new();
     let mut last_error = None;
     let mut targets = targets.into_iter();
@@ -199,9 +198,9 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
                 .spawn(async move { self::addresses(&resolver, &target.to_ascii(), port).await });
         }
         match lookups.join_next().await {
-            Some(Ok(Ok((found, lasting)))) => {
+            Some(Ok(Ok((found, target_ttl)))) => {
                 addresses.extend(found);
-                lifetime = lifetime.min(lasting);
+                ttl = ttl.min(target_ttl);
             }
             Some(Ok(Err(error))) => last_error = Some(error),
             Some(Err(_)) => {}
@@ -210,11 +209,11 @@ async fn services(resolver: &TokioResolver, name: &str) -> Result<Answer, NetErr
     }
     match last_error {
         Some(error) if addresses.is_empty() => Err(error),
-        _ => Ok((addresses, lifetime)),
+        _ => Ok((addresses, ttl)),
     }
 }
 
-fn lifetime(records: &[Record]) -> Duration {
+fn min_ttl(records: &[Record]) -> Duration {
     let shortest = records.iter().map(|record| record.ttl).min();
     Duration::from_secs(shortest.unwrap_or(0).into())
 }
@@ -228,7 +227,7 @@ fn server(address: SocketAddr) -> NameServerConfig {
     NameServerConfig::new(address.ip(), true, connections)
 }
 
-/// The failure of a lookup in plain words.
+/// A readable message for a failed lookup.
 fn reason(error: &NetError) -> String {
     match error {
         NetError::Timeout => "no resolver answered in time".into(),

@@ -10,11 +10,11 @@ use crate::config::complaint::decode;
 use crate::io::files::disk::read_bounded;
 use crate::types::excerpt::excerpt;
 
-/// The greatest length of the file in MiB. It has room for many more addresses than are used.
+/// The maximum file size in MiB, which is enough for far more addresses than discovery uses.
 const MAX_MIB: u64 = 1;
 
-/// A file with one address on each line, which is read again and again. Text behind a `#` is a
-/// comment.
+/// Discovers nodes from a file with one address per line, which it rereads periodically. `#` starts
+/// a comment.
 #[derive(Clone, Debug)]
 pub struct ContactFile {
     path: PathBuf,
@@ -27,7 +27,7 @@ impl ContactFile {
         Self { path: path.into(), every: Duration::from_secs(10) }
     }
 
-    /// Reads the file in this interval.
+    /// Sets the interval at which the file is reread.
     #[must_use]
     pub const fn every(mut self, interval: Duration) -> Self {
         self.every = interval;
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_every_editor_are_read() {
+    fn accepts_comments_crlf_and_a_byte_order_mark() {
         let expected: Vec<Contact> = ["10.0.0.1:9000", "db.example:9001"]
             .map(|address| Contact::at(address.parse().unwrap()))
             .into();

@@ -1,8 +1,8 @@
-//! Finding the other nodes of a cluster, so that no list of them must be kept.
+//! Peer discovery: finding the other nodes of a cluster without maintaining a list of them.
 //!
-//! A provider knows where to look: [`Dns`], [`ContactFile`], a list of contacts, or one that
-//! you write by implementing [`Discover`]. [`Node::discover`](crate::Node::discover) asks it again
-//! and again, and joins the nodes that it finds. The settings file can name providers too: see
+//! A provider is a source of addresses: [`Dns`], [`ContactFile`], a list of contacts, or your own
+//! implementation of [`Discover`]. [`Node::discover`](crate::Node::discover) polls it periodically,
+//! and joins the nodes that it returns. The settings file can configure providers too: see
 //! [`DiscoveryConfig`].
 //!
 //! ```
@@ -28,16 +28,17 @@
 //!
 //! # What discovery does
 //!
-//! It joins each contact that is neither this node nor a member. So clusters that know only a part
-//! of the nodes become one, and nodes that all start at once form one cluster. It never removes a
-//! node: one that is found no longer stays a member. It does not join nodes that have left the
-//! cluster, and it ends when this node leaves or is removed.
+//! Discovery joins each contact that is neither this node nor a member. So separate clusters that
+//! find each other merge, and nodes that all start at once form one cluster. It never removes a
+//! member, even if the provider stops returning it. It does not join nodes that have left the
+//! cluster, and it stops when this node leaves or is removed.
 //!
-//! The node is [ready](crate::Node::ready) once it has met a peer, or once the answers of all its
-//! providers have named only itself. A failure never counts, and an answer without contacts is a
-//! failure, except that of a list that never changes.
+//! The node is [ready](crate::Node::ready) once it has connected to a peer, or once all its
+//! providers have returned only the node itself. A failed lookup never makes it ready. An empty
+//! result counts as a failure, unless it comes from a static list.
 //!
-//! An answer of a provider proves nothing: only a shared secret or certificates keep strangers out.
+//! Discovery does not authenticate anyone: only a shared secret or certificates keep unauthorized
+//! nodes out.
 //!
 //! The core decides what to join and when: see [`partisan_proto::membership::discovery`].
 
@@ -52,7 +53,7 @@ pub(crate) use run::Task;
 
 pub use crate::types::discovery_error::DiscoveryError;
 
-// The other types of its signatures.
+// Other types that appear in this module's signatures.
 #[doc(no_inline)]
 pub use partisan_proto::types::{Address, AddressError};
 
@@ -65,30 +66,29 @@ use partisan_proto::Contact;
 use crate::config::discovery::DiscoveryConfig;
 use crate::types::error::StartError;
 
-/// The greatest number of addresses that one answer of a provider may have. Further ones are
-/// ignored.
+/// The maximum number of addresses in one lookup result. Any further ones are ignored.
 pub const MAX_FOUND: usize = partisan_proto::membership::discovery::MAX_FOUND;
 
-/// The answer of a provider.
+/// The result of a provider's lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     /// All nodes that exist at present, as far as the provider knows. This node may be among them.
     pub contacts: Vec<Contact>,
-    /// When to ask again. At least a second and at most an hour passes. [`Duration::MAX`] says that the
-    /// answer never changes.
+    /// The delay until the next lookup, which is clamped to between a second and an hour.
+    /// [`Duration::MAX`] means that the result never changes.
     pub again: Duration,
 }
 
 /// The future that [`Discover::discover`] returns. Create it with `Box::pin(async { ... })`.
 pub type Discovering<'a> = Pin<Box<dyn Future<Output = Result<Found, DiscoveryError>> + Send + 'a>>;
 
-/// A provider: it finds the nodes of a cluster.
+/// A discovery provider, which finds the nodes of a cluster.
 #[doc(alias("service discovery", "seed nodes", "bootstrap"))]
 pub trait Discover: Send {
-    /// Finds the nodes that exist at present.
+    /// Looks up the nodes that currently exist.
     ///
-    /// An answer within 30 s counts. After an error, or an answer without contacts, the node keeps
-    /// the last good answer and asks again later and later, up to a minute apart.
+    /// A lookup times out after 30 s. After an error or an empty result, the node keeps the last
+    /// good result, and retries with a backoff of up to a minute.
     fn discover(&mut self) -> Discovering<'_>;
 
     /// The name of the provider for log events and errors.
@@ -113,7 +113,7 @@ impl Discover for Box<dyn Discover> {
     }
 }
 
-/// A list that never changes.
+/// A static list of contacts.
 impl Discover for Vec<Contact> {
     fn discover(&mut self) -> Discovering<'_> {
         let found = Found { contacts: self.clone(), again: Duration::MAX };
@@ -126,7 +126,7 @@ impl Discover for Vec<Contact> {
 }
 
 impl DiscoveryConfig {
-    /// The providers that the settings name.
+    /// Creates the providers that these settings configure.
     pub(crate) fn providers(&self) -> Result<Vec<Box<dyn Discover>>, StartError> {
         let host = self.dns.as_ref().map(Dns::host);
         let service = self.srv.as_deref().map(Dns::service);

@@ -1,4 +1,5 @@
-//! The task that drives the core's [`Policy`]: it asks a provider, and passes joins to the node.
+//! The task that drives the core's discovery [`Policy`]: it polls a provider, and sends the
+//! resulting join commands to the event loop.
 
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
@@ -23,9 +24,9 @@ use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::view::Published;
 use crate::io::TaskKind;
 
-/// Keeps the discovery of nodes running until it is dropped.
+/// A guard that keeps discovery running until it is dropped.
 #[derive(Debug)]
-#[must_use = "discovery ends when this is dropped; `detach` lets it run on"]
+#[must_use = "discovery ends when this is dropped; `detach` keeps it running"]
 pub struct Discovery(Option<AbortHandle>);
 
 impl Discovery {
@@ -47,7 +48,7 @@ type Reply = Result<Answer, CommandError>;
 /// A lookup in progress. It holds the provider, and returns it with the result.
 type Lookup = Fuse<BoxFuture<'static, (Box<dyn Discover>, Result<Found, DiscoveryError>)>>;
 
-/// One discovery. It does not keep its node running.
+/// The discovery task for one provider. It does not keep its node running.
 pub(crate) struct Task {
     policy: Policy,
     id: DiscoveryId,
@@ -63,7 +64,7 @@ pub(crate) struct Task {
 impl Task {
     pub(crate) fn new(driver: &Arc<Driver>, provider: Box<dyn Discover>) -> Self {
         let driver = Arc::clone(driver);
-        // The subscription comes first, so that the policy misses no change of the view.
+        // Subscribe before reading the view, so that a change in between is not missed.
         let events = driver.subscribe();
         let policy = Policy::new(&driver.config.manager, &state_of(&driver.published.load()));
         let id = driver.readiness.lock().begin_discovery();

@@ -1,4 +1,4 @@
-//! Why a server did not start or stop.
+//! Errors from starting or stopping a server.
 
 use partisan_proto::types::{CallError, Failure};
 use partisan_proto::{ExitReason, ProcessId};
@@ -11,40 +11,42 @@ use crate::types::error::NodeError;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ServerStartError {
-    /// A process of this node has this name already.
-    #[error("{0:?} has this name already; use that process, or choose another name")]
+    /// A local process is already registered under this name.
+    #[error(
+        "{0:?} is already registered under this name; use that process, or choose another name"
+    )]
     AlreadyStarted(ProcessId),
     /// The server's `init` decided not to start it.
     #[error("its `init` decided not to start it")]
     Ignored,
-    /// The server's `init` returned an error or panicked, or the process was ended while it ran.
-    #[error("it ended during its `init`: {0}")]
+    /// The server's `init` returned an error or panicked, or the process was killed during `init`.
+    #[error("it exited during its `init`: {0}")]
     Init(ExitReason),
-    /// The server's `init` took too long, and the process was killed.
+    /// The server's `init` timed out, and the process was killed.
     #[error("its `init` took too long, and it was killed; allow more time, or do less in `init`")]
     Timeout,
     /// The node refused to spawn the process.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The request to start could not be sent, or its answer was lost.
+    /// The start request could not be sent, or its reply was lost.
     #[error(transparent)]
     Request(RequestError),
 }
 
-/// Why a server was not stopped, or ended for another reason than the given one.
+/// Why a server did not stop, or exited with a reason other than the requested one.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StopError {
     /// There is no such process (`noproc`).
     #[error("there is no such process")]
     NoProcess,
-    /// The server ended for another reason.
-    #[error("it ended for another reason: {0}")]
+    /// The server exited with a different reason.
+    #[error("it exited for another reason: {0}")]
     Ended(ExitReason),
-    /// The server did not end in time. It may still end later.
-    #[error("it did not end in time; wait, or kill it with an exit signal")]
+    /// The server did not exit before the timeout. It may still exit later.
+    #[error("it did not exit in time; wait, or kill it with an exit signal")]
     Timeout,
-    /// The request to stop could not be sent, or its answer was lost.
+    /// The stop request could not be sent, or its reply was lost.
     #[error(transparent)]
     Request(RequestError),
 }

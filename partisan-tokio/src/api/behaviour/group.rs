@@ -20,7 +20,8 @@ pub struct ServerGroup<P> {
 
 /// # Servers on many nodes
 impl Node {
-    /// The servers with this name on these nodes. Nothing checks that they exist or use `P`.
+    /// Returns a handle to the servers with this name on these nodes. It does not check that they
+    /// exist or use the protocol `P`.
     pub fn servers<P: Protocol>(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -38,7 +39,7 @@ impl<P: Protocol> ServerGroup<P> {
         self.nodes.iter().map(move |node| self.node.server(named(node)))
     }
 
-    /// Calls all servers at the same time, with one timeout for all (`gen_server:multi_call/4`).
+    /// Calls all servers concurrently, with one timeout for all (`gen_server:multi_call/4`).
     pub async fn call(
         &self,
         call: &P::Call,

@@ -1,4 +1,4 @@
-//! Typed handles of servers.
+//! Typed handles to servers.
 
 use std::any::type_name;
 use std::borrow::Cow;
@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use super::StopError;
 use crate::api::Node;
 use crate::api::calls::{
-    CallOptions, Method, RequestError, RequestHandle, answer_of, as_bytes, decoded,
+    CallOptions, Method, RequestError, RequestHandle, as_bytes, decoded, reply_of,
 };
 use crate::api::sending::SendOptions;
 use crate::driver::calls::PendingCall;
@@ -32,17 +32,16 @@ use crate::types::boxed::Boxed;
 use crate::types::error::SendError;
 use crate::types::payloads;
 
-/// A handle of a server with the protocol `P`, on this node or another one.
+/// A handle to a local or remote server with the protocol `P`.
 ///
-/// It is cheap to clone. It holds a handle of the node that makes the calls, and so keeps that node
-/// running.
+/// It is cheap to clone. It holds a handle to the calling node, and so keeps that node running.
 #[doc(alias = "actor ref")]
 pub struct ServerHandle<P> {
     node: Node,
     server: ServerRef<P>,
-    /// `None` for the default.
+    /// `None` means the default timeout.
     timeout: Option<Duration>,
-    /// The mailbox of a process of this node, once it was looked up.
+    /// The server's mailbox, cached after the first lookup if the server is a local process.
     mailbox: OnceLock<Arc<MailboxQueue>>,
 }
 
@@ -51,8 +50,8 @@ impl<P: Protocol> ServerHandle<P> {
         Self { node, server, timeout: None, mailbox: OnceLock::new() }
     }
 
-    /// The mailbox of the server, if it runs on this node. A name may pass to another process, so it is
-    /// looked up each time.
+    /// The server's mailbox, if the server is local. A lookup by name is not cached, because
+    /// another process may register the name later.
     #[inline]
     fn mailbox(&self) -> Option<Cow<'_, Arc<MailboxQueue>>> {
         if let Some(mailbox) = self.mailbox.get() {
@@ -75,15 +74,15 @@ impl<P: Protocol> ServerHandle<P> {
         &self.server
     }
 
-    /// The same handle, with a type that names only the messages of the server.
+    /// Converts the handle to a type that names only the server's messages, not the server's type.
     #[must_use]
     pub fn by_messages(self) -> ServerHandle<Messages<P::Call, P::Reply, P::Cast>> {
         let Self { node, server, timeout, mailbox } = self;
         ServerHandle { node, server: server.by_messages(), timeout, mailbox }
     }
 
-    /// Returns a handle whose calls and clients have this timeout, unless they state their own. The default is
-    /// five seconds.
+    /// Returns a handle with this default timeout for its calls and clients. Without it, the
+    /// timeout is five seconds.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self.clone() }
@@ -101,27 +100,27 @@ impl<P: Protocol> ServerHandle<P> {
         &self.node
     }
 
-    /// The options of [`ServerHandle::call`]: the handle's timeout, and the lane of the reference.
+    /// The options of [`ServerHandle::call`]: the handle's timeout and the reference's lane.
     #[must_use]
     pub fn options(&self) -> CallOptions {
         let options = self.timeout.map_or_else(CallOptions::default, CallOptions::from);
         CallOptions { lane: self.server.lane(), ..options }
     }
 
-    /// Makes a call and waits for the answer, for at most the [handle's timeout](Self::with_timeout)
-    /// (`gen_server:call/2`). When the wait is canceled, the call is abandoned.
+    /// Calls the server and waits for the reply, up to the [handle's timeout](Self::with_timeout)
+    /// (`gen_server:call/2`). Dropping the future cancels the call.
     ///
     /// # Errors
     /// [`RequestError`].
     pub async fn call(&self, call: &P::Call) -> Result<P::Reply, RequestError> {
-        // Each nested future adds a few percent to a local call.
+        // Bypass `call_method`, because each nested future slows a local call by a few percent.
         if !self.node.driver.spans.are_on() {
             return self.call_untraced(call, self.options()).await;
         }
         Box::pin(self.call_method(call, self.options(), None)).await
     }
 
-    /// As [`ServerHandle::call`], with options for this call.
+    /// Like [`ServerHandle::call`], with options for this call.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -154,7 +153,7 @@ impl<P: Protocol> ServerHandle<P> {
         self.call_untraced(call, options).await
     }
 
-    /// As [`Self::call_with`], without a span of its own; for the library's calls.
+    /// Like [`Self::call_with`], but opens no tracing span. The library's own calls use this.
     pub(crate) async fn call_untraced(
         &self,
         call: &P::Call,
@@ -168,7 +167,7 @@ impl<P: Protocol> ServerHandle<P> {
                 call_in_order(&self.node, target, self.mailbox(), payload, options).await?,
             );
         }
-        // The driver is borrowed, so that callers on different threads change no common reference count.
+        // Borrow the driver, so that callers on different threads do not contend on its refcount.
         let mut call = match self.mailbox().as_deref().and_then(|it| Some((it.owner?, it))) {
             Some(server) => {
                 let owner = driver.own.id.serial;
@@ -176,10 +175,10 @@ impl<P: Protocol> ServerHandle<P> {
             }
             None => PendingCall::remote(driver, target, payload, options.timeout, options.lane),
         };
-        decoded(answer_of(poll_fn(|cx| call.poll(cx)).await)?)
+        decoded(reply_of(poll_fn(|cx| call.poll(cx)).await)?)
     }
 
-    /// Sends a call. The answer can be awaited later (`gen_server:send_request/2`).
+    /// Sends a call and returns a handle to await the reply later (`gen_server:send_request/2`).
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
@@ -189,10 +188,10 @@ impl<P: Protocol> ServerHandle<P> {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<P::Reply>, RequestError> {
         let payload = ServerRef::<P>::write_call(call).map_err(RequestError::Encode)?;
-        self.ask(payload, options.into()).await
+        self.send_call(payload, options.into()).await
     }
 
-    /// As [`Self::call_with`], for a call from the handler of one keyed server to another.
+    /// Like [`Self::call_with`], for a call from the handler of one keyed server to another.
     pub(crate) async fn call_nested(
         &self,
         call: &P::Call,
@@ -204,7 +203,7 @@ impl<P: Protocol> ServerHandle<P> {
         decoded(call_in_order(&self.node, target, self.mailbox(), payload, options).await?)
     }
 
-    async fn ask<R: DeserializeOwned>(
+    async fn send_call<R: DeserializeOwned>(
         &self,
         payload: Bytes,
         options: CallOptions,
@@ -212,11 +211,11 @@ impl<P: Protocol> ServerHandle<P> {
         let mailbox = self.mailbox();
         let from = (&self.node, &self.node.driver.own);
         let to = (|| self.server.target().clone().into(), mailbox.as_deref());
-        RequestHandle::ask_known(from, to, payload, options, decoded).await
+        RequestHandle::send_resolved(from, to, payload, options, decoded).await
     }
 
-    /// Sends a message without waiting for its effect (`gen_server:cast/2`). This waits only while
-    /// the queue or the mailbox is full. Errors are logged.
+    /// Sends a message without waiting for a reply (`gen_server:cast/2`). It waits only under
+    /// backpressure from the send queue or the mailbox. Errors are logged.
     pub async fn cast(&self, cast: &P::Cast) {
         let sent = match ServerRef::<P>::write_cast_to(cast, payloads::store) {
             Ok(payload) => self.send(payload).await,
@@ -242,12 +241,13 @@ impl<P: Protocol> ServerHandle<P> {
                 Err(unsent) => payload = unsent,
             }
         }
-        let options = SendOptions::from_parts(channel, key, false);
-        // On the heap, so that local casts do not copy it with their futures.
+        let relay = false;
+        let options = SendOptions::from_parts(channel, key, relay);
+        // Boxed to keep the future of a local cast small.
         Box::pin(self.node.send_bytes_to(self.server.target().clone(), payload, &options)).await
     }
 
-    /// Ends the server with this reason, and waits until it has ended (`gen_server:stop/3`).
+    /// Stops the server with this exit reason, and waits for it to exit (`gen_server:stop/3`).
     ///
     /// # Errors
     /// [`StopError`].
@@ -264,8 +264,8 @@ impl<P: Protocol> ServerHandle<P> {
         }
     }
 
-    /// Sends a request that every behaviour answers. [`SystemRequest`] says which type the answer
-    /// has.
+    /// Sends a system request, which every behavior handles. [`SystemRequest`] documents the reply
+    /// type of each request.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -279,7 +279,7 @@ impl<P: Protocol> ServerHandle<P> {
         options: CallOptions,
     ) -> Result<R, RequestError> {
         let payload = request.write().map_err(RequestError::Encode)?;
-        self.ask(payload, options).await?.answer().await
+        self.send_call(payload, options).await?.answer().await
     }
 
     /// Makes the server handle only system requests until [`ServerHandle::resume`]
@@ -291,7 +291,7 @@ impl<P: Protocol> ServerHandle<P> {
         self.system(SystemRequest::Suspend).await
     }
 
-    /// Ends the effect of [`ServerHandle::suspend`] (`sys:resume/1`).
+    /// Resumes the server after [`ServerHandle::suspend`] (`sys:resume/1`).
     ///
     /// # Errors
     /// [`RequestError`].
@@ -307,7 +307,7 @@ impl<P: Protocol> ServerHandle<P> {
         self.system(SystemRequest::Status).await
     }
 
-    /// Reports everything that the server receives to `tracer`. `None` ends this (`sys:trace/2`).
+    /// Reports all that the server receives to `tracer`. `None` stops tracing (`sys:trace/2`).
     ///
     /// # Errors
     /// [`RequestError`].
@@ -315,8 +315,8 @@ impl<P: Protocol> ServerHandle<P> {
         self.system(SystemRequest::Trace(tracer)).await
     }
 
-    /// The state of the server, which it returns in the postcard format (`sys:get_state/1`). `None`
-    /// if the server does not show its state.
+    /// Fetches the server's state, serialized with postcard (`sys:get_state/1`). Returns `None` if
+    /// the server does not expose its state.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -343,10 +343,10 @@ impl<P: Protocol> ServerHandle<P> {
     }
 }
 
-/// # Late answers
+/// # Deferred replies
 impl Node {
-    /// Answers a call that was sent to another process (`gen_server:reply/2`). Only the first
-    /// answer counts.
+    /// Replies to a call that another process received (`gen_server:reply/2`). Only the first reply
+    /// reaches the caller.
     ///
     /// # Errors
     /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
@@ -371,8 +371,8 @@ impl<P> fmt::Debug for ServerHandle<P> {
     }
 }
 
-/// Makes a call after all that this handle of the node did before. On the heap, so that other calls do not
-/// copy it with their futures.
+/// Makes a call that is ordered after all earlier operations of this node handle. The future is
+/// boxed to keep the futures of fast-path calls small.
 fn call_in_order<'a>(
     node: &'a Node,
     server: &'a Target,
@@ -383,6 +383,6 @@ fn call_in_order<'a>(
     Boxed::new(async move {
         let to = (|| server.clone().into(), mailbox.as_deref());
         let from = (node, &node.driver.own);
-        RequestHandle::ask_known(from, to, payload, options, as_bytes).await?.answer().await
+        RequestHandle::send_resolved(from, to, payload, options, as_bytes).await?.answer().await
     })
 }

@@ -1,5 +1,5 @@
-//! OTP's behaviours on real nodes. See [`partisan_proto::processes::behaviour`] for their
-//! guarantees.
+//! OTP behaviors on the tokio driver: servers, state machines, event managers and supervisors. See
+//! [`partisan_proto::processes::behaviour`] for their guarantees.
 //!
 //! ```
 //! use partisan_tokio::behaviour::{
@@ -43,20 +43,20 @@
 //!
 //! # Reports
 //!
-//! Reports of behaviours ([`Report`]) become `tracing` events with the target `partisan::reports`:
-//! progress at the level `INFO`, warnings at `WARN`, errors at `ERROR`. A normal end or a shutdown
-//! is never an error. Errors and warnings are also counted
+//! A behavior's [`Report`]s become `tracing` events with the target `partisan::reports`: progress
+//! at the level `INFO`, warnings at `WARN`, errors at `ERROR`. A normal exit or a shutdown is never
+//! an error. Errors and warnings are also counted
 //! ([`NodeCounters::reported_errors`](crate::NodeCounters::reported_errors)).
 //!
 //! | field | content |
 //! |---|---|
 //! | `process` | the process that reports |
 //! | `report` | the kind of report in one word ([`Report::name`]), such as `child_ended` |
-//! | `about` | the child, the kind of handler or the kind of keyed servers, if the report is about one |
-//! | `reason` | the exit reason, if something ended |
+//! | `about` | the child, handler kind or keyed server kind that the report concerns, if any |
+//! | `reason` | the exit reason, if the report concerns an exit |
 //! | `message` | the whole report as a sentence |
 
-// First, for the order on the page of `Node`.
+// Declared first, because rustdoc lists the methods of `Node` in module order.
 mod start;
 
 mod error;
@@ -73,7 +73,7 @@ pub use handle::ServerHandle;
 pub use start::StartOptions;
 pub use typed::{KeyClient, KeyRef, OwnedKeyRef};
 
-// The other types of its signatures.
+// Other types that appear in this module's signatures.
 #[doc(no_inline)]
 pub use crate::api::calls::{MultiReply, RequestError, RequestHandle};
 #[doc(no_inline)]
@@ -110,14 +110,17 @@ pub use partisan_proto::ChannelId;
 /// # }
 /// ```
 ///
-/// - [`Keyed::client_for`](crate::Keyed::client_for) and [`ServerHandle::client`] return the typed client.
+/// - [`Keyed::client_for`](crate::Keyed::client_for) and [`ServerHandle::client`] return the typed
+///   client.
 /// - A method may take an `&AsyncContext`, which the caller does not pass.
 /// - The `impl` may also contain these hooks of [`AsyncServer`]: `before_start`, `started`,
 ///   `handle_named_timer`, `handle_info` and `terminate`.
-/// - Names identify the trait, its methods and their arguments on the wire. So a rolling upgrade may add and
-///   reorder methods, and add `Option` arguments. `#[interface(name = "old")]` keeps the name of a renamed one.
+/// - On the wire, the trait, its methods and their arguments are identified by name. So a rolling
+///   upgrade may add and reorder methods, and add `Option` arguments. After a rename,
+///   `#[interface(name = "old")]` keeps the old name on the wire.
 ///
-/// [`methods`] lists the generated items, and [the manual](crate::manual::interfaces) has the details.
+/// [`methods`] lists the generated items, and [the manual](crate::manual::interfaces) has the
+/// details.
 ///
 #[doc(inline)]
 pub use partisan_macros::tokio_interface as interface;

@@ -19,8 +19,8 @@ use crate::api::process::{ExpectedSignal, Process, SpawnOptions};
 use crate::driver::processes::{KillOnDrop, ProcessState};
 use crate::types::error::NodeError;
 
-/// How a server starts. By default it has no name and no link, its `init` has no time limit, and
-/// its calls use the default channel.
+/// Options for starting a server. By default it has no name and no link, its `init` has no timeout,
+/// and its calls use the default channel.
 #[derive(Clone, Debug, Default)]
 pub struct StartOptions {
     spawn: SpawnOptions,
@@ -36,14 +36,14 @@ impl StartOptions {
         self
     }
 
-    /// Traps exit signals, so that `terminate` runs when the parent or the node ends.
+    /// Traps exit signals, so that `terminate` runs when the parent exits or the node stops.
     #[must_use]
     pub fn trap_exit(mut self) -> Self {
         self.spawn = self.spawn.trap_exit();
         self
     }
 
-    /// Sets the size of the mailbox: see [`SpawnOptions::mailbox`].
+    /// Sets the capacity of the mailbox: see [`SpawnOptions::mailbox`].
     #[must_use]
     pub fn mailbox(mut self, messages: usize, bytes: usize) -> Self {
         self.spawn = self.spawn.mailbox(messages, bytes);
@@ -74,8 +74,8 @@ impl From<ProcessName> for StartOptions {
 
 /// # Servers and supervisors
 impl Node {
-    /// Starts an [`AsyncServer`], such as one with an [`interface`](super::interface). Waits until its
-    /// `before_start` has run.
+    /// Starts an [`AsyncServer`], such as one with an [`interface`](super::interface). Waits until
+    /// its `before_start` has run.
     ///
     /// # Errors
     /// [`ServerStartError`].
@@ -86,8 +86,9 @@ impl Node {
         self.start_server_with(StartOptions::default(), AsyncServerProcess::of_async(server)).await
     }
 
-    /// Starts a server under a name, or with other [`StartOptions`], and waits until it has started. `server` is
-    /// an [`AsyncServer`], a [`GenServer`], or any [`Behaviour`], such as a [`StatemProcess`].
+    /// Starts a server under a name, or with other [`StartOptions`], and waits until it has
+    /// started. `server` is an [`AsyncServer`], a [`GenServer`], or any [`Behaviour`], such as a
+    /// [`StatemProcess`].
     ///
     /// ```
     /// # use partisan_tokio::behaviour::interface;
@@ -112,8 +113,8 @@ impl Node {
     /// # }
     /// ```
     ///
-    /// The server ends when the node stops. If it [traps exits](StartOptions::trap_exit), its `terminate` runs
-    /// first.
+    /// The server exits when the node stops. If it [traps exits](StartOptions::trap_exit), its
+    /// `terminate` runs first.
     ///
     /// # Errors
     /// [`ServerStartError`], also when the name is taken.
@@ -125,8 +126,8 @@ impl Node {
         start((self, &self.driver.own), options.into(), server.into()).await
     }
 
-    /// A handle of a server on any node, by its identifier or its name. Nothing checks that the
-    /// server uses the protocol `P`.
+    /// Returns a handle to a server on any node, given its identifier or its name. It does not
+    /// check that the server uses the protocol `P`.
     pub fn server<P: Protocol>(&self, server: impl Into<ServerRef<P>>) -> ServerHandle<P> {
         ServerHandle::new(self.clone(), server.into())
     }
@@ -142,8 +143,8 @@ impl Node {
         self.start_server_with(StartOptions::default(), ServerProcess::new(server)).await
     }
 
-    /// Starts a server under a name, so that a [`ServerRef`] can address it by that name. Waits until
-    /// its `init` has run.
+    /// Starts a server under a name, so that a [`ServerRef`] can address it by that name. Waits
+    /// until its `init` has run.
     ///
     /// # Errors
     /// [`ServerStartError`], also when the name is taken.
@@ -209,11 +210,11 @@ impl Node {
 }
 
 impl Process {
-    /// Starts a behaviour that is linked to this process, its parent (`gen_server:start_link/3`).
-    /// It ends with its parent. If it traps exits, its `terminate` runs first.
+    /// Starts a behavior that is linked to this process, its parent (`gen_server:start_link/3`).
+    /// It exits with its parent. If it traps exits, its `terminate` runs first.
     ///
     /// # Errors
-    /// [`ServerStartError`]. The link reports the end of the behaviour as well.
+    /// [`ServerStartError`]. The link also reports the behavior's exit.
     pub async fn start_link<E: Engine + 'static>(
         &self,
         mut options: StartOptions,
@@ -223,11 +224,11 @@ impl Process {
         start((self.node(), self.state()), options, behaviour).await
     }
 
-    /// Starts a behaviour that this process monitors from its start (`gen_server:start_monitor/3`).
-    /// Returns its handle and the number of the monitor.
+    /// Starts a behavior that this process monitors from the outset (`gen_server:start_monitor/3`).
+    /// Returns its handle and the monitor's ID.
     ///
     /// # Errors
-    /// [`ServerStartError`]. The monitor sends no signal then.
+    /// [`ServerStartError`]. In that case the monitor sends no `Down` signal.
     pub async fn start_monitor<E: Engine + 'static>(
         &self,
         mut options: StartOptions,
@@ -246,12 +247,12 @@ async fn start<E: Engine + 'static>(
     behaviour: Behaviour<E>,
 ) -> Result<ServerHandle<E::Protocol>, ServerStartError> {
     let spawned = node.spawn_actor_with(spawn, behaviour.awaiting_start()).await;
-    let process = spawned.map_err(|error| refused(node, error))?;
-    // Until the server has started.
+    let process = spawned.map_err(|error| to_start_error(node, error))?;
+    // Kills the process if the start fails or this future is dropped.
     let mut guard = KillOnDrop::new(&node.driver, process);
     let request = SystemRequest::Start.write().map_err(RequestError::Encode)?;
     let options = CallOptions { timeout, lane: Lane::default() };
-    let pending = RequestHandle::ask((node, caller), process.into(), request, options, decoded);
+    let pending = RequestHandle::send((node, caller), process.into(), request, options, decoded);
     let started = match pending.await {
         Ok(handle) => handle.answer().await,
         Err(error) => Err(error),
@@ -261,12 +262,12 @@ async fn start<E: Engine + 'static>(
         return Ok(node.server(ServerRef::new(process).on(lane)));
     }
     drop(guard);
-    // Wait for the end, since the name is free only after that.
+    // Wait for the process to exit, because a retry would otherwise find its name still taken.
     node.monitor(process).await?.down().await;
     Err(started.map_or_else(Into::into, |_| ServerStartError::Ignored))
 }
 
-fn refused(node: &Node, error: NodeError) -> ServerStartError {
+fn to_start_error(node: &Node, error: NodeError) -> ServerStartError {
     match error {
         NodeError::Command(CommandError::NameTaken { holder, .. }) => {
             ServerStartError::AlreadyStarted(node.process_id(holder))

@@ -1,4 +1,4 @@
-//! Carries the calls of typed clients to keyed and named servers.
+//! The transports that carry the calls of typed clients to keyed and named servers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,11 +17,12 @@ use crate::api::keyed::Keyed;
 /// The client of one keyed server with the protocol `P`, such as `KeyClient<DeviceProtocol>`: see
 /// [`Keyed::client_for`].
 ///
-/// It has the methods of the [`interface`](super::interface) and `with_timeout`. They all take `&self`.
+/// It has the methods of the [`interface`](super::interface) and `with_timeout`. They all take
+/// `&self`.
 pub type KeyClient<P> =
     <<P as Protocol>::Call as OwnedInterface>::OwnedClient<OwnedKeyRef<<P as Protocol>::Call>>;
 
-/// The server of one key: the transport of a [`KeyClient`].
+/// The transport of a [`KeyClient`]: an owned reference to the server for one key.
 pub struct OwnedKeyRef<I: Interface>(Arc<OwnedKey<I>>);
 
 struct OwnedKey<I: Interface> {
@@ -29,7 +30,7 @@ struct OwnedKey<I: Interface> {
     key: String,
 }
 
-/// The server of one key: the transport of the client that [`Keyed::key`] returns.
+/// The transport of the client from [`Keyed::key`]: a borrowed reference to the server for one key.
 pub struct KeyRef<'a, P> {
     servers: &'a Keyed<P>,
     key: &'a str,
@@ -37,8 +38,8 @@ pub struct KeyRef<'a, P> {
 
 /// # Typed interfaces
 impl<P: Protocol> Keyed<P> {
-    /// Returns a client with the methods of the servers' [`interface`](super::interface). Each method fails as
-    /// [`Keyed::call`] does.
+    /// Returns a client with the methods of the servers' [`interface`](super::interface). Each
+    /// method returns the same errors as [`Keyed::call`].
     ///
     /// The client is cheap to clone, and neither it nor its futures borrow anything.
     ///
@@ -66,7 +67,8 @@ impl<P: Protocol> Keyed<P> {
         P::Call::owned_client(OwnedKeyRef(Arc::new(owned)))
     }
 
-    /// As [`Keyed::client_for`], but the client borrows this handle and the key, which saves two allocations.
+    /// Like [`Keyed::client_for`], but the client borrows this handle and the key, which saves two
+    /// allocations.
     pub fn key<'a>(&'a self, key: &'a str) -> <P::Call as Interface>::Client<KeyRef<'a, P>>
     where
         P::Call: Interface,
@@ -161,6 +163,7 @@ fn method_of<I: Interface>(call: &I) -> calls::Method<I::Reply> {
     calls::Method { name: call.method(), error: I::error }
 }
 
+/// Turns a failure that reports an interface version mismatch into `RequestError::Incompatible`.
 fn with_reason(error: RequestError) -> RequestError {
     match error.failure().and_then(Failure::incompatibility) {
         Some(reason) => RequestError::Incompatible(reason.into()),

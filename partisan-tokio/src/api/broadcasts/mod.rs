@@ -26,21 +26,21 @@ use crate::types::error::{NodeError, SendError};
 
 /// # Broadcasts
 impl Node {
-    fn configured(&self, name: &str) -> Result<HandlerId, NodeError> {
+    fn configured_handler(&self, name: &str) -> Result<HandlerId, NodeError> {
         self.broadcast_handler(name).ok_or_else(|| NodeError::UnknownHandler(name.into()))
     }
 
-    /// Whether the application stores the broadcasts of a handler.
-    fn stores(&self, name: &str) -> bool {
+    /// Whether the application provides the store for this handler's broadcasts.
+    fn has_application_store(&self, name: &str) -> bool {
         let handlers = &self.config().broadcast.handlers;
         let options = handlers.iter().find(|(other, _)| other.as_str() == name);
         options.is_some_and(|(_, options)| options.store == StoreConfig::Application)
     }
 
     /// The handler with this name, if processes can subscribe to it.
-    pub(crate) fn delivered(&self, name: &str) -> Result<HandlerId, NodeError> {
-        match self.configured(name)? {
-            _ if self.stores(name) => Err(NodeError::Stored(name.to_owned())),
+    pub(crate) fn subscribable_handler(&self, name: &str) -> Result<HandlerId, NodeError> {
+        match self.configured_handler(name)? {
+            _ if self.has_application_store(name) => Err(NodeError::Stored(name.to_owned())),
             handler => Ok(handler),
         }
     }
@@ -48,10 +48,10 @@ impl Node {
     /// Sends a message to all nodes of the cluster, best effort: see [`Command::Broadcast`]. It is
     /// serialized with postcard; receivers read it with [`ReceivedBroadcast::decode`].
     ///
-    /// This waits while no neighbor has room for the message. Use [`tokio::time::timeout`] to limit
-    /// the wait; a canceled broadcast may have been sent. Above 100,000 broadcasts a second it also waits
-    /// for neighbors that fall behind. In a quick series of broadcasts it may return before the
-    /// subscribers of this node have the message.
+    /// Under backpressure, this waits until a neighbor's queue has capacity for the message. Use
+    /// [`tokio::time::timeout`] to limit the wait; a canceled broadcast may still have been sent.
+    /// Above 100,000 broadcasts per second, it also waits for lagging neighbors. During a burst of
+    /// broadcasts, it may return before local subscribers have received the message.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -66,8 +66,8 @@ impl Node {
         self.broadcast_bytes(handler, Bytes::new(), payload).await
     }
 
-    /// Sends a payload unchanged to all nodes of the cluster. Handlers that store their messages
-    /// find them by `key`; it may be empty for others. This waits as [`Node::broadcast`] does.
+    /// Broadcasts raw bytes to all nodes of the cluster. Handlers with a store look messages up by
+    /// `key`; for other handlers it may be empty. Backpressure applies as in [`Node::broadcast`].
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -88,21 +88,21 @@ impl Node {
         }
     }
 
-    /// Broadcasts a message as soon as a neighbor has room for it.
+    /// Broadcasts a message as soon as a neighbor's queue has capacity for it.
     pub(crate) async fn broadcast_when_possible(
         &self,
         broadcast: partisan_proto::Broadcast,
     ) -> Result<MessageId, SendError> {
-        let mut place = None;
+        let mut queue_position = None;
         loop {
-            // Subscribed before the attempt, so that a change after the attempt is noticed.
+            // Subscribe first, so that capacity freed right after a failed attempt is not missed.
             let mut version = self.driver.version.subscribe();
             match self.command(Command::Broadcast(broadcast.clone())).await {
                 Ok(Answer::Broadcast(id)) => return Ok(id),
                 Ok(_) => return Err(CommandError::NotSupported("broadcasts").into()),
-                Err(NodeError::Command(CommandError::QueueFull(_))) if place.is_none() => {
+                Err(NodeError::Command(CommandError::QueueFull(_))) if queue_position.is_none() => {
                     let line = self.driver.line(Awaited::Broadcast(broadcast.handler));
-                    place = Some(line.lock_owned().await);
+                    queue_position = Some(line.lock_owned().await);
                 }
                 Err(NodeError::Command(CommandError::QueueFull(_))) => {
                     version.changed().await.map_err(|_| SendError::Stopped)?;
@@ -113,32 +113,33 @@ impl Node {
         }
     }
 
-    /// Subscribes to the broadcasts for a handler. Each one is received once, beginning with the
-    /// next. There may be several subscribers.
+    /// Subscribes to a handler's future broadcasts. The subscriber receives each one once. A
+    /// handler can have several subscribers.
     ///
     /// # Errors
     /// [`NodeError::UnknownHandler`]; [`NodeError::Stopped`].
     pub fn broadcasts(&self, handler: &str, overflow: Overflow) -> Result<Broadcasts, NodeError> {
-        let handler = self.configured(handler)?;
+        let handler = self.configured_handler(handler)?;
         let flow = self.driver.mailboxes.flow();
         let subscribed = self.driver.subscriptions.subscribe(handler, overflow, flow);
         subscribed.ok_or(NodeError::Stopped)
     }
 
-    /// Registers a store of the application for the messages of a handler. The node calls it in a
-    /// task of its own until the returned registration is dropped. Must be called within a tokio
+    /// Registers an application store for a handler's broadcasts. The node calls it from a
+    /// dedicated task until the returned registration is dropped. Must be called within a tokio
     /// runtime.
     ///
     /// # Errors
     /// [`NodeError::UnknownHandler`]; [`NodeError::NotAStore`] unless the handler is configured
     /// with `store = "application"`; [`NodeError::Registered`] while another store is registered.
+    #[doc(alias = "register_store")]
     pub fn keep_broadcasts(
         &self,
         handler: &str,
         store: impl BroadcastHandler,
     ) -> Result<Registration, NodeError> {
-        let id = self.configured(handler)?;
-        if !self.stores(handler) {
+        let id = self.configured_handler(handler)?;
+        if !self.has_application_store(handler) {
             return Err(NodeError::NotAStore(handler.to_owned()));
         }
         let events = self.driver.events.clone();
@@ -152,17 +153,18 @@ impl Node {
         self.driver.subscriptions.handler(name)
     }
 
-    /// Registers a cost oracle of the application. Overlays that optimize their links ask it for
+    /// Registers the application's cost oracle. Overlays that optimize their links query it for
     /// the cost of each link. Must be called within a tokio runtime.
     ///
     /// # Errors
     /// [`NodeError::Registered`] while another oracle is registered.
+    #[doc(alias = "register_cost_oracle")]
     pub fn tell_costs(&self, oracle: impl CostOracle) -> Result<Registration, NodeError> {
         let registered = self.driver.answerers.add_oracle(oracle, self.driver.events.clone());
         registered.ok_or_else(|| NodeError::Registered("the cost oracle".to_owned()))
     }
 
-    /// This node's part of the tree by which broadcasts of `root` travel.
+    /// This node's links in the spanning tree for broadcasts that originate at `root`.
     ///
     /// # Errors
     /// [`NodeError::Stopped`].
@@ -170,15 +172,15 @@ impl Node {
         &self,
         root: impl Into<Recipient>,
     ) -> Result<BroadcastTree, NodeError> {
-        self.ask_loop(|reply| LoopRequest::Tree(root.into().id(), reply)).await
+        self.query_loop(|reply| LoopRequest::Tree(root.into().id(), reply)).await
     }
 
-    /// The exchanges between broadcast stores that are in progress.
+    /// The anti-entropy exchanges between broadcast stores that are in progress.
     ///
     /// # Errors
     /// [`NodeError::Stopped`].
     pub async fn exchanges(&self) -> Result<Vec<ExchangeInfo>, NodeError> {
-        self.ask_loop(LoopRequest::Exchanges).await
+        self.query_loop(LoopRequest::Exchanges).await
     }
 
     /// Cancels exchanges that are in progress. Returns how many.
@@ -193,5 +195,5 @@ impl Node {
     }
 }
 
-// Last, for the order on the page of `Node`.
+// Declared last, because rustdoc lists the methods of `Node` in source order.
 mod typed_store;

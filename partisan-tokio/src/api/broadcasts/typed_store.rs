@@ -1,4 +1,5 @@
-//! Stores whose keys and values are typed. An adapter decodes the questions of a [`BroadcastHandler`] for them.
+//! Broadcast stores with typed keys and values. An adapter implements [`BroadcastHandler`] for them
+//! by decoding each query.
 
 use std::sync::Arc;
 
@@ -13,24 +14,25 @@ use super::{BroadcastHandler, Exchange, HandlerError, Registration};
 use crate::api::Node;
 use crate::types::error::{NodeError, SendError};
 
-/// A replicated store of the application, which gets the broadcasts of [`Node::broadcast_with_key`]
+/// An application's replicated store, which receives the writes of [`Node::broadcast_with_key`]
 /// (`partisan_plumtree_broadcast_handler`). Register it with [`Node::keep_broadcasts_in`].
 ///
-/// The node calls one method at a time, except that exchanges run beside other calls. Backpressure, retries and
-/// timeouts are those of a [`BroadcastHandler`]. A store does not get the broadcasts of its own node, so write to
-/// it before you broadcast. [The manual](crate::manual::replicated_store) builds and tests a complete store.
+/// The node calls one method at a time, except that exchanges run concurrently with other calls.
+/// Backpressure, retries and timeouts work as for a [`BroadcastHandler`]. A store does not receive
+/// its own node's broadcasts, so write to it before you broadcast.
+/// [The manual](crate::manual::replicated_store) builds and tests a complete store.
 #[doc(alias("anti-entropy", "replica"))]
 pub trait BroadcastStore: Send + Sync + 'static {
-    /// Identifies one write, for example by a name and a version. It has at most 255 bytes when serialized.
+    /// Identifies one write, for example by a name and a version. At most 255 bytes serialized.
     type Key: DeserializeOwned + Send;
     /// The content of a write.
     type Value: Serialize + DeserializeOwned + Send;
 
-    /// Applies a write of another node (`merge/2`). Returns whether it was new. It may be called again for the
-    /// same write.
+    /// Applies a write from another node (`merge/2`), and returns whether it was new. It must be
+    /// idempotent, because the node may call it again for the same write.
     ///
     /// # Errors
-    /// Any error of the store. The node logs it and retries, as it does for a write that does not decode.
+    /// Any store error. The node logs it and retries, as for a write that fails to decode.
     fn merge(
         &self,
         key: Self::Key,
@@ -40,11 +42,12 @@ pub trait BroadcastStore: Send + Sync + 'static {
     /// Whether the store has this write, or one that supersedes it (`is_stale/1`).
     fn is_stale(&self, key: Self::Key) -> impl Future<Output = bool> + Send;
 
-    /// The content of this write, for a neighbor that lacks it (`graft/1`). `None` if it is superseded or unknown.
+    /// Returns the content of this write for a neighbor that lacks it (`graft/1`), or `None` if the
+    /// write is superseded or unknown.
     fn fetch(&self, key: Self::Key) -> impl Future<Output = Option<Self::Value>> + Send;
 
-    /// Gets what this store lacks from the store of a neighbor, by messages of the application (`exchange/1`). The
-    /// future is dropped if the exchange is canceled or passes its deadline.
+    /// Runs anti-entropy: pulls missing writes from a neighbor's store, using the application's own
+    /// messages (`exchange/1`). The future is dropped if the exchange is canceled or times out.
     ///
     /// # Errors
     /// Any error. The exchange counts as failed, and a later one tries again.
@@ -65,8 +68,8 @@ impl Node {
         self.keep_broadcasts(handler, Typed(store))
     }
 
-    /// Sends a write to the [stores](BroadcastStore) of all other nodes. The key and the value are serialized
-    /// with postcard. This waits as [`Node::broadcast`] does.
+    /// Sends a write to the [stores](BroadcastStore) of all other nodes. The key and the value are
+    /// serialized with postcard. Backpressure applies as in [`Node::broadcast`].
     ///
     /// # Errors
     /// [`SendError`].
@@ -89,8 +92,8 @@ impl Node {
 struct Typed<S>(Arc<S>);
 
 impl<S: BroadcastStore> BroadcastHandler for Typed<S> {
-    /// A write that does not decode is a failure, and not invalid, because upgraded nodes behind this one may
-    /// understand it.
+    /// A write that fails to decode counts as a store failure, not as an invalid message, because
+    /// upgraded nodes further down the broadcast tree may understand it.
     async fn merge(&mut self, message: Arc<BroadcastMessage>) -> Result<bool, HandlerError> {
         let undecodable = |error| format!("the broadcast does not decode: {error}");
         let key = read_whole(&message.key).map_err(undecodable)?;

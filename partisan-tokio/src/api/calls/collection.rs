@@ -1,4 +1,4 @@
-//! A collection of requests in progress, which returns the answers in the order of arrival.
+//! A collection of in-flight requests that returns their replies in arrival order.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -12,13 +12,13 @@ use tokio::task::coop;
 use super::{RequestError, RequestHandle};
 use crate::types::sync::Mutex;
 
-/// Requests in progress, each with a label that tells what its answer is for
+/// A set of in-flight requests, each with a label that identifies its reply
 /// (`gen_server:reqids_new/0` and related functions). [`next`](Self::next) returns whichever
-/// outcome comes first.
+/// request completes first.
 ///
 /// Dropping the collection cancels its requests. So `next` within `tokio::time::timeout` is
 /// `wait_response/3`, and dropping the collection after a timeout makes it `receive_response/3`.
-/// The cost of an answer does not depend on the number of requests.
+/// The cost per reply does not depend on the number of requests.
 ///
 /// ```
 /// # async fn doc(node: &partisan_tokio::Node, shops: Vec<partisan_tokio::NodeId>)
@@ -41,7 +41,7 @@ use crate::types::sync::Mutex;
 /// ```
 pub struct RequestCollection<L, R> {
     requests: OrderedMap<u64, Entry<L, R>>,
-    /// The number of the last request that was added.
+    /// The key of the most recently added request.
     last: u64,
     woken: Arc<Mutex<Woken>>,
 }
@@ -82,14 +82,14 @@ impl<L, R> RequestCollection<L, R> {
         let number = self.last;
         let woken = Arc::clone(&self.woken);
         let waker = Waker::from(Arc::new(WakeOne { number, woken }));
-        // The answer may have arrived already.
+        // Poll it once in any case, because the reply may have arrived already.
         self.woken.lock().requests.insert(number);
         self.requests.insert(number, Entry { label, request, waker });
         RequestKey(number)
     }
 
-    /// Removes a request without its outcome. `None` if `next` has returned it, or if it was
-    /// removed before.
+    /// Removes a request without waiting for its reply. Returns `None` if `next` has returned it,
+    /// or if it was already removed.
     pub fn remove(&mut self, key: RequestKey) -> Option<(L, RequestHandle<R>)> {
         let Entry { label, request, .. } = self.requests.remove(&key.0)?;
         Some((label, request))
@@ -137,7 +137,7 @@ impl<L, R> RequestCollection<L, R> {
                 return Poll::Pending;
             };
             let Some(entry) = self.requests.get_mut(&number) else { continue };
-            // Without a budget, tokio would say that an answer is not ready, and wake at once.
+            // Unconstrained, because with an exhausted coop budget this loop would spin forever.
             let polled = pin!(coop::unconstrained(entry.request.outcome()))
                 .poll(&mut Context::from_waker(&entry.waker));
             if let Poll::Ready(outcome) = polled {

@@ -1,4 +1,4 @@
-//! Why a request has no answer.
+//! Errors of calls.
 
 use partisan_proto::types::{CallError, Failure, NameError, NotWritten};
 use serde::de::DeserializeOwned;
@@ -6,39 +6,40 @@ use thiserror::Error;
 
 use crate::driver::processes::{Gone, Stopped};
 
-/// Why a request has no answer.
+/// Why a request got no usable reply.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RequestError {
     /// The request was not sent, failed or timed out, or its connection was lost.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The calling process has ended.
-    #[error("the calling process has ended; the request may have been carried out all the same")]
+    /// The calling process has exited.
+    #[error("the calling process has exited; the request may still have been executed")]
     Ended,
     /// The calling node has stopped.
     #[error(
         "the node has stopped; start it again to use it. Earlier requests may have been \
-         carried out all the same"
+         executed anyway"
     )]
     Stopped,
-    /// The answer was returned before.
-    #[error("the answer was taken already; keep it")]
+    /// The reply has already been returned once.
+    #[error("the reply was already returned; keep the first result")]
     Taken,
     /// The request cannot be serialized.
     #[error("the request cannot be sent: {}", NotWritten(.0))]
     Encode(postcard::Error),
-    /// The answer is not of the type that was expected.
+    /// The reply does not decode as the expected type.
     #[error("the answer is of another type: {0}")]
     Decode(postcard::Error),
     /// The name of the function or process is not valid.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The server has another version of a typed interface, and has refused the call. The text names the
-    /// method or the argument.
+    /// The server rejected the call because it has a different version of the typed interface. The
+    /// text names the method or the argument.
     #[error("the server refused the call: {0}; try again when it runs the caller's version")]
     Incompatible(String),
-    /// The method of a typed interface has run, and its return value does not fit the caller's version.
+    /// The method of a typed interface ran, but its return value is incompatible with the caller's
+    /// version of the interface.
     #[error("the answer is of another type: {0}")]
     IncompatibleReply(String),
 }
@@ -77,7 +78,7 @@ impl RequestError {
         }
     }
 
-    /// Whether the server may have carried out the request. If not, it is safe to repeat the request.
+    /// Whether the server may have executed the request. If not, it is safe to retry.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {
@@ -91,7 +92,7 @@ impl RequestError {
         }
     }
 
-    /// The `error.type` of the span of a call.
+    /// The `error.type` attribute for the call's tracing span.
     pub(crate) fn class(&self) -> &'static str {
         match self {
             Self::Call(CallError::Timeout) => "timeout",

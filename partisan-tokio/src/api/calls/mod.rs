@@ -10,7 +10,7 @@ pub use collection::{RequestCollection, RequestKey};
 pub use error::RequestError;
 pub use request::RequestHandle;
 
-pub(crate) use request::{answer_of, as_bytes, decoded};
+pub(crate) use request::{as_bytes, decoded, reply_of};
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ use crate::api::Node;
 use crate::api::sending::SendOptions;
 use crate::driver::calls::{ClientSpan, ErrorOf};
 
-/// How a call is made. By default the timeout is five seconds, as for `gen_server:call/2`, and the
-/// request goes on the default channel without a key. A [`Duration`] can be used as options with
-/// that timeout.
+/// Options for a call. By default the timeout is five seconds, as for `gen_server:call/2`, and the
+/// request uses the default channel without an ordering key. A [`Duration`] converts to options
+/// with that timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallOptions {
     pub(crate) timeout: Option<Duration>,
@@ -47,29 +47,29 @@ impl From<Duration> for CallOptions {
 }
 
 impl CallOptions {
-    /// Limits the wait for the answer. With zero, only an answer that is available at once counts. A call
-    /// within a node may end up to a tenth of a second after a limit of a second or more.
+    /// Sets the timeout. With zero, the call succeeds only if the reply is available immediately.
+    /// For local calls, a timeout of one second or more may fire up to 100 ms late.
     #[must_use]
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Waits as long as the server and the connection to it exist (`infinity`).
+    /// Disables the timeout: waits as long as the server and its connection exist (`infinity`).
     #[must_use]
     pub const fn no_timeout(mut self) -> Self {
         self.timeout = None;
         self
     }
 
-    /// Sends the request and the answer on this channel.
+    /// Sends the request and the reply on this channel.
     #[must_use]
     pub const fn channel(mut self, channel: ChannelId) -> Self {
         self.lane.channel = channel;
         self
     }
 
-    /// Sends the request after all earlier messages to the same node with this key.
+    /// Sets the ordering key: the request follows all earlier messages to that node with this key.
     #[must_use]
     pub const fn key(mut self, key: u64) -> Self {
         self.lane.key = Some(key);
@@ -77,7 +77,7 @@ impl CallOptions {
     }
 }
 
-/// What the span of a call says about a method of a typed interface, whose reply is an `R`.
+/// Tracing information about a method of a typed interface, whose reply type is `R`.
 pub(crate) struct Method<R> {
     pub(crate) name: &'static str,
     pub(crate) error: ErrorOf<R>,
@@ -86,21 +86,20 @@ pub(crate) struct Method<R> {
 /// The result of a call to several nodes.
 #[derive(Debug)]
 pub struct MultiReply<R> {
-    /// The nodes that answered, with their answers, in the order in which they were called.
+    /// The nodes that replied, with their replies, in the order in which they were called.
     pub replies: Vec<(NodeId, R)>,
-    /// The nodes that did not answer, with the reasons, in the same order.
+    /// The nodes whose calls failed, with the errors, in the same order.
     pub bad_nodes: Vec<(NodeId, RequestError)>,
 }
 
 /// # Calls to processes
 impl Node {
-    /// Makes a call to a process on this node or another one, and waits for the answer
-    /// (`gen_server:call/3`). This takes one round trip and has exactly one outcome. Request and
-    /// answer are serialized with postcard.
+    /// Calls a local or remote process and waits for the reply (`gen_server:call/3`). This takes
+    /// one round trip and has exactly one outcome. Request and reply are serialized with postcard.
     ///
-    /// While the lane is full, the call waits for room, within the timeout. When the wait is
-    /// canceled, the call is abandoned. A server does not begin a request that has timed out or was
-    /// abandoned, unless it has no timeout.
+    /// If the lane applies backpressure, the call waits for capacity, up to the timeout. Dropping
+    /// the future cancels the call. A server skips a request that has timed out or was canceled
+    /// before it started, unless the request has no timeout.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
@@ -120,7 +119,7 @@ impl Node {
         self.send_request(server, request, options).await?.answer().await
     }
 
-    /// As [`Node::call`], with bytes that are not serialized.
+    /// Like [`Node::call`], with raw bytes as request and reply.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
@@ -140,7 +139,7 @@ impl Node {
         self.call_untraced(server, request, options.into()).await
     }
 
-    /// As [`Node::call_bytes`], without a span of its own; for the library's calls.
+    /// Like [`Node::call_bytes`], but opens no tracing span. The library's own calls use this.
     pub(crate) async fn call_untraced(
         &self,
         server: Server,
@@ -160,7 +159,7 @@ impl Node {
         self.driver.spans.of_client(names, None)
     }
 
-    /// Sends a request. The answer can be awaited later (`gen_server:send_request/2`).
+    /// Sends a request and returns a handle to await the reply later (`gen_server:send_request/2`).
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
@@ -172,10 +171,10 @@ impl Node {
         request: &T,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<R>, RequestError> {
-        RequestHandle::ask_typed((self, &self.driver.own), server, request, options).await
+        RequestHandle::send_typed((self, &self.driver.own), server, request, options).await
     }
 
-    /// As [`Node::send_request`], with bytes that are not serialized.
+    /// Like [`Node::send_request`], with raw bytes as request and reply.
     ///
     /// See [which way to call](Node#choose-a-way-to-call).
     ///
@@ -189,7 +188,7 @@ impl Node {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<Bytes>, RequestError> {
         let from = (self, &self.driver.own);
-        RequestHandle::ask(from, server.into(), request, options.into(), as_bytes).await
+        RequestHandle::send(from, server.into(), request, options.into(), as_bytes).await
     }
 
     /// Calls the processes with this name on several nodes at the same time, with one timeout for
@@ -208,7 +207,7 @@ impl Node {
         let servers = nodes.into_iter().map(|node| Server::from((node, name.clone())));
         let mut replies = Vec::new();
         let mut bad_nodes = Vec::new();
-        for (node, outcome) in self.ask_all(servers.collect(), request, options.into()).await {
+        for (node, outcome) in self.call_all(servers.collect(), request, options.into()).await {
             match outcome {
                 Ok(reply) => replies.push((node, reply)),
                 Err(error) => bad_nodes.push((node, error)),
@@ -217,9 +216,9 @@ impl Node {
         MultiReply { replies, bad_nodes }
     }
 
-    /// Sends all requests, then waits for each answer. Returns the results in the order of
+    /// Sends all requests, then waits for each reply. Returns the results in the order of
     /// `servers`.
-    pub(crate) async fn ask_all<T: Serialize + ?Sized, R: DeserializeOwned>(
+    pub(crate) async fn call_all<T: Serialize + ?Sized, R: DeserializeOwned>(
         &self,
         servers: Vec<Server>,
         request: &T,
@@ -232,7 +231,7 @@ impl Node {
             let from = (self, &self.driver.own);
             let handle = match &payload {
                 Ok(payload) => {
-                    RequestHandle::ask(from, server, payload.clone(), options, decoded).await
+                    RequestHandle::send(from, server, payload.clone(), options, decoded).await
                 }
                 Err(error) => Err(RequestError::Encode(error.clone())),
             };
@@ -249,8 +248,8 @@ impl Node {
         outcomes
     }
 
-    /// Sends a message without waiting for its effect (`gen_server:cast/2`). This waits only while
-    /// the queue or the mailbox is full. Errors are logged.
+    /// Sends a message without waiting for a reply (`gen_server:cast/2`). It waits only under
+    /// backpressure from the send queue or the mailbox. Errors are logged.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     #[cfg_attr(not(api_check), doc(hidden))]
@@ -261,7 +260,8 @@ impl Node {
         }
     }
 
-    /// As [`Node::cast`], to the processes with this name on several nodes (`gen_server:abcast/3`).
+    /// Like [`Node::cast`], to the processes with this name on several nodes
+    /// (`gen_server:abcast/3`).
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     #[cfg_attr(not(api_check), doc(hidden))]
@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_waits_five_seconds_unless_it_says_otherwise() {
+    fn call_timeout_defaults_to_five_seconds() {
         let seconds = Duration::from_secs;
         assert_eq!(CallOptions::default().timeout, Some(seconds(5)));
         assert_eq!(CallOptions::from(seconds(7)).timeout, Some(seconds(7)));

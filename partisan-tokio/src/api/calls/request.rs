@@ -1,4 +1,4 @@
-//! Requests in progress.
+//! Handles to in-flight requests.
 
 use std::borrow::Cow;
 use std::future::poll_fn;
@@ -18,8 +18,8 @@ use crate::driver::calls::{Outcome, PendingCall};
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::ProcessState;
 
-/// A request in progress. Dropping it cancels the request: a server that has not begun it never does,
-/// unless the request has no timeout. A late answer is never mistaken for the answer to another
+/// An in-flight request. Dropping it cancels the request: a server that has not started on it skips
+/// it, unless the request has no timeout. A late reply is never mistaken for the reply to another
 /// request.
 #[derive(Debug)]
 #[must_use = "dropping it cancels the request"]
@@ -29,8 +29,8 @@ pub struct RequestHandle<R> {
 }
 
 impl<R: DeserializeOwned> RequestHandle<R> {
-    /// As [`RequestHandle::ask`], with request and answer serialized with postcard.
-    pub(crate) async fn ask_typed<T: Serialize + ?Sized>(
+    /// Like [`RequestHandle::send`], but serializes the request and the reply with postcard.
+    pub(crate) async fn send_typed<T: Serialize + ?Sized>(
         from: (&Node, &Arc<ProcessState>),
         server: impl Into<Server>,
         request: &T,
@@ -40,13 +40,13 @@ impl<R: DeserializeOwned> RequestHandle<R> {
         let options = options.into();
         from.0.budget.spend().await;
         let payload = write_whole(request).map_err(RequestError::Encode)?;
-        Self::ask(from, server, payload, options, decoded).await
+        Self::send(from, server, payload, options, decoded).await
     }
 }
 
 impl<R> RequestHandle<R> {
     /// Sends a request on behalf of a process.
-    pub(crate) async fn ask(
+    pub(crate) async fn send(
         (node, caller): (&Node, &Arc<ProcessState>),
         server: Server,
         payload: Bytes,
@@ -60,11 +60,12 @@ impl<R> RequestHandle<R> {
             _ => None,
         };
         let to = (|| server, mailbox.as_ref());
-        Self::ask_known((node, caller), to, payload, CallOptions { timeout, lane }, read).await
+        Self::send_resolved((node, caller), to, payload, CallOptions { timeout, lane }, read).await
     }
 
-    /// As [`RequestHandle::ask`]. The mailbox is that of the server, if it runs on this node.
-    pub(crate) async fn ask_known(
+    /// Like [`RequestHandle::send`], for a caller that has already looked up a local server's
+    /// mailbox.
+    pub(crate) async fn send_resolved(
         (node, caller): (&Node, &Arc<ProcessState>),
         (server, mailbox): (impl FnOnce() -> Server, Option<&Arc<MailboxQueue>>),
         payload: Bytes,
@@ -85,13 +86,14 @@ impl<R> RequestHandle<R> {
             None => {
                 let request = RequestId { owner, number: caller.number() };
                 let call = Call { request, server: server(), payload, timeout, lane };
-                PendingCall::any(driver, &node.order, call, false).await
+                let is_cast = false;
+                PendingCall::any(driver, &node.order, call, is_cast).await
             }
         };
         Ok(Self { call, read })
     }
 
-    /// Waits for the answer.
+    /// Waits for the reply.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -99,13 +101,13 @@ impl<R> RequestHandle<R> {
         self.outcome().await
     }
 
-    /// Waits at most this long for the answer. `None` if it has not arrived; the request then goes
-    /// on (`gen_server:wait_response/2`).
+    /// Waits up to `timeout` for the reply. Returns `None` if it has not arrived, and the request
+    /// stays in flight (`gen_server:wait_response/2`).
     pub async fn wait(&mut self, timeout: Duration) -> Option<Result<R, RequestError>> {
         tokio::time::timeout(timeout, self.outcome()).await.ok()
     }
 
-    /// Waits at most this long for the answer, and cancels the request after that
+    /// Waits up to `timeout` for the reply, and then cancels the request
     /// (`gen_server:receive_response/2`).
     ///
     /// # Errors
@@ -114,25 +116,25 @@ impl<R> RequestHandle<R> {
         self.wait(timeout).await.unwrap_or(Err(CallError::Timeout.into()))
     }
 
-    /// The answer, if it has arrived (`gen_server:check_response/2`).
+    /// Returns the reply if it has arrived, without waiting (`gen_server:check_response/2`).
     pub fn check(&mut self) -> Option<Result<R, RequestError>> {
         let Poll::Ready(outcome) = self.call.check() else { return None };
-        Some(answer_of(outcome).and_then(self.read))
+        Some(reply_of(outcome).and_then(self.read))
     }
 
-    /// The outcome, which is returned once. Cancel safe: nothing is lost.
+    /// Waits for the outcome, which is returned only once. This method is cancel safe.
     pub(super) async fn outcome(&mut self) -> Result<R, RequestError> {
         let outcome = poll_fn(|cx| self.call.poll(cx)).await;
         if outcome.is_none() {
             tokio::task::coop::consume_budget().await;
         }
-        answer_of(outcome).and_then(self.read)
+        reply_of(outcome).and_then(self.read)
     }
 }
 
-/// The answer in the outcome of a call. There is no outcome if it was taken before.
+/// Extracts the reply from a call's outcome. `outcome` is `None` if it was already returned.
 #[inline]
-pub(crate) fn answer_of(outcome: Option<Outcome>) -> Result<Bytes, RequestError> {
+pub(crate) fn reply_of(outcome: Option<Outcome>) -> Result<Bytes, RequestError> {
     Ok(outcome.ok_or(RequestError::Taken)???)
 }
 

@@ -1,4 +1,4 @@
-//! Messages for all processes of a group.
+//! Sending a message to all members of a group.
 
 use std::pin::pin;
 
@@ -15,8 +15,8 @@ use crate::api::pubsub::{Backend, Fake};
 use crate::{Input, SendError, SendOptions};
 
 impl Group {
-    /// As [`Group::send_with`], on the default channel and without a deadline. Returns to how many
-    /// processes the message was sent.
+    /// Like [`Group::send_with`], on the default channel and without a deadline. Returns the number
+    /// of processes that the message was sent to.
     ///
     /// # Errors
     /// [`GroupError::Request`]; [`GroupError::Send`] if the message does not serialize.
@@ -27,12 +27,13 @@ impl Group {
         Ok(self.send_with(message, &SendOptions::default()).await?.sent)
     }
 
-    /// Sends a message to every process of the group: one copy to each node, by way of other nodes
-    /// where necessary. Like all plain messages it may get lost with a connection.
+    /// Sends a message to every process of the group. Each node gets one copy, which is relayed if
+    /// necessary. Like any plain message, it may be lost if a connection fails.
     ///
-    /// A member that does not read holds up the other members of its node, and in the end the sender,
-    /// until it leaves or until the deadline of `options`. [`Group::offer`] passes it over instead. If this
-    /// is canceled, some nodes may have got the message, and nothing more is sent.
+    /// A member with a full mailbox blocks the other members on its node, and eventually applies
+    /// backpressure to the sender, until it leaves or the deadline in `options` expires.
+    /// [`Group::offer`] skips such a member instead. If you drop the future, some nodes may already
+    /// have the message, and no more copies are sent.
     ///
     /// # Errors
     /// [`GroupError::Request`]; [`GroupError::Send`].
@@ -50,12 +51,12 @@ impl Group {
         Ok(fanout.into_outcome())
     }
 
-    /// Sends a message to the processes of the group that have room for it, and tells which were
-    /// passed over. It waits for the answer of each node, until the deadline of `options` or for 5 s.
-    /// It may overtake an earlier [`Group::send`].
+    /// Sends a message to the members whose mailboxes have capacity, and reports which members were
+    /// skipped. It waits for each node's receipt until the deadline in `options`, or 5 s if there
+    /// is none. The message may overtake an earlier [`Group::send`].
     ///
     /// # Errors
-    /// As [`Group::send_with`]; [`GroupError::Start`] if the node has no room for one more process.
+    /// As [`Group::send_with`]; [`GroupError::Start`] if the node is at its process limit.
     pub async fn offer<T: Serialize + ?Sized + Sync>(
         &self,
         message: &T,
@@ -66,10 +67,10 @@ impl Group {
         if let Backend::Fake(fake) = &self.pubsub.0 {
             return self.send_to_fake(fake, payload).await;
         }
-        let patience = options.time_limit().unwrap_or(OFFER_PATIENCE);
+        let receipt_timeout = options.timeout().unwrap_or(OFFER_PATIENCE);
         let mut receipts = self.attach().await?;
         let mut fanout = Fanout::offer(&self.name, receipts.id(), payload);
-        self.fan_out(&mut fanout, &options.clone().deadline(patience)).await?;
+        self.fan_out(&mut fanout, &options.clone().deadline(receipt_timeout)).await?;
         let receive = async {
             while fanout.awaits_receipts()
                 && let Some(input) = receipts.receive().await
@@ -79,7 +80,7 @@ impl Group {
                 }
             }
         };
-        _ = timeout(patience.saturating_sub(began.elapsed()), receive).await;
+        _ = timeout(receipt_timeout.saturating_sub(began.elapsed()), receive).await;
         Ok(fanout.into_outcome())
     }
 
@@ -88,7 +89,7 @@ impl Group {
         message: &T,
         options: &SendOptions,
     ) -> Result<Bytes, SendError> {
-        self.pubsub.check_fan_out(options.chosen_channel())?;
+        self.pubsub.check_fan_out(options.channel_id())?;
         write_whole(message).map_err(SendError::Encode)
     }
 
@@ -116,9 +117,9 @@ impl Group {
             }
         }
         if !waiting.is_empty() {
-            // All wait at the same time, so that a slow recipient delays no other.
-            let sends = waiting.iter().map(|to| self.when_possible(fanout, to, options));
-            // On the heap because it is rare, and would be copied with each message.
+            // Wait concurrently, so that a slow recipient does not delay the others.
+            let sends = waiting.iter().map(|to| self.send_when_possible(fanout, to, options));
+            // Boxed because this path is rare, and would enlarge the future of every send.
             let results = Box::pin(join_all(sends)).await;
             for (recipient, is_sent) in waiting.iter().zip(results) {
                 is_sent.into_iter().for_each(|is_sent| fanout.on_sent(recipient, is_sent));
@@ -127,8 +128,9 @@ impl Group {
         Ok(())
     }
 
-    /// Returns whether the copy was sent. `None` if its recipient has left.
-    async fn when_possible(
+    /// Sends one copy under backpressure. Returns whether it was sent, or `None` if the recipient
+    /// left the group in the meantime.
+    async fn send_when_possible(
         &self,
         fanout: &Fanout,
         to: &Recipient,
@@ -137,11 +139,11 @@ impl Group {
         let node = self.pubsub.node().ok()?;
         let options = options.clone().relay();
         let mut send = pin!(node.send_bytes_to(to.process, fanout.copy(to).clone(), &options));
-        while let Some(question) = fanout.recheck(to) {
+        while let Some(query) = fanout.recheck(to) {
             if let Ok(result) = timeout(RECHECK, &mut send).await {
                 return Some(result.is_ok());
             }
-            if self.ask(question.into()).await.is_ok_and(|reply| Fanout::has_left(&reply)) {
+            if self.ask(query.into()).await.is_ok_and(|reply| Fanout::has_left(&reply)) {
                 return None;
             }
         }

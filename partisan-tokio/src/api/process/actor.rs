@@ -1,7 +1,9 @@
-//! The task of an actor: it waits for what the core's [`Runner`] takes next.
+//! The tokio task that drives an actor: it feeds inputs to the core's [`Runner`], and performs the
+//! effects of each step. A step is one invocation of the actor, such as for one message.
 //!
-//! Most steps only send and answer, and the task performs them itself. For any other step the whole actor
-//! moves to the event loop and back: see [`Scope`].
+//! Most steps only send messages and replies, and the task performs those effects itself. For any
+//! other step, the whole actor moves to the event loop and back: see [`Scope`]. Effects that meet
+//! backpressure stay in the runner's output queue, and the task awaits capacity for them.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -35,7 +37,7 @@ use crate::io::NodeActivity;
 use crate::types::boxed::Boxed;
 use crate::types::error::NodeError;
 
-/// How many more inputs the lease server handles in one visit to the event loop.
+/// The maximum number of extra inputs that the lease server handles per visit to the event loop.
 const MAX_INPUTS_PER_VISIT: usize = 256;
 
 /// # Actors
@@ -48,7 +50,7 @@ impl Node {
         self.spawn_actor_with(SpawnOptions::default(), actor).await
     }
 
-    /// As [`Node::spawn_actor`], with options.
+    /// Like [`Node::spawn_actor`], with options.
     ///
     /// # Errors
     /// As [`Node::spawn_with`].
@@ -73,18 +75,19 @@ impl Node {
 }
 
 thread_local! {
-    /// An empty list for the effects of the next step, so that an actor that waits needs none.
-    static SPARE: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
-    /// The keyed server whose step this thread runs.
+    /// A spare effects buffer that this thread's actors share, so that idle actors hold none.
+    static SPARE_EFFECTS: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
+    /// The keyed server whose step is running on this thread, if any.
     static IN_KEYED_SERVER: Cell<Option<ProcessId>> = const { Cell::new(None) };
 }
 
-/// Whether the code that asks runs in a handler of a keyed server.
+/// Whether the calling code runs inside a keyed server's handler.
 pub(crate) fn is_in_keyed_server() -> bool {
     IN_KEYED_SERVER.get().is_some()
 }
 
-/// A call that a keyed server makes to a key. It is reported if it ends as it would in a cycle of calls.
+/// A call from one keyed server to another. It logs a report if the call times out or is canceled
+/// in a way that suggests a deadlock from a call cycle.
 pub(crate) struct NestedCall<'a> {
     node: &'a Node,
     kind: &'a str,
@@ -93,7 +96,7 @@ pub(crate) struct NestedCall<'a> {
 }
 
 impl<'a> NestedCall<'a> {
-    /// `None` unless the code that asks runs in a handler of a keyed server.
+    /// Returns `None` unless the calling code runs inside a keyed server's handler.
     #[inline]
     pub(crate) fn begin(node: &'a Node, kind: &'a str, key: &'a str) -> Option<Self> {
         is_in_keyed_server().then(|| Self { node, kind, key, began: node.driver.clock() })
@@ -127,28 +130,28 @@ impl Drop for NestedCall<'_> {
     }
 }
 
-/// An actor, and all that its task keeps for it.
+/// An actor together with the state of its task.
 pub(super) struct ActorTask {
     pub(super) process: Process,
     pub(super) runner: Runner,
     effects: Vec<Effect>,
-    /// `None` while the output is idle.
+    /// `None` while the actor has no pending effects.
     pub(super) waits: Option<Box<Waits>>,
-    /// Whether the actor must visit the event loop before it goes on.
+    /// Whether the actor must move to the event loop before it can continue.
     pub(super) needs_loop: bool,
     is_lease_server: bool,
-    /// Why the task ends, now that the output has left.
+    /// The exit reason, set once the exiting actor's pending effects have been flushed.
     pub(super) end: Option<Box<ExitReason>>,
 }
 
-/// What the task awaits for the output of its actor.
+/// The futures and the timer that an actor's pending effects are waiting on.
 #[derive(Default)]
 pub(super) struct Waits {
     pub(super) effects: FuturesUnordered<Wait>,
     timer: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
-/// The task of an actor that starts under this name.
+/// Creates the task for an actor that starts under this name.
 pub(crate) fn actor_task(
     process: Process,
     actor: Box<dyn Actor>,
@@ -203,14 +206,16 @@ pub(crate) fn actor_task(
 }
 
 impl ActorTask {
-    /// Runs steps and performs their effects, until the actor ends. `None` if it needs the event loop.
+    /// Runs steps and performs their effects until the actor exits. Returns the exit reason, or
+    /// `None` if the actor must move to the event loop.
     #[inline]
     fn poll(&mut self, task: &mut Context<'_>) -> Poll<Option<ExitReason>> {
         loop {
             if !self.effects.is_empty() {
                 self.perform_here();
             }
-            // Only after the reply has left, because a stopping supervisor may end the actor from then on.
+            // Mark the handler as finished only after its reply has been sent. Otherwise a stopping
+            // supervisor could kill the actor in between, and the reply would be lost.
             if !self.needs_loop {
                 self.process.state().set_running_handler(self.runner.running_handler());
             }
@@ -232,11 +237,12 @@ impl ActorTask {
         }
     }
 
-    /// Runs the next step. Returns `false` if no input can come any more.
+    /// Runs the next step. Returns `false` if no more input can arrive.
     #[inline]
     fn poll_step(&mut self, task: &mut Context<'_>) -> Poll<bool> {
         if self.must_shut_down() {
-            // Without a budget, tokio's channels would tell the last step that nothing is ready.
+            // Wait for coop budget first. Without it, tokio's channels would look empty to the
+            // actor's final step.
             drop(ready!(tokio::task::coop::poll_proceed(task)));
             self.step(|runner, step| runner.shut_down(step, task));
             return Poll::Ready(true);
@@ -254,8 +260,10 @@ impl ActorTask {
         };
         match polled {
             Poll::Ready(true) if !self.must_shut_down() => self.handle_next(),
-            // Its memory is not needed while the actor waits.
-            Poll::Pending if self.effects.capacity() > 0 => SPARE.set(mem::take(&mut self.effects)),
+            // An idle actor does not need its effects buffer, so lend it to other actors.
+            Poll::Pending if self.effects.capacity() > 0 => {
+                SPARE_EFFECTS.set(mem::take(&mut self.effects))
+            }
             _ => {}
         }
         polled
@@ -266,11 +274,11 @@ impl ActorTask {
         self.process.state().must_end() && !self.runner.is_finishing()
     }
 
-    /// Lets the actor handle the next entry that its process has taken, or a run of them.
+    /// Passes the next prefetched entry to the actor, or a run (consecutive entries) at once.
     #[inline]
     fn handle_next(&mut self) {
         if self.effects.capacity() == 0 {
-            self.effects = SPARE.take();
+            self.effects = SPARE_EFFECTS.take();
         }
         if self.runner.takes_run() {
             let Self { process, runner, effects, .. } = self;
@@ -290,7 +298,8 @@ impl ActorTask {
         let backlog = runner.backlog();
         with_step(&process.node().driver, process.id(), effects, |step| run(runner, step));
         IN_KEYED_SERVER.set(outside);
-        // A handler may begin in a step without effects, after which the task sleeps.
+        // Publish the running handler now, because an async handler may start in a step without
+        // effects, after which the task sleeps.
         if effects.is_empty() {
             process.state().set_running_handler(runner.running_handler());
         }
@@ -313,7 +322,8 @@ impl ActorTask {
         self.effects = effects;
     }
 
-    /// Lets the event loop perform the effects of the last step and the retries. The actor comes back then.
+    /// Moves the actor to the event loop, which performs the last step's effects and any retries,
+    /// and then sends the actor back.
     fn visit_loop(mut self: Box<Self>) -> oneshot::Receiver<Box<Self>> {
         self.needs_loop = false;
         self.runner.drop_if_ended(&mut self.effects, catch_panic);
@@ -329,9 +339,11 @@ impl ActorTask {
         returned
     }
 
-    /// Handles the waiting inputs without leaving the event loop. Under load nearly every step needs a
-    /// visit, and each visit waits twice in the run queue. Behind one request from each of a hundred
-    /// shards, a renewal would come too late.
+    /// Handles the lease server's queued inputs without leaving the event loop.
+    ///
+    /// Under load nearly every step needs the event loop, and each visit waits twice in the
+    /// scheduler's run queue. A renewal queued behind requests from a hundred shards would
+    /// otherwise be too late.
     fn catch_up_in(&mut self, event_loop: &mut EventLoop) {
         for _ in 0..MAX_INPUTS_PER_VISIT {
             let state = self.process.state();
@@ -345,7 +357,7 @@ impl ActorTask {
             }
             self.handle_next();
             self.runner.drop_if_ended(&mut self.effects, catch_panic);
-            // The timers of this step must not count from before it began.
+            // Refresh the clock, so that this step's timers do not start from a stale time.
             event_loop.now = event_loop.driver.clock();
             self.perform_in(event_loop);
         }
@@ -364,7 +376,7 @@ impl ActorTask {
         children.into_iter().for_each(|(child, task)| event_loop.run_process(child, task));
     }
 
-    /// Does what is due for the output, and arranges the wake for the rest.
+    /// Advances the pending effects that are ready, and registers wakeups for the others.
     fn poll_output(&mut self, task: &mut Context<'_>) {
         while !self.needs_loop && !self.process.state().is_gone() {
             self.dispatcher(None).poll();
@@ -437,8 +449,8 @@ fn with_step(
     run(Step { now, serials, effects, mailboxes: Some(mailboxes), catch });
 }
 
-/// The next input of those that the process has taken. `None` if there is none, or if the process has
-/// ended.
+/// The next of the process's prefetched inputs. `None` if there is none, or if the process has
+/// exited.
 fn next_input(process: &mut Process) -> Option<processes::Input> {
     Some(match process.next_taken()? {
         Entry::Message(message) => processes::Input::Message {
@@ -449,6 +461,6 @@ fn next_input(process: &mut Process) -> Option<processes::Input> {
         Entry::Request(..) if process.state().is_gone() => return None,
         Entry::Request(reply_to, payload) => processes::Input::Request { reply_to, payload },
         Entry::Signal(signal) => processes::Input::Signal(*signal),
-        Entry::Run(..) => unreachable!("`next_taken` takes runs apart"),
+        Entry::Run(..) => unreachable!("`next_taken` splits runs into single messages"),
     })
 }

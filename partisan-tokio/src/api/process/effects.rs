@@ -1,4 +1,5 @@
-//! This driver as the core's [`Dispatcher`] uses it: on the thread of an actor, or in the event loop.
+//! Performs an actor's effects for the core's [`Dispatcher`], either on the actor's task or in the
+//! event loop.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -27,26 +28,26 @@ use crate::driver::processes::spawn::Task;
 use crate::types::error::{NodeError, SendError};
 use crate::types::excerpt::one_line;
 
-/// The `tracing` target of the events for reports.
+/// The `tracing` target for behavior reports.
 const REPORTS: &str = "partisan::reports";
 
 /// Performs effects for an actor.
 pub(super) struct Performer<'a> {
     pub(super) actor: &'a mut ActorTask,
-    /// `None` on the thread of the actor.
+    /// `None` when running on the actor's own task.
     pub(super) event_loop: Option<&'a mut EventLoop>,
-    /// The children that run after this step.
+    /// Child processes that this step spawned. They start running once the step is complete.
     pub(super) children: Vec<(Serial, Task)>,
 }
 
-/// The wait of one effect for room.
+/// A future that resolves when a blocked effect's destination has capacity.
 pub(super) type Wait = BoxFuture<'static, (Place, Waited)>;
 
-/// How far a wait has come.
+/// The result of waiting for capacity.
 pub(super) enum Waited {
-    /// The effect has had its turn.
+    /// The wait is over. A message or a broadcast has been sent, or has failed.
     Done(Result<(), CommandError>),
-    /// The receiver has asked its senders to wait. This is the rest of the wait.
+    /// The receiver has paused its senders (backpressure). The future continues the wait.
     Held(Wait),
 }
 
@@ -84,7 +85,8 @@ impl EffectDriver for Performer<'_> {
 
     fn send_to_itself(&mut self, send: interface::Send) {
         let lane = PeerLane::local(send.to, send.channel);
-        self.actor.process.state().mailbox.push_waited(lane, false, send.payload);
+        let is_relayed = false;
+        self.actor.process.state().mailbox.push_waited(lane, is_relayed, send.payload);
     }
 
     fn broadcast(&mut self, broadcast: &Broadcast) -> Attempt {
@@ -97,13 +99,14 @@ impl EffectDriver for Performer<'_> {
     fn register(&mut self, name: &ProcessName) -> Attempt {
         let Some(event_loop) = &mut self.event_loop else { unreachable!("see `Scope::Node`") };
         let registered = event_loop.register(self.actor.process.id().serial, name);
-        registered.map_err(|error| refusal(error, Some(name))).into()
+        registered.map_err(|error| to_command_error(error, Some(name))).into()
     }
 
     fn has_signal_room(&mut self, node: NodeId) -> bool {
         match self.event_loop {
             _ if node == self.node().id => true,
-            // The event loop has performed the calls of the actor. A clone knows of none.
+            // Use a fresh clone of the handle, which has no earlier calls to wait for, because the
+            // event loop has already performed the actor's calls.
             Some(_) => self.node().clone().signal_room(node).now_or_never().is_some(),
             None => false,
         }
@@ -121,8 +124,8 @@ impl EffectDriver for Performer<'_> {
             let call = RequestId { owner: process.id().serial, number };
             process.node().driver.spans.plan(call, trace);
         }
-        let (number, payload) = expected(&act);
-        // These fail when the process has ended or the node has stopped.
+        let (number, payload) = expected_signal(&act);
+        // Errors are ignored: they only mean that the process has exited or the node has stopped.
         _ = number.map(|number| process.state().expect(number));
         if let Some(event_loop) = &mut self.event_loop {
             event_loop.act(process.id().serial, Box::new(act));
@@ -144,7 +147,7 @@ impl EffectDriver for Performer<'_> {
         if let Err(error) = event_loop.add_process(&state, options.clone(), supervisor) {
             tracing::warn!(parent = %parent.id(), %error, "an actor was not spawned");
             caught(|| drop(actor));
-            let error = refusal(error, options.name.as_ref());
+            let error = to_command_error(error, options.name.as_ref());
             return options.refused(state.id, error).for_each(|it| parent.state().signal(it));
         }
         let child = Process::new(parent.node().clone(), Arc::clone(&state));
@@ -179,7 +182,7 @@ impl EffectDriver for Performer<'_> {
     fn wait(&mut self, place: Place, obstacle: Obstacle) {
         let Some(effect) = self.actor.runner.output().get(place) else { return };
         let node = self.node().clone();
-        let mut turn = turn_of(self.node(), place, effect);
+        let mut turn = wait_for_capacity(self.node(), place, effect);
         if let (Effect::Send(send), Obstacle::Connection) = (effect, obstacle) {
             let to = send.to;
             let destination = send.destination.clone();
@@ -195,9 +198,9 @@ impl EffectDriver for Performer<'_> {
     }
 }
 
-/// Waits until the destination of an effect has room. A message or a broadcast is then sent, since
-/// it must keep its turn among the other senders.
-fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
+/// Waits until an effect's destination has capacity. For a message or a broadcast the future also
+/// sends it, so that it does not lose its place in the queue of waiting senders.
+fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
     let node = node.clone();
     let done = move |result| match result {
         Err(SendError::Command(error)) => (place, Waited::Done(Err(error))),
@@ -222,7 +225,7 @@ fn turn_of(node: &Node, place: Place, effect: &Effect) -> Wait {
     }
 }
 
-/// Whether a message that found no room waits for its receiver.
+/// Whether a blocked message is under backpressure from its receiver, not from the connection.
 fn is_held(node: &Node, to: NodeId, destination: &Destination) -> bool {
     to == node.id || node.driver.published.load().routes.is_held(to, destination)
 }
@@ -260,8 +263,8 @@ pub(super) fn log_report(Node { driver, .. }: &Node, process: ProcessId, report:
     }
 }
 
-/// The number of the signal that an act causes, and the length of its payload.
-const fn expected(act: &ProcessAct) -> (Option<u64>, usize) {
+/// Returns the ID of the signal that an action will produce, if any, and its payload length.
+const fn expected_signal(act: &ProcessAct) -> (Option<u64>, usize) {
     match act {
         ProcessAct::Monitor { number, .. }
         | ProcessAct::MonitorNode { number, .. }
@@ -273,8 +276,8 @@ const fn expected(act: &ProcessAct) -> (Option<u64>, usize) {
     }
 }
 
-/// Why a process was not spawned or got no name, in the form that an actor is told.
-fn refusal(error: NodeError, name: Option<&ProcessName>) -> CommandError {
+/// Converts the error of a failed spawn or name registration to the type that actors receive.
+fn to_command_error(error: NodeError, name: Option<&ProcessName>) -> CommandError {
     match (error, name.cloned()) {
         (NodeError::Command(error), _) => error,
         (NodeError::ReservedName(_), Some(name)) => CommandError::ReservedName(name),

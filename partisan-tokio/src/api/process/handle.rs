@@ -1,4 +1,4 @@
-//! The handle of a process, for the code that runs in it.
+//! The handle that a process's own code uses.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -32,27 +32,27 @@ use crate::types::error::{NodeError, SendError};
 /// A process: an identity on its node, and a mailbox.
 ///
 /// Its code receives messages, requests and signals, and does what Erlang's processes do: it
-/// monitors and links to other processes, makes and answers calls, and sets timers. See the module
-/// [`process`](crate::process) for an overview.
+/// monitors and links to other processes, makes and replies to calls, and sets timers. See the
+/// module [`process`](crate::process) for an overview.
 ///
-/// The actions of a process take effect in their order, and before anything that follows from a
-/// message that it sends afterwards. Actions without an answer (`monitor`, `link`, `exit` and
-/// others) wait only until there is room to send them. If such a future is dropped, the action has not
-/// happened. `unlink`, `unalias`, `subscribe`, `register` and `cancel_timer` also wait for the node, and
-/// may take effect although their future is dropped.
+/// A process's actions take effect in program order, and before any consequence of a message that
+/// it sends afterwards. Actions without a result (`monitor`, `link`, `exit` and others) wait only
+/// under backpressure, and have no effect if their future is dropped. `unlink`, `unalias`,
+/// `subscribe`, `register` and `cancel_timer` also wait for the node to apply them, and may take
+/// effect even if their future is dropped.
 ///
-/// A process holds a handle of its node, and so keeps the node running. A process that blocks its
+/// A process holds a handle to its node, and so keeps the node running. A process that blocks its
 /// thread delays others; use [`spawn_blocking`](crate::behaviour::spawn_blocking) for such work.
 #[derive(Debug)]
 #[doc(alias = "actor")]
 pub struct Process {
     node: Node,
     state: Arc<ProcessState>,
-    /// Entries that were taken from the mailbox together and are not received yet.
+    /// Entries that were prefetched from the mailbox in one batch, and have not been received yet.
     taken: VecDeque<Entry>,
     /// Inputs that [`Process::receive_match`] skipped. They are older than those in `taken`.
-    passed: VecDeque<Input>,
-    /// For a process without a task: the process ends when this handle is dropped.
+    skipped_inputs: VecDeque<Input>,
+    /// Set for an attached process, which has no task of its own and exits when this is dropped.
     exit_notifier: Option<Box<ExitNotifier>>,
     serving: Serving,
 }
@@ -60,11 +60,12 @@ pub struct Process {
 impl Process {
     pub(crate) const fn new(node: Node, state: Arc<ProcessState>) -> Self {
         let taken = VecDeque::new();
-        let serving = Serving::new(ServerKind::Process, false);
-        Self { node, state, taken, passed: VecDeque::new(), exit_notifier: None, serving }
+        let begins_all = false;
+        let serving = Serving::new(ServerKind::Process, begins_all);
+        Self { node, state, taken, skipped_inputs: VecDeque::new(), exit_notifier: None, serving }
     }
 
-    /// Lets the process end when this handle is dropped.
+    /// Makes the process exit when this handle is dropped.
     pub(super) fn ending_with(mut self, notifier: ExitNotifier) -> Self {
         self.exit_notifier = Some(Box::new(notifier));
         self
@@ -90,10 +91,11 @@ impl Process {
         &self.node
     }
 
-    /// The next input. `None` once this process was ended by another one, or its node has stopped.
-    /// Cancel safe: no input is lost.
+    /// Receives the next input. Returns `None` once another process has terminated this one, or the
+    /// node has stopped. This method is cancel safe.
     ///
-    /// A process gets no request whose caller has gone: see [`Process::carry_out_late_requests`].
+    /// Requests whose caller has timed out or canceled are skipped: see
+    /// [`Process::carry_out_late_requests`].
     pub async fn receive(&mut self) -> Option<Input> {
         loop {
             if let Some(input) = self.next_wanted() {
@@ -105,30 +107,31 @@ impl Process {
         }
     }
 
-    /// Lets this process receive every request from now on, as in Erlang, even if the caller has gone.
-    /// The process then refuses no request for its delay, so its queue outlasts an overload.
+    /// Disables load shedding: from now on this process receives every request, as in Erlang, even
+    /// if the caller no longer waits. No request is then rejected for its queueing delay, so a
+    /// backlog persists after an overload.
     pub const fn carry_out_late_requests(&mut self) {
         self.serving.begins_all = true;
     }
 
-    /// The next input that needs no look into the mailbox, without the requests that come too late.
+    /// The next input that is already prefetched, skipping expired requests.
     #[inline]
     fn next_wanted(&mut self) -> Option<Input> {
         loop {
-            let input = self.passed.pop_front().or_else(|| self.next_input())?;
-            if self.begins(&input) {
+            let input = self.skipped_inputs.pop_front().or_else(|| self.next_input())?;
+            if self.should_deliver(&input) {
                 return Some(input);
             }
         }
     }
 
     #[inline]
-    fn begins(&self, input: &Input) -> bool {
+    fn should_deliver(&self, input: &Input) -> bool {
         let Input::Request(request) = input else { return true };
         self.node.driver.begins(request.reply_to, self.state.id.serial, self.serving).0
     }
 
-    /// The next input, if it was taken from the mailbox together with earlier ones.
+    /// The next input from the prefetched batch.
     fn next_input(&mut self) -> Option<Input> {
         while let Some(entry) = self.next_taken() {
             let input = self.input_of(entry);
@@ -139,24 +142,24 @@ impl Process {
         None
     }
 
-    /// The next entry, if it was taken from the mailbox together with earlier ones.
+    /// The next entry from the prefetched batch.
     pub(crate) fn next_taken(&mut self) -> Option<Entry> {
         self.state.mailbox.pop(&mut self.taken)
     }
 
-    /// Reads the next publication where it is, if the next entry is a run.
+    /// Reads the next publication in place, if the next entry is a run (consecutive publications).
     #[inline]
     pub(crate) fn read_event<T>(&mut self, read: impl FnOnce(&[u8]) -> T) -> Option<T> {
         self.state.mailbox.pop_event(&mut self.taken, |_, event, _| read(event))
     }
 
-    /// Waits until [`Process::next_taken`] has an entry. Returns `false` when no more can come.
+    /// Waits until [`Process::next_taken`] has an entry. Returns `false` if no more can arrive.
     #[inline]
     pub(crate) fn poll_entry(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if self.taken.is_empty() { self.poll_refill(cx) } else { Poll::Ready(true) }
     }
 
-    /// As [`Process::poll_entry`], without registering a waker.
+    /// Like [`Process::poll_entry`], without registering a waker.
     pub(crate) fn has_entry(&mut self) -> bool {
         if self.taken.is_empty() {
             self.state.mailbox.take(&mut self.taken, Load::default(), None);
@@ -164,12 +167,14 @@ impl Process {
         !self.taken.is_empty()
     }
 
-    /// As [`Process::poll_entry`], for an actor that takes no new work.
+    /// Like [`Process::poll_entry`], but only for the urgent inputs that a busy actor still
+    /// accepts.
     pub(crate) fn poll_urgent(&mut self, actor: &dyn Actor, cx: &mut Context<'_>) -> Poll<bool> {
         self.state.mailbox.poll_urgent(actor, &mut self.taken, cx)
     }
 
-    /// `None` for a call whose caller knows already that this process has ended.
+    /// Returns `None` for a request if this process has exited, because the call has already
+    /// failed.
     fn input_of(&self, entry: Entry) -> Option<Input> {
         Some(match entry {
             Entry::Message(message) => Input::Message(message),
@@ -178,11 +183,11 @@ impl Process {
                 Input::Request(Request::new(reply_to, payload, &self.node))
             }
             Entry::Signal(signal) => Input::Signal(*signal),
-            Entry::Run(..) => unreachable!("`next_taken` takes runs apart"),
+            Entry::Run(..) => unreachable!("`next_taken` splits runs into single messages"),
         })
     }
 
-    /// The next input, if one waits.
+    /// Receives the next input if one is queued, without waiting.
     pub fn try_receive(&mut self) -> Option<Input> {
         self.next_wanted().or_else(|| {
             self.state.mailbox.take(&mut self.taken, Load::default(), None);
@@ -190,22 +195,24 @@ impl Process {
         })
     }
 
-    /// The next input that `wanted` accepts (selective receive). Earlier inputs are kept for later.
-    /// They still count as waiting: when they fill the mailbox, it accepts no more messages, but
-    /// still accepts every signal.
+    /// Receives the next input that `wanted` accepts (selective receive). Skipped inputs are kept
+    /// for later, and still count toward the mailbox's capacity. A full mailbox accepts no more
+    /// messages, but still accepts every signal.
     pub async fn receive_match(&mut self, mut wanted: impl FnMut(&Input) -> bool) -> Option<Input> {
         let mut place = 0;
-        while let Some(skipped) = self.passed.range(place..).position(&mut wanted) {
+        while let Some(skipped) = self.skipped_inputs.range(place..).position(&mut wanted) {
             place += skipped;
-            if let Some(input) = self.passed.remove(place).filter(|input| self.begins(input)) {
+            if let Some(input) =
+                self.skipped_inputs.remove(place).filter(|input| self.should_deliver(input))
+            {
                 return Some(input);
             }
         }
         loop {
             while let Some(input) = self.next_input() {
                 if !wanted(&input) {
-                    self.passed.push_back(input);
-                } else if self.begins(&input) {
+                    self.skipped_inputs.push_back(input);
+                } else if self.should_deliver(&input) {
                     return Some(input);
                 }
             }
@@ -215,17 +222,17 @@ impl Process {
         }
     }
 
-    /// Waits for more entries and takes them. Returns `false` when no more can come.
+    /// Waits for more entries and prefetches them. Returns `false` if no more can arrive.
     #[inline]
     fn poll_refill(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut held = Load::default();
-        for payload in self.passed.iter().filter_map(Input::payload) {
+        for payload in self.skipped_inputs.iter().filter_map(Input::payload) {
             held.add(payload.len());
         }
         self.state.mailbox.poll_refill(&mut self.taken, held, cx)
     }
 
-    /// Discards what was received about this number. Returns whether its signal was still expected.
+    /// Discards the signal with this ID, even if it has arrived. Returns whether it was still due.
     pub(crate) fn flush(&mut self, flushed: u64) -> bool {
         if self.state.forget(flushed) {
             return true;
@@ -234,12 +241,12 @@ impl Process {
             Input::Signal(signal) => signal.number() == Some(flushed),
             _ => false,
         };
-        self.passed.retain(|input| !about(input));
+        self.skipped_inputs.retain(|input| !about(input));
         self.taken.retain(|entry| !entry.is_signal(flushed));
         false
     }
 
-    /// Sends an operation about another node, once there is room for signals to that node.
+    /// Submits an action that targets `node`, once the connection to it has capacity for signals.
     async fn act_towards(&self, node: NodeId, act: ProcessAct) {
         self.node.signal_room(node).await;
         self.act(act).await;
@@ -250,9 +257,9 @@ impl Process {
         let _ = self.operations().act(self.node.order.sender(), self.state.id.serial, act).await;
     }
 
-    /// Sends an operation that is answered by a signal in the mailbox. Returns the number that the
-    /// signal will have.
-    async fn numbered(&self, payload: usize, act: impl FnOnce(u64) -> ProcessAct) -> u64 {
+    /// Submits an action that results in a signal to this process's mailbox. Returns the ID that
+    /// the signal will carry.
+    async fn act_with_signal(&self, payload: usize, act: impl FnOnce(u64) -> ProcessAct) -> u64 {
         let room = self.operations().room(payload).await;
         let number = self.state.number();
         if self.state.expect(number).is_ok() {
@@ -273,7 +280,7 @@ impl Process {
         self.node.send_to(target, message, &SendOptions::default()).await
     }
 
-    /// As [`Process::send`], with options: a channel, a key, relaying.
+    /// Like [`Process::send`], with options such as a channel, an ordering key or relaying.
     ///
     /// # Errors
     /// As [`Node::send`].
@@ -286,18 +293,18 @@ impl Process {
         self.node.send_to(target, message, options).await
     }
 
-    /// Monitors a process (`monitor/2`). When it ends, this process receives
+    /// Monitors a process (`monitor/2`). When it exits, this process receives
     /// [`Signal::Down`](crate::Signal::Down) exactly once, with the number returned here.
     pub async fn monitor(&self, target: impl Into<Target>) -> u64 {
         self.monitor_on(target, Lane::default()).await
     }
 
-    /// As [`Process::monitor`]. The signal keeps its order among the messages of this lane.
+    /// Like [`Process::monitor`], but the signal is in FIFO order with the messages on this lane.
     pub async fn monitor_on(&self, target: impl Into<Target>, lane: Lane) -> u64 {
         self.monitor_with(target, MonitorOptions { lane, ..MonitorOptions::default() }).await.number
     }
 
-    /// As [`Process::monitor`], with options (`monitor/3`). The returned alias has the number of
+    /// Like [`Process::monitor`], with options (`monitor/3`). The returned alias has the number of
     /// the monitor in any case, but other processes can send to it only if the options ask for an
     /// alias.
     pub async fn monitor_with(&self, target: impl Into<Target>, options: MonitorOptions) -> Alias {
@@ -305,7 +312,7 @@ impl Process {
         let MonitorOptions { lane, tag, alias } = options;
         self.node.signal_room(target.node()).await;
         let watch = |number| ProcessAct::Monitor { number, target, lane, tag, alias };
-        let number = self.numbered(0, watch).await;
+        let number = self.act_with_signal(0, watch).await;
         if alias.is_some() {
             let expected = ExpectedSignal { state: &self.state, number: Some(number) };
             self.confirm_alias(number).await;
@@ -315,7 +322,7 @@ impl Process {
     }
 
     /// Creates another name for this process, valid until [`Process::unalias`] (`alias/0`). A
-    /// process that exceeds `processes.max_names` ends with [`ExitReason::SystemLimit`].
+    /// process that exceeds `processes.max_names` exits with [`ExitReason::SystemLimit`].
     pub async fn alias(&self) -> Alias {
         let number = self.state.number();
         self.act(ProcessAct::Alias { number }).await;
@@ -323,7 +330,7 @@ impl Process {
         Alias { process: self.id(), number }
     }
 
-    /// Waits until a new alias works. If the wait is dropped, the alias and its monitor end.
+    /// Waits until a new alias is active. Dropping the future removes the alias and its monitor.
     async fn confirm_alias(&self, number: u64) {
         struct Unconfirmed<'a>(&'a Process, u64);
         impl Drop for Unconfirmed<'_> {
@@ -335,7 +342,7 @@ impl Process {
             }
         }
         let unconfirmed = Unconfirmed(self, number);
-        self.act_is_done().await;
+        self.wait_for_actions().await;
         std::mem::forget(unconfirmed);
     }
 
@@ -344,31 +351,31 @@ impl Process {
     pub async fn unalias(&self, alias: Alias) {
         if alias.process == self.id() {
             self.act(ProcessAct::Unalias { number: alias.number }).await;
-            self.act_is_done().await;
+            self.wait_for_actions().await;
         }
     }
 
     /// Waits until all earlier operations of this process have taken effect on its node.
-    pub(crate) async fn act_is_done(&self) {
+    pub(crate) async fn wait_for_actions(&self) {
         // This fails when the node has stopped; `receive` reports that to the process.
         let _ = self.operations().ask(Operation::Barrier).await;
     }
 
-    /// Ends a monitor of a process or a node (`demonitor/2` with `flush` and `info`). No signal of
-    /// it is received after this. Returns whether the monitor was still active.
+    /// Removes a process or node monitor (`demonitor/2` with `flush` and `info`). Its signal is not
+    /// received after this. Returns whether the monitor was still active.
     pub fn demonitor(&mut self, number: u64) -> bool {
-        let was = self.flush(number);
-        if was {
+        let was_active = self.flush(number);
+        if was_active {
             self.operations().end(self.state.id.serial, ProcessAct::Demonitor { number });
         }
-        was
+        was_active
     }
 
     /// Monitors a node (`monitor_node/2`). This process receives
     /// [`Signal::NodeLost`](crate::Signal::NodeLost) exactly once, when the session with the node
     /// ends, or at once if there is none.
     pub async fn monitor_node(&self, node: NodeId) -> u64 {
-        self.numbered(0, |number| ProcessAct::MonitorNode { number, node }).await
+        self.act_with_signal(0, |number| ProcessAct::MonitorNode { number, node }).await
     }
 
     /// Subscribes to all nodes that connect and disconnect (`monitor_nodes/2`).
@@ -378,40 +385,40 @@ impl Process {
         self.act(ProcessAct::MonitorNodes(filter)).await;
     }
 
-    /// Ends a subscription of [`Process::monitor_nodes`].
+    /// Cancels a subscription made with [`Process::monitor_nodes`].
     pub async fn demonitor_nodes(&self, filter: NodeFilter) {
         self.act(ProcessAct::DemonitorNodes(filter)).await;
     }
 
-    /// Subscribes to the broadcasts of a handler. They come as messages from their senders, beginning
-    /// with the next. One that finds the mailbox full is lost and counted
+    /// Subscribes to a handler's future broadcasts, which arrive as messages from their senders.
+    /// If the mailbox is full, the broadcast is dropped and counted
     /// ([`NodeCounters::unreceived`](crate::NodeCounters::unreceived)).
     ///
     /// # Errors
     /// [`NodeError::UnknownHandler`]; [`NodeError::Stored`] if the application stores these
     /// broadcasts.
     pub async fn subscribe(&self, handler: &str) -> Result<(), NodeError> {
-        let handler = self.node.delivered(handler)?;
+        let handler = self.node.subscribable_handler(handler)?;
         self.act(ProcessAct::Subscribe(handler)).await;
-        self.act_is_done().await;
+        self.wait_for_actions().await;
         Ok(())
     }
 
-    /// Ends a subscription to broadcasts.
+    /// Cancels a subscription to broadcasts.
     pub async fn unsubscribe(&self, handler: &str) {
-        if let Ok(handler) = self.node.delivered(handler) {
+        if let Ok(handler) = self.node.subscribable_handler(handler) {
             self.act(ProcessAct::Unsubscribe(handler)).await;
         }
     }
 
-    /// Asks for the members of the cluster. [`Signal::Members`](crate::Signal::Members) arrives
-    /// once, with the number returned here: at once for `None`, or else when the members differ
-    /// from those of version `known`.
+    /// Requests the cluster's member list. [`Signal::Members`](crate::Signal::Members) arrives
+    /// once, with the number returned here. If `known` is `None` it arrives immediately, and
+    /// otherwise as soon as the members differ from those of version `known`.
     pub async fn await_members(&self, known: Option<u64>) -> u64 {
-        self.numbered(0, |number| ProcessAct::AwaitMembers { number, known }).await
+        self.act_with_signal(0, |number| ProcessAct::AwaitMembers { number, known }).await
     }
 
-    /// Links this process to another one (`link/1`). When one of them ends, the other ends too,
+    /// Links this process to another one (`link/1`). When one of them exits, the other exits too,
     /// unless the reason is [`ExitReason::Normal`] or the other traps exits.
     pub async fn link(&self, other: ProcessId) {
         self.act_towards(other.node, ProcessAct::Link(other)).await;
@@ -421,7 +428,7 @@ impl Process {
     /// was trapped before may still be in the mailbox.
     pub async fn unlink(&self, other: ProcessId) {
         self.act_towards(other.node, ProcessAct::Unlink(other)).await;
-        self.act_is_done().await;
+        self.wait_for_actions().await;
     }
 
     /// Sends an exit signal to a process (`exit/2`).
@@ -431,13 +438,13 @@ impl Process {
     }
 
     /// Sets whether this process receives exit signals as [`Signal::Exit`](crate::Signal::Exit)
-    /// instead of ending (`process_flag(trap_exit, _)`).
+    /// instead of exiting (`process_flag(trap_exit, _)`).
     pub async fn trap_exit(&self, on: bool) {
         self.act(ProcessAct::TrapExit(on)).await;
     }
 
-    /// Registers this process under a name until it ends (`register/2`). Processes and the
-    /// mailboxes of [`Node::register`] share one set of names.
+    /// Registers this process under a name until it exits (`register/2`). Processes and the
+    /// mailboxes of [`Node::register`] share one namespace.
     ///
     /// # Errors
     /// [`CommandError::NameTaken`](crate::CommandError::NameTaken); [`NodeError::Registered`] when
@@ -463,8 +470,8 @@ impl Process {
         self.send_at(at, target, message).await
     }
 
-    /// As [`Process::send_after`], at a point in time instead of after a delay (`send_after/4` with
-    /// `abs`). A message for a time in the past is sent now.
+    /// Like [`Process::send_after`], at a point in time instead of after a delay (`send_after/4`
+    /// with `abs`). A message for a time in the past is sent now.
     ///
     /// # Errors
     /// As [`Process::send_after`].
@@ -479,7 +486,7 @@ impl Process {
         let payload = payload.map_err(SendError::Encode)?;
         let at = self.node.driver.clock_at(at.into()).ok_or(SendError::TooFar)?;
         let later = |number| ProcessAct::SendAt { number, at, target, payload };
-        Ok(self.numbered(0, later).await)
+        Ok(self.act_with_signal(0, later).await)
     }
 
     /// Cancels a delayed message (`cancel_timer/1`). Returns the time that was left, or `None` if
@@ -505,8 +512,8 @@ impl Process {
         }
     }
 
-    /// Makes a call and waits for the answer (`gen_server:call/3`), as [`Node::call`] does. A
-    /// process that calls itself gets an error. When the wait is canceled, the call is abandoned.
+    /// Makes a call and waits for the reply (`gen_server:call/3`), as [`Node::call`] does. A
+    /// process that calls itself gets an error. Dropping the future cancels the call.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -519,7 +526,7 @@ impl Process {
         self.send_request(server, request, options).await?.answer().await
     }
 
-    /// As [`Process::call`], with bytes that are not serialized.
+    /// Like [`Process::call`], with raw bytes as request and reply.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -532,7 +539,7 @@ impl Process {
         self.send_request_bytes(server, request, options).await?.answer().await
     }
 
-    /// Sends a request. The answer can be awaited later (`gen_server:send_request/2`).
+    /// Sends a request and returns a handle to await the reply later (`gen_server:send_request/2`).
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
@@ -542,10 +549,10 @@ impl Process {
         request: &T,
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<R>, RequestError> {
-        RequestHandle::ask_typed((&self.node, &self.state), server, request, options).await
+        RequestHandle::send_typed((&self.node, &self.state), server, request, options).await
     }
 
-    /// As [`Process::send_request`], with bytes that are not serialized.
+    /// Like [`Process::send_request`], with raw bytes as request and reply.
     ///
     /// # Errors
     /// [`RequestError`] when the request could not be sent.
@@ -556,11 +563,11 @@ impl Process {
         options: impl Into<CallOptions>,
     ) -> Result<RequestHandle<Bytes>, RequestError> {
         let from = (&self.node, &self.state);
-        RequestHandle::ask(from, server.into(), request, options.into(), as_bytes).await
+        RequestHandle::send(from, server.into(), request, options.into(), as_bytes).await
     }
 
-    /// Spawns a process that is linked to this one from its start (`spawn_link/1`). If the future is
-    /// dropped, the process may run, as after [`Node::spawn`], and is linked then.
+    /// Spawns a process and atomically links it to this one (`spawn_link/1`). If the future is
+    /// dropped, the process may still start, as with [`Node::spawn`], and is then linked.
     ///
     /// # Errors
     /// As [`Node::spawn`].
@@ -572,9 +579,9 @@ impl Process {
         self.node.spawn_with(SpawnOptions::default().linked_to(self), run).await
     }
 
-    /// Spawns a process that this one monitors from its start (`spawn_monitor/1`). Returns its
-    /// identifier and the number of the monitor. If the future is dropped, the process may run, as after
-    /// [`Node::spawn`], but no signal of the monitor comes.
+    /// Spawns a process and atomically monitors it (`spawn_monitor/1`). Returns its identifier and
+    /// the monitor's ID. If the future is dropped, the process may still start, as with
+    /// [`Node::spawn`], but the monitor delivers no signal.
     ///
     /// # Errors
     /// As [`Node::spawn`].

@@ -23,9 +23,9 @@ use crate::driver::processes::order::Sender;
 pub enum Input {
     /// A message.
     Message(Message),
-    /// A request. This process or another one answers it, now or later.
+    /// A request. This process or another one replies to it, now or later.
     Request(Request),
-    /// A signal that the process has asked for: of a monitor, a link, a node or a timer.
+    /// A signal from a monitor, a link, a node monitor or a timer that the process has set up.
     Signal(Signal),
 }
 
@@ -41,15 +41,15 @@ impl Input {
     }
 }
 
-/// A request that waits for its answer.
+/// A request whose caller is waiting for a reply.
 ///
-/// Only the first answer counts. Dropping the request does not answer it: the caller waits until
-/// this process ends or the call times out. To let another process answer, pass it
-/// [`Request::reply_to`], which can also be sent to other nodes. It answers with
+/// Only the first reply reaches the caller. Dropping the request sends no reply, so the caller
+/// waits until this process exits or the call times out. To delegate the reply, pass
+/// [`Request::reply_to`] to another process, on any node, which then calls
 /// [`Node::reply`](crate::Node::reply).
 #[derive(Clone)]
 pub struct Request {
-    /// The destination of the answer.
+    /// Where to send the reply.
     pub reply_to: ReplyTo,
     /// The content of the request.
     pub payload: Bytes,
@@ -74,21 +74,21 @@ impl Request {
         partisan_proto::types::read_whole(&self.payload)
     }
 
-    /// How long the caller still waits, or zero if it has gone. `None` for a call without a timeout, and
-    /// for a caller on a node before 0.1.3.
+    /// The time until the caller's timeout, or zero if it no longer waits. `None` for a call
+    /// without a timeout, and for a caller on a node older than 0.1.3.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         self.driver.time_left(&self.reply_to)
     }
 
-    /// The trace context of the caller, until the call ends. A process has no handlers, so it makes the span
-    /// for a request itself: see [`Node::trace_calls`].
+    /// The caller's trace context, available until the call completes. A plain process has no
+    /// handlers, so it must create the span for a request itself: see [`Node::trace_calls`].
     #[must_use]
     pub fn trace(&self) -> Option<TraceParent> {
         self.driver.trace_of(&self.reply_to)
     }
 
-    /// Sends the answer, serialized with postcard.
+    /// Sends the reply, serialized with postcard.
     ///
     /// # Errors
     /// [`RequestError::Encode`]; [`RequestError::Stopped`] when the node has stopped. It is not an
@@ -98,7 +98,7 @@ impl Request {
         self.reply_bytes(payload).await
     }
 
-    /// Sends the answer as bytes that are not serialized.
+    /// Sends raw bytes as the reply.
     ///
     /// # Errors
     /// [`RequestError::Stopped`] when the node has stopped.
@@ -106,7 +106,7 @@ impl Request {
         Ok(self.driver.reply(&self.receiver, self.reply_to, Ok(answer)).await?)
     }
 
-    /// Answers that the request has failed.
+    /// Replies with a failure.
     ///
     /// # Errors
     /// [`RequestError::Stopped`] when the node has stopped.
@@ -128,9 +128,10 @@ mod tests {
     use super::*;
     use crate::{CallOptions, LocalCluster, SpawnOptions};
 
-    /// Otherwise another thread could end the wait for the signal, and the message would overtake the answer.
+    /// Otherwise another thread could unblock the fast path once the signal is processed, and the
+    /// process's next message would overtake the reply.
     #[tokio::test]
-    async fn the_next_message_of_a_process_waits_for_its_answer_that_waits_for_a_signal() {
+    async fn a_reply_queued_behind_a_signal_blocks_later_messages_of_the_process() {
         let cluster = LocalCluster::builder(1).start().await.unwrap();
         let node = cluster.node(0);
         let mut server = node.attach(SpawnOptions::default()).await.unwrap();

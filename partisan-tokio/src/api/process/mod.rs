@@ -31,31 +31,33 @@
 //! # }
 //! ```
 //!
-//! The same methods work between nodes. A [`ProcessId`] contains its node, and can be sent to other
-//! nodes, in messages of the application directly or as a [`Reference`](crate::Reference).
+//! The same methods work across nodes. A [`ProcessId`] includes its node, so you can send it to
+//! other nodes, either directly in a message or as a [`Reference`](crate::Reference).
 //!
-//! **The mailbox** is one bounded queue for messages and requests. When it is full, senders of
-//! messages wait, as with a [`Mailbox`](crate::Mailbox), and requests are answered with
-//! [`Failure::Overloaded`]. Signals always find room, since a process receives only those that it
-//! asked for.
+//! **The mailbox** is one bounded queue for messages and requests. When it is full, it applies
+//! backpressure to the senders of messages, as a [`Mailbox`](crate::Mailbox) does, and requests
+//! fail with [`Failure::Overloaded`]. Signals are always accepted, because a process receives only
+//! those that it asked for.
 //!
-//! **Order.** What one process does to another takes effect in the order in which it was done: messages,
-//! requests, monitors, links and exit signals. Between nodes this holds for what takes the same lane (see
-//! [`processes`](partisan_proto::processes)). A handle of a node counts as a process. A call to another node
-//! and what another handle does afterwards have no order, and each clone is another handle. Methods that do
-//! not wait, such as [`Node::try_send`], may overtake what the event loop has not performed yet. A step of an
-//! actor is one unit.
+//! **Ordering.** Messages, requests, monitors, links and exit signals from one process to another
+//! take effect in FIFO order. Across nodes this holds for those that use the same lane (see
+//! [`processes`](partisan_proto::processes)). The effects of one step of an actor form one unit.
 //!
-//! **The end.** A process ends when its code returns or panics, when it is killed, or when it
-//! receives an exit signal that it does not trap. In the last two cases its task is dropped at the
-//! point where it waits. When the node stops, its processes end in
+//! Each [`Node`] handle counts as a separate process, and so does each clone. A call to another
+//! node is therefore not ordered with respect to what another handle does afterwards. Non-blocking
+//! methods, such as [`Node::try_send`], may overtake operations that are still queued for the event
+//! loop.
+//!
+//! **Exit.** A process exits when its code returns or panics, when it is killed, or when it
+//! receives an exit signal that it does not trap. In the last two cases its task is dropped at its
+//! current await point. When the node shuts down, it stops its processes in a defined
 //! [order](partisan_proto::processes::host::Stop), with [`ExitReason::Shutdown`]. Those that trap
 //! exits get a signal first, and are killed after
 //! [`DriverConfig::process_grace`](crate::DriverConfig::process_grace).
 //!
 //! **Blocking work** must not run in the task of a process. Use
-//! [`spawn_blocking`](crate::behaviour::spawn_blocking) and await the result. When the process is killed while it waits, the work still runs to its end,
-//! and its result is lost.
+//! [`spawn_blocking`](crate::behaviour::spawn_blocking) and await the result. If the process is
+//! killed meanwhile, the work still runs to completion, and its result is discarded.
 //!
 //! Actors ([`partisan_proto::processes::Actor`]) run unchanged: see [`Node::spawn_actor`].
 
@@ -74,7 +76,7 @@ pub use input::{Input, Request};
 pub use spawn::{IntoExitReason, SpawnOptions};
 pub use watch::{Down, Monitor, NodeChange, NodeMonitor};
 
-// The other types of its signatures.
+// Other types that appear in this module's signatures.
 #[doc(no_inline)]
 pub use crate::api::{
     behaviour::{ServerHandle, ServerStartError, StartOptions},
@@ -108,10 +110,10 @@ use crate::types::error::NodeError;
 
 /// # Processes
 impl Node {
-    /// Spawns a process (`spawn/1`): a task that runs `run`. The process ends when `run` returns.
+    /// Spawns a process (`spawn/1`): a task that runs `run`. The process exits when `run` returns.
     ///
-    /// If this future is dropped before the node has seen the request, nothing is spawned. Otherwise the
-    /// process runs, and only its name or [`Node::processes`] finds it.
+    /// If this future is dropped before the node has seen the request, nothing is spawned.
+    /// Otherwise the process runs, and you can find it only by name or with [`Node::processes`].
     ///
     /// # Errors
     /// [`CommandError::TooManyProcesses`](crate::CommandError::TooManyProcesses), `Stopping`;
@@ -124,7 +126,7 @@ impl Node {
         self.spawn_with(SpawnOptions::default(), run).await
     }
 
-    /// As [`Node::spawn`], with options.
+    /// Like [`Node::spawn`], with options.
     ///
     /// # Errors
     /// As [`Node::spawn`]; also `NameTaken` or [`NodeError::Registered`].
@@ -154,8 +156,9 @@ impl Node {
         Ok(id)
     }
 
-    /// Turns the calling code into a process, which ends when the returned [`Process`] is dropped.
-    /// Useful in `main`, in tests and in tasks that run already. If this future is dropped, no process is left.
+    /// Turns the calling code into a process, which exits when the returned [`Process`] is dropped.
+    /// This is useful in `main`, in tests and in tasks that are already running. Dropping this
+    /// future leaves no process behind.
     ///
     /// # Errors
     /// As [`Node::spawn_with`].
@@ -170,17 +173,17 @@ impl Node {
         Ok(Process::new(self.clone(), state).ending_with(notifier))
     }
 
-    /// Whether a message or a call that goes straight to a process could overtake something that the event
-    /// loop has not performed yet.
+    /// Whether a message or a call on the fast path could overtake an earlier operation that is
+    /// still queued for the event loop.
     #[inline]
     pub(crate) fn is_behind(&self) -> bool {
         self.order.is_behind() || self.driver.operations.has_signals()
     }
 
-    /// Waits until nothing can be overtaken.
+    /// Waits until the event loop has performed all operations that the fast path could overtake.
     pub(crate) async fn in_order(&self) {
         if self.is_behind() {
-            // This fails when the node has stopped; then there is no order to keep.
+            // This fails only if the node has stopped, and then ordering no longer matters.
             let _ = self.driver.operations.ask(Operation::Barrier).await;
         }
     }
@@ -228,18 +231,18 @@ impl Node {
         ProcessId { node: self.id, birth: self.driver.mailboxes.birth(), serial }
     }
 
-    /// The number of calls from this node that wait for an answer, and the number of requests that
-    /// this node has not answered yet.
+    /// Returns the number of in-flight calls from this node, and the number of requests that this
+    /// node has not replied to yet.
     ///
     /// # Errors
     /// [`NodeError::Stopped`].
     #[cfg_attr(not(api_check), doc(hidden))]
     pub async fn calls_under_way(&self) -> Result<(usize, usize), NodeError> {
-        self.ask_loop(LoopRequest::Calls).await
+        self.query_loop(LoopRequest::Calls).await
     }
 
-    /// Registers a process of this node under a name until the process ends (`register/2`). It may get the
-    /// name although this future is dropped.
+    /// Registers a local process under a name until the process exits (`register/2`). This may take
+    /// effect even if the future is dropped.
     ///
     /// # Errors
     /// `NameTaken`; [`NodeError::Registered`] when a mailbox has the name; `NoSuchProcess`.
@@ -255,7 +258,7 @@ impl Node {
         self.driver.operations.ask(|reply| Operation::Register(serial, name, reply)).await?
     }
 
-    /// Removes the name of a process (`unregister/1`). That may happen although this future is dropped.
+    /// Unregisters a name (`unregister/1`). This may take effect even if the future is dropped.
     ///
     /// # Errors
     /// [`CommandError::NameUnknown`](crate::CommandError::NameUnknown).
@@ -279,8 +282,8 @@ impl Node {
         Ok(self.driver.operations.act(self.order.sender(), Serial::NODE, act).await?)
     }
 
-    /// Answers a request that was sent to another process (`gen:reply/2`). Only the first answer
-    /// counts; a later one is dropped by the caller's node.
+    /// Replies to a request that another process received (`gen:reply/2`). The caller's node drops
+    /// all replies but the first.
     ///
     /// # Errors
     /// [`RequestError::Stopped`] when the node has stopped.
@@ -294,8 +297,8 @@ impl Node {
     }
 }
 
-/// Expects the signal with this number until this is dropped, or for good after
-/// [`ExpectedSignal::keep`].
+/// A guard that registers a process as expecting the signal with this ID. Dropping the guard undoes
+/// the registration, unless [`ExpectedSignal::keep`] was called.
 #[derive(Debug)]
 pub(crate) struct ExpectedSignal<'a> {
     state: &'a ProcessState,
@@ -333,6 +336,6 @@ impl Drop for ExpectedSignal<'_> {
     }
 }
 
-// Last, for the order on the page of `Node`.
+// Declared last, because rustdoc lists the methods of `Node` in source order.
 pub(crate) mod actor;
 pub(crate) mod watch;

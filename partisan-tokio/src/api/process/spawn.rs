@@ -1,4 +1,4 @@
-//! The options with which a process starts, and the values with which it ends.
+//! Spawn options, and the conversion of a process's return value to an exit reason.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -26,8 +26,8 @@ impl SpawnOptions {
     }
 
     /// Names the process in [overviews](crate::Node::overview), as in `connection of ada`
-    /// (`proc_lib:set_label/1`). A label need not be unique. By default it names the type of the actor,
-    /// or the function of the task. A spawn on another node ignores it.
+    /// (`proc_lib:set_label/1`). A label need not be unique. It defaults to the actor's type name
+    /// or the task's function name. A remote spawn ignores it.
     #[must_use]
     pub fn label(mut self, label: impl Into<Cow<'static, str>>) -> Self {
         self.label = Some(label.into());

@@ -12,13 +12,13 @@ use super::{Input, Process, SpawnOptions};
 use crate::api::Node;
 use crate::types::error::NodeError;
 
-/// The end of a monitored process.
+/// The exit of a monitored process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Down {
     /// The process.
     pub target: Target,
-    /// Why it ended. [`ExitReason::NoProcess`] if it did not exist; [`ExitReason::NoConnection`] if
-    /// the connection to its node was lost, or if this node has stopped.
+    /// Why it exited. [`ExitReason::NoProcess`] if it did not exist; [`ExitReason::NoConnection`]
+    /// if the connection to its node was lost, or if this node has stopped.
     pub reason: ExitReason,
 }
 
@@ -35,7 +35,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Waits until the process has ended. Later calls return the same result at once. Cancel safe.
+    /// Waits for the process to exit. Later calls return the same result immediately. Cancel safe.
     pub async fn down(&mut self) -> Down {
         self.node.budget.spend().await;
         if self.down.is_none() {
@@ -78,7 +78,7 @@ pub enum NodeChange {
     },
 }
 
-/// The nodes that connect and disconnect, until this is dropped. It misses no change.
+/// A subscription to nodes that connect and disconnect. It never misses a change.
 #[derive(Debug)]
 pub struct NodeMonitor(Process);
 
@@ -114,14 +114,14 @@ impl Node {
         let watched = target.clone();
         let lane = Lane::default();
         let act = ProcessAct::Monitor { number, target: watched, lane, tag: 0, alias: None };
-        // From here on, dropping `monitor` ends the monitor.
+        // Create the guard first, so that every later return path removes the monitor.
         let monitor = Monitor { node: self.clone(), target, number, receiver, down: None };
         room.act(self.order.sender(), Serial::NODE, act)?;
         Ok(monitor)
     }
 
-    /// Monitors all nodes that connect and disconnect (`monitor_nodes/2`). This creates a process
-    /// of its own.
+    /// Monitors all nodes that connect and disconnect (`monitor_nodes/2`). This creates a dedicated
+    /// process.
     ///
     /// # Errors
     /// As [`Node::spawn`].

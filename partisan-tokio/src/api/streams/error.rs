@@ -8,18 +8,18 @@ use thiserror::Error;
 
 use crate::types::error::NodeError;
 
-/// Why a stream failed. The receiver may have got a part of it.
+/// Why a stream failed. The receiver may have received part of the data.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StreamError {
     /// The receiver did not accept the stream.
-    #[error("nobody accepts the stream: {0}")]
+    #[error("the stream was not accepted: {0}")]
     NotAccepted(CallError),
-    /// The other end was dropped, or its process ended, before the stream was complete.
+    /// The other end was dropped, or its process exited, before the stream was complete.
     #[error("the other end was dropped before the stream was complete")]
     Dropped,
     /// The connection was lost.
-    #[error("the connection was lost; open another stream, and go on where the receiver is")]
+    #[error("the connection was lost; open another stream, and resume where the receiver stopped")]
     ConnectionLost,
     /// A part of the stream could not be sent.
     #[error("a part of the stream was not sent: {0}")]
@@ -39,7 +39,7 @@ pub enum StreamError {
 }
 
 impl StreamError {
-    /// The reason for which the call that carried a part of the stream failed.
+    /// Converts the error of a call that carried a chunk of the stream.
     pub(super) fn of_call(error: CallError) -> Self {
         match error {
             CallError::NoConnection

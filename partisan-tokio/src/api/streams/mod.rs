@@ -1,4 +1,4 @@
-//! Streams of bytes between processes, for what is too long for one message.
+//! Flow-controlled byte streams between processes, for data that is too large for one message.
 //!
 //! See [`partisan_proto::processes::streams`] for the guarantees.
 

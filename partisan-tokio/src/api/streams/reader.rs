@@ -1,4 +1,8 @@
-//! The receiving end of a stream, and what accepts streams.
+//! The receiving end of a stream, and the listener that accepts streams.
+//!
+//! An actor receives the stream's chunks (*pieces*) and passes them to the [`StreamReader`]. It
+//! acknowledges a piece with a *receipt* only after the reader has consumed it, so a slow reader
+//! applies backpressure to the sender.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -57,14 +61,14 @@ impl Node {
 }
 
 impl StreamListener {
-    /// The process to which streams can be opened, besides its name.
+    /// The listener's process, which senders can address instead of its name.
     #[must_use]
     pub fn process(&self) -> ProcessId {
         self.process.id()
     }
 
-    /// Sets the window of the streams that are accepted from now on. The default of 1 MiB allows
-    /// 20 MiB/s on a link with a round trip of 50 ms.
+    /// Sets the flow control window for streams accepted from now on. The default of 1 MiB allows
+    /// 20 MiB/s at a round-trip time of 50 ms.
     ///
     /// ```
     /// # use partisan_tokio::messaging::StreamWindow;
@@ -101,7 +105,7 @@ impl StreamListener {
 }
 
 async fn refuse(node: Node, opening: ReplyTo, why: Failure) -> Option<StreamReader> {
-    // This fails when the node has stopped; then the sender is told that, too.
+    // This fails only if the node has stopped, which also fails the sender's request.
     let _ = node.reply(opening, Err(why)).await;
     None
 }
@@ -113,13 +117,13 @@ async fn receive(
     header: Bytes,
     window: StreamWindow,
 ) -> Option<StreamReader> {
-    // The window bounds both channels.
+    // These channels can be unbounded, because the window limits what they hold.
     let (to, pieces) = mpsc::unbounded_channel();
     let (report, taken) = mpsc::unbounded_channel();
     let receipts = VecDeque::new();
     let receiver =
         Receiver { opening, window, stream: None, to, taken, receipts, has_ended: false };
-    // The number of pieces bounds their bytes.
+    // No byte limit is needed, because each piece has a maximum size.
     let options = SpawnOptions::default().mailbox(window.pieces(), usize::MAX);
     let Ok(process) = node.spawn_actor_with(options, receiver).await else {
         return refuse(node, opening, Failure::Overloaded).await;
@@ -130,7 +134,7 @@ async fn receive(
         header,
         sender: opening.caller(),
         piece: Bytes::new(),
-        taken: Taken { report, pieces: 0, max: window.pieces().div_ceil(4) },
+        taken: Consumed { report, pieces: 0, max: window.pieces().div_ceil(4) },
         has_ended: false,
         failure: None,
         process,
@@ -139,23 +143,23 @@ async fn receive(
 
 /// The receiving end of a stream of bytes: see [`Node::open_stream`].
 ///
-/// Read it to its end, and then call [`StreamReader::confirm`]. When it is dropped before that, the
-/// sender is told that the stream has failed.
+/// Read it to the end, and then call [`StreamReader::confirm`]. If it is dropped before that, the
+/// stream fails for the sender.
 #[derive(Debug)]
 pub struct StreamReader {
     pieces: mpsc::UnboundedReceiver<Delivery>,
     header: Bytes,
     sender: ProcessId,
-    /// What has arrived and was not read yet.
+    /// The unread rest of the current piece.
     piece: Bytes,
-    taken: Taken,
+    taken: Consumed,
     has_ended: bool,
     failure: Option<StreamError>,
-    /// A stream without a reader is over.
+    /// Kills the receiving process when the reader is dropped.
     process: KillOnDrop,
 }
 
-/// What the receiving process hands to the reader.
+/// What the receiving process passes to the reader.
 #[derive(Debug)]
 enum Delivery {
     Piece(Bytes),
@@ -163,17 +167,17 @@ enum Delivery {
     Failed(StreamError),
 }
 
-/// The pieces that the reader has taken, and of which the receiving process does not know yet.
+/// Counts the pieces that the reader has consumed but not yet reported to the receiving process.
 #[derive(Debug)]
-struct Taken {
+struct Consumed {
     report: mpsc::UnboundedSender<usize>,
     pieces: usize,
-    /// While more pieces wait, one report stands for this many: a quarter of the window. Their
-    /// receipts then leave in one write.
+    /// The batch size for reports while more pieces are queued: a quarter of the window. Batching
+    /// lets their receipts go out in one write.
     max: usize,
 }
 
-impl Taken {
+impl Consumed {
     fn on_piece(&mut self, has_more: bool) {
         self.pieces += 1;
         if !has_more || self.pieces == self.max {
@@ -184,7 +188,7 @@ impl Taken {
 }
 
 impl StreamReader {
-    /// What the sender says that the stream is.
+    /// Decodes the header with which the sender opened the stream.
     ///
     /// # Errors
     /// When the header is not a valid `T` in the postcard format.
@@ -192,13 +196,13 @@ impl StreamReader {
         read_whole(&self.header)
     }
 
-    /// The process that sends the stream. Its node is proven.
+    /// The process that sends the stream. Its node is verified, so a peer cannot forge it.
     #[must_use]
     pub const fn sender(&self) -> ProcessId {
         self.sender
     }
 
-    /// The next bytes, as they arrived. `None` at the end of the stream. Cancel safe.
+    /// Receives the next chunk of bytes, or `None` at the end of the stream. Cancel safe.
     ///
     /// # Errors
     /// [`StreamError::Dropped`], [`StreamError::ConnectionLost`].
@@ -208,8 +212,8 @@ impl StreamReader {
         Ok((!piece.is_empty()).then_some(piece))
     }
 
-    /// Tells the sender that the whole stream was received and that all is well. A connection that is
-    /// lost just then can keep this from the sender.
+    /// Acknowledges to the sender that the whole stream was received successfully. The sender may
+    /// miss this if the connection fails at that moment.
     ///
     /// # Errors
     /// [`StreamError::NotRead`] if the stream was not read to its end; [`StreamError::Dropped`] or
@@ -281,11 +285,11 @@ struct Receiver {
     window: StreamWindow,
     stream: Option<IncomingStream>,
     to: mpsc::UnboundedSender<Delivery>,
-    /// How many more pieces the reader has taken.
+    /// The reader's reports of how many more pieces it has consumed.
     taken: mpsc::UnboundedReceiver<usize>,
-    /// The receipts of the pieces that the reader has not taken, in order.
+    /// The receipts for the pieces that the reader has not consumed yet, in order.
     receipts: VecDeque<Receipt>,
-    /// The last receipt is that of the end.
+    /// Whether the end of the stream has arrived. If so, the last receipt acknowledges it.
     has_ended: bool,
 }
 
@@ -315,7 +319,7 @@ impl Actor for Receiver {
             }
             Some(Arrival::Refused) | None => return,
         };
-        // This fails when the reader was dropped, which ends this process.
+        // This fails only if the reader was dropped, which also kills this process.
         _ = self.to.send(delivery);
     }
 
@@ -323,7 +327,7 @@ impl Actor for Receiver {
         Description::library()
     }
 
-    /// Only a sender that ignores the window gets this far. The end counts as a piece.
+    /// Only a sender that ignores the window can reach this limit. The end counts as a piece.
     fn is_full(&self) -> bool {
         self.receipts.len() > self.window.pieces()
     }

@@ -1,4 +1,7 @@
 //! The sending end of a stream.
+//!
+//! The [`StreamWriter`] collects bytes into chunks (*pieces*), and passes them through a bounded
+//! channel to an actor, which sends them as the receiver's window allows.
 
 use std::future::poll_fn;
 use std::io;
@@ -25,9 +28,9 @@ use crate::api::calls::CallOptions;
 use crate::driver::processes::KillOnDrop;
 use crate::types::error::NodeError;
 
-/// How many pieces may wait for the process that sends them. Several of them share the task switches
-/// and the system call.
-const QUEUED: usize = 4;
+/// The capacity of the channel to the sending process. Queuing several pieces amortizes task
+/// switches and system calls.
+const MAX_QUEUED_PIECES: usize = 4;
 
 type Outcome = Result<(), StreamError>;
 
@@ -41,24 +44,23 @@ pub struct StreamWriter {
     /// The bytes that are not sent yet.
     piece: Piece,
     pool: PiecePool,
-    /// The last piece was sent.
+    /// Whether the end-of-stream marker has been sent.
     has_ended: bool,
     outcome_receiver: oneshot::Receiver<Outcome>,
     /// How the stream ended, once that is known.
     outcome: Option<Outcome>,
-    /// A stream without a writer is over.
+    /// Kills the sending process when the writer is dropped.
     _process: KillOnDrop,
 }
 
 /// # Send streams
 impl Node {
-    /// Opens a stream of bytes to a process that accepts streams ([`Node::listen_for_streams`]), on a
-    /// connected node or on this one. The header tells the receiver what the stream is. The options
-    /// limit the wait until the stream is accepted, and choose its lane: give long streams a channel of
-    /// their own.
+    /// Opens a byte stream to a listener ([`Node::listen_for_streams`]) on this node or a connected
+    /// one. `header` describes the stream to the receiver. `options` sets the timeout for the
+    /// receiver to accept the stream, and chooses its lane. Give large streams their own channel.
     ///
-    /// A stream has no limit. The receiver slows the sender down: its
-    /// [window](super::StreamListener::set_window) bounds what waits there, by default to 1 MiB.
+    /// A stream has no size limit. The receiver applies backpressure: its
+    /// [window](super::StreamListener::set_window) bounds the unread data, to 1 MiB by default.
     ///
     /// See [which way to send](Node#choose-a-way-to-send).
     ///
@@ -93,8 +95,8 @@ impl Node {
     /// # }
     /// ```
     ///
-    /// Dropping this future withdraws the request. A reader that has accepted the stream meanwhile gets
-    /// [`StreamError::Dropped`].
+    /// Dropping this future cancels the request. If a reader has already accepted the stream, it
+    /// gets [`StreamError::Dropped`].
     ///
     /// # Errors
     /// [`StreamError`].
@@ -106,7 +108,7 @@ impl Node {
     ) -> Result<StreamWriter, StreamError> {
         let header = write_whole(header).map_err(StreamError::Header)?;
         let CallOptions { timeout, lane } = options.into();
-        let (pieces, source) = mpsc::channel(QUEUED);
+        let (pieces, source) = mpsc::channel(MAX_QUEUED_PIECES);
         let (opened, is_open) = oneshot::channel();
         let (outcome_sender, mut outcome_receiver) = oneshot::channel();
         let opening = Opening { to: to.into(), header, lane, timeout, opened };
@@ -132,7 +134,7 @@ impl Node {
     }
 }
 
-/// Why a process that sends has ended.
+/// The error with which the sending process exited.
 fn failure(outcome_receiver: &mut oneshot::Receiver<Outcome>) -> StreamError {
     match outcome_receiver.try_recv() {
         Ok(Err(error)) => error,
@@ -141,10 +143,10 @@ fn failure(outcome_receiver: &mut oneshot::Receiver<Outcome>) -> StreamError {
 }
 
 impl StreamWriter {
-    /// Sends what was written, and waits until the receiver has read all of it and confirms it.
+    /// Flushes the stream, and waits until the receiver has read all of it and confirmed it.
     ///
-    /// Dropping this future, or the writer, ends the stream; the reader then gets [`StreamError::Dropped`]
-    /// unless the end was sent already.
+    /// Dropping this future, or the writer, aborts the stream. The reader then gets
+    /// [`StreamError::Dropped`], unless the end of the stream was already sent.
     ///
     /// # Errors
     /// [`StreamError`].
@@ -168,7 +170,7 @@ impl StreamWriter {
         Poll::Ready(self.outcome.clone().unwrap_or(Ok(())))
     }
 
-    /// Hands the collected piece to the process that sends it. An empty one is the end.
+    /// Passes the current piece to the sending process. An empty piece marks the end of the stream.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Outcome> {
         let failure_known = self.outcome.clone().and_then(Result::err);
         if let Some(error) = failure_known.or_else(|| self.has_ended.then_some(StreamError::Ended))
@@ -201,7 +203,7 @@ impl AsyncWrite for StreamWriter {
         Poll::Ready(Ok(self.piece.add(data)))
     }
 
-    /// Sends what was written. Does not wait until it has arrived.
+    /// Sends the buffered bytes, without waiting for them to arrive.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.piece.is_empty() {
             true => ready!(coop::poll_proceed(cx)).made_progress(),
@@ -230,7 +232,7 @@ struct Opening {
 #[derive(Debug)]
 struct Sender {
     opening: Option<Opening>,
-    /// Told the window, in pieces, once the stream is accepted.
+    /// Receives the window size, in pieces, once the stream is accepted.
     opened: Option<oneshot::Sender<usize>>,
     stream: Option<OutgoingStream>,
     source: mpsc::Receiver<Piece>,
@@ -252,7 +254,7 @@ impl Sender {
 impl Actor for Sender {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         if let Some(Opening { to, header, lane, timeout, opened }) = self.opening.take() {
-            // The future that opens the stream was dropped before it could own this process.
+            // `open_stream` was canceled before it had a guard that could kill this process.
             if opened.is_closed() {
                 return cx.end(ExitReason::Normal);
             }
@@ -296,10 +298,10 @@ impl Actor for Sender {
             && let Some(stream) = &mut self.stream
             && let Poll::Ready(piece) = self.source.poll_recv(task)
         {
-            // Without a writer, there is no end.
+            // The writer was dropped without finishing the stream.
             let Some(piece) = piece else { return cx.end(ExitReason::Killed) };
             self.has_ended = piece.is_empty();
-            // There is room.
+            // This cannot fail, because `is_waiting` has checked that the window has capacity.
             let _ = stream.send(cx, piece);
         }
     }
