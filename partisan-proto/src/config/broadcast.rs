@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::{Channels, duration_text, positive, within};
 use crate::types::{ChannelId, ChannelName, ConfigError, HandlerName};
 
-/// The greatest number of broadcast handlers, including `default`.
+/// The maximum number of broadcast handlers, including `default`.
 pub const MAX_HANDLERS: usize = 256;
 
-/// How messages to all nodes spread (`partisan_plumtree_broadcast`). The protocol is Plumtree
-/// (Leitão et al. 2007).
+/// The settings of broadcasts (`partisan_plumtree_broadcast`). The protocol is Plumtree (Leitão et
+/// al. 2007).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[doc(alias("plumtree", "gossip"))]
@@ -20,38 +20,38 @@ pub struct BroadcastConfig {
     /// The broadcast handlers, by name. `default` always exists. A node also relays the messages of
     /// handlers that it does not have. (Partisan's `broadcast_mods`.)
     pub handlers: BTreeMap<HandlerName, HandlerOptions>,
-    /// Whether the heartbeats of one node, the broadcast root, shape the shared tree. Otherwise
-    /// every message shapes it, as in the paper. All nodes must have the same setting. Default
-    /// true.
+    /// Whether the shared tree is built by the heartbeats of one node, the broadcast root.
+    /// Otherwise every message reshapes it, as in the paper. All nodes must have the same setting.
+    /// Default true.
     pub heartbeats: bool,
-    /// The time between two heartbeats of the broadcast root, and of each sender with its own tree.
-    /// They are sent only while there are messages. Another node becomes the root if no heartbeat
-    /// arrives for three and a half times this long. Default 10 s (Partisan's
-    /// `broadcast_heartbeat_interval`).
+    /// The heartbeat interval of the broadcast root, and of each sender that has its own tree.
+    /// Heartbeats are sent only while there is broadcast traffic. Another node takes over as root
+    /// if none arrives for 3.5 intervals. Default 10 s (Partisan's `broadcast_heartbeat_interval`).
     #[serde(with = "duration_text")]
     pub heartbeat_interval: Duration,
-    /// After this time without a message, heartbeats stop, and nodes forget unused trees. Default
+    /// After this time without a message, heartbeats stop and nodes drop unused trees. Default
     /// 120 s.
     #[serde(with = "duration_text")]
     pub idle_timeout: Duration,
     /// The senders that get their own trees. Default `repeating`.
     pub own_trees: OwnTrees,
-    /// The longest time between two messages of a sender that counts as repeating. Default 30 s.
+    /// A sender counts as repeating if two of its messages are at most this far apart. Default
+    /// 30 s.
     #[serde(with = "duration_text")]
     pub repeat_window: Duration,
-    /// The greatest number of senders' own trees that a node stores. Messages of other senders use
-    /// the shared tree. A new tree can replace one that was unused for a while. Default 256.
+    /// The maximum number of per-sender trees that a node stores. Messages of other senders use the
+    /// shared tree. A new tree can evict one that has been idle for a while. Default 256.
     pub max_own_trees: usize,
-    /// How long the node collects announcements before it sends them together. Default 50 ms.
-    /// Partisan's `lazy_tick_period` is 1 s, and Partisan repeats announcements until they are
-    /// acknowledged. Here each announcement is sent once, because a session loses no messages.
+    /// How long the node batches announcements (Plumtree's `IHAVE`) before it sends them. Default
+    /// 50 ms. Partisan's `lazy_tick_period` is 1 s, and Partisan repeats announcements until they
+    /// are acknowledged. Here each announcement is sent once, because a session loses no messages.
     #[serde(with = "duration_text")]
     pub announce_interval: Duration,
-    /// How long a node waits for an announced message, before it has measured how long such
-    /// messages usually take. Default 500 ms.
+    /// How long a node waits for an announced message before it requests it with a graft. This is
+    /// the initial value, until the node has measured the usual delay. Default 500 ms.
     #[serde(with = "duration_text")]
     pub graft_timeout: Duration,
-    /// The upper limit for that wait, whatever the node has measured. Default 5 s.
+    /// The upper limit of the adaptive graft timeout. Default 5 s.
     #[serde(with = "duration_text")]
     pub max_graft_timeout: Duration,
     /// How many hops shorter another path must be to replace the current one. Applies only if
@@ -62,28 +62,30 @@ pub struct BroadcastConfig {
     /// it. So broadcasts in a large full mesh cost no more than in a partial view. Other overlays
     /// use all neighbors. At least 4. Default 16.
     pub max_links: usize,
-    /// The greatest number of missing messages that a node remembers. It forgets further ones and
-    /// gets them by an exchange. Default 8,192.
+    /// The maximum number of announced but missing messages that a node tracks. It recovers further
+    /// ones by anti-entropy. Default 8,192.
     pub max_missing: usize,
-    /// The greatest number of senders whose messages the node can recognize. Each incarnation of a
-    /// node counts as a sender. The node forgets the sender that has been silent for the longest
-    /// time. An old message of a forgotten sender could be delivered again. Default 65,536.
+    /// The maximum number of senders that the node tracks for duplicate detection. Each incarnation
+    /// of a node counts as a sender. At the limit, the least recently active sender is evicted, and
+    /// its old messages could be delivered again. Default 65,536.
     pub max_origins: usize,
-    /// The greatest number of gaps in the messages of one sender. The node gives up the oldest gap.
-    /// Default 256.
+    /// The maximum number of gaps in the sequence numbers of one sender. At the limit, the node
+    /// stops waiting for the oldest gap. Default 256.
     pub max_gaps: usize,
     /// The cache of messages for neighbors that lack them.
     pub cache: CacheConfig,
-    /// The regular comparison with neighbors.
+    /// Periodic anti-entropy with neighbors.
     pub exchange: ExchangeConfig,
-    /// How long the node waits for a handler to answer a question. The time that a merge waits behind
-    /// earlier merges does not count. A store that takes no message for this long counts as failing, and
-    /// neighbors do not pause for it. Default 5 s.
+    /// How long the node waits for a handler to respond to a query. The time that a merge is queued
+    /// behind earlier merges does not count. A store that accepts no message for this long is
+    /// considered failing, and no longer applies backpressure to neighbors. Default 5 s.
+    #[doc(alias = "query_timeout")]
     #[serde(with = "duration_text")]
     pub question_timeout: Duration,
-    /// The greatest number of open questions to handlers. The stores share half of it for merges, with at
-    /// least one each. Further messages wait in a queue of [`CacheConfig::bytes`] for each store, or of
-    /// this many messages if that is more, and neighbors are asked to pause. Default 1,024.
+    /// The maximum number of pending queries to handlers. The stores share half of this limit for
+    /// merges, with at least one each. Further messages are queued per store, up to
+    /// [`CacheConfig::bytes`] or this many messages, whichever is more, and the node applies
+    /// backpressure to its neighbors. Default 1,024.
     pub max_questions: usize,
 }
 
@@ -99,9 +101,9 @@ pub struct HandlerOptions {
     /// handlers that store their messages themselves: they already have them, and are not asked to
     /// merge them.
     pub deliver_to_sender: bool,
-    /// The greatest payload of a message, in bytes. Default 1 MiB.
+    /// The maximum payload size of a message, in bytes. Default 1 MiB.
     pub max_payload: u32,
-    /// The greatest number of exchanges of this handler at a time. Default 1.
+    /// The maximum number of concurrent anti-entropy exchanges for this handler. Default 1.
     pub exchanges: usize,
 }
 
@@ -129,13 +131,13 @@ pub enum OwnTrees {
     Always,
 }
 
-/// The cache of messages for neighbors that lack them. The oldest messages are removed first.
+/// The cache of messages for neighbors that lack them. The oldest messages are evicted first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CacheConfig {
-    /// The greatest number of messages. Default 8,192.
+    /// The maximum number of messages. Default 8,192.
     pub messages: usize,
-    /// The greatest total size of payloads and keys, in bytes. Default 16 MiB.
+    /// The maximum total size of payloads and keys, in bytes. Default 16 MiB.
     pub bytes: usize,
     /// How long a message stays in the cache. Default 120 s. That is longer than the node needs to
     /// detect a dead connection.
@@ -143,20 +145,21 @@ pub struct CacheConfig {
     pub age: Duration,
 }
 
-/// The regular comparison with neighbors (anti-entropy). It finds messages that broadcasts missed.
+/// Periodic anti-entropy with neighbors, which recovers messages that a broadcast missed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ExchangeConfig {
-    /// Whether the node starts exchanges. It always answers those of its neighbors. Default true.
+    /// Whether the node starts exchanges. It always responds to those of its neighbors. Default
+    /// true.
     pub enabled: bool,
-    /// The mean time between two starts of exchanges. Each actual time is random, up to half
-    /// shorter or longer. Default 10 s (Partisan's `exchange_tick_period`).
+    /// The mean interval between exchanges, with a jitter of ±50%. Default 10 s (Partisan's
+    /// `exchange_tick_period`).
     #[serde(with = "duration_text")]
     pub interval: Duration,
-    /// The greatest number of exchanges at a time, for all handlers together. Default 4 (Partisan's
+    /// The maximum number of concurrent exchanges, across all handlers. Default 4 (Partisan's
     /// `broadcast_start_exchange_limit`).
     pub limit: usize,
-    /// The time limit for one exchange. Default 60 s.
+    /// The timeout for one exchange. Default 60 s.
     #[serde(with = "duration_text")]
     pub deadline: Duration,
     /// The neighbors with which the node starts exchanges. Default `optimized`.
@@ -291,7 +294,7 @@ mod tests {
     use crate::config::Config;
     use alloc::string::{String, ToString};
 
-    fn complaint(change: impl FnOnce(&mut BroadcastConfig)) -> String {
+    fn validation_error(change: impl FnOnce(&mut BroadcastConfig)) -> String {
         let mut config = Config::default();
         change(&mut config.broadcast);
         config.validate().unwrap_err().to_string()
@@ -303,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_those_of_partisan_and_of_the_paper() {
+    fn the_defaults_match_partisan_and_the_paper() {
         let config = BroadcastConfig::default();
         assert_eq!(config.heartbeat_interval, Duration::from_secs(10));
         assert_eq!(config.exchange.interval, Duration::from_secs(10));
@@ -324,21 +327,24 @@ mod tests {
 
     #[test]
     fn each_invalid_value_has_an_error_with_its_key() {
-        assert!(complaint(|c| c.heartbeat_interval = Duration::ZERO).contains("heartbeat"));
-        assert!(complaint(|c| c.max_links = 1).contains("broadcast.max_links"));
-        assert!(complaint(|c| c.idle_timeout = Duration::ZERO).contains("idle_timeout"));
-        assert!(complaint(|c| c.max_graft_timeout = Duration::ZERO).contains("max_graft_timeout"));
-        assert!(complaint(|c| c.cache.messages = 0).contains("broadcast.cache.messages"));
-        assert!(complaint(|c| c.exchange.limit = 0).contains("broadcast.exchange.limit"));
+        assert!(validation_error(|c| c.heartbeat_interval = Duration::ZERO).contains("heartbeat"));
+        assert!(validation_error(|c| c.max_links = 1).contains("broadcast.max_links"));
+        assert!(validation_error(|c| c.idle_timeout = Duration::ZERO).contains("idle_timeout"));
+        assert!(
+            validation_error(|c| c.max_graft_timeout = Duration::ZERO)
+                .contains("max_graft_timeout")
+        );
+        assert!(validation_error(|c| c.cache.messages = 0).contains("broadcast.cache.messages"));
+        assert!(validation_error(|c| c.exchange.limit = 0).contains("broadcast.exchange.limit"));
     }
 
     /// The membership channel carries no application messages, so no handler can use it.
     #[test]
-    fn a_handler_needs_a_channel_for_applications() {
-        assert!(complaint(|c| c.handlers.extend([handler("a", "bulk")])).contains("bulk"));
-        let reserved = complaint(|c| c.handlers.extend([handler("a", "membership")]));
+    fn a_handler_needs_an_application_channel() {
+        assert!(validation_error(|c| c.handlers.extend([handler("a", "bulk")])).contains("bulk"));
+        let reserved = validation_error(|c| c.handlers.extend([handler("a", "membership")]));
         assert!(reserved.contains("membership"));
         let many = (0..MAX_HANDLERS).map(|n| handler(&alloc::format!("h{n}"), "default"));
-        assert!(complaint(|c| c.handlers.extend(many)).contains("256"));
+        assert!(validation_error(|c| c.handlers.extend(many)).contains("256"));
     }
 }

@@ -7,21 +7,23 @@ use crate::types::ConfigError;
 
 /// Limits for calls. See [`call`](crate::processes::call).
 ///
-/// On tokio, the calls of tasks to processes of their own node count against neither limit.
+/// On tokio, calls from tasks to local processes count against neither `max_asked` nor
+/// `max_served`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CallConfig {
-    /// The greatest number of calls of this node that wait for an answer, 1 to 16,777,216. Further
-    /// calls fail at once. Default 65,536.
+    /// The maximum number of outgoing calls that are awaiting a reply, 1 to 16,777,216. Further
+    /// calls fail immediately. Default 65,536.
+    #[doc(alias = "max_outgoing")]
     pub max_asked: usize,
-    /// The greatest number of calls that this node answers at a time for each peer, 1 to
-    /// 16,777,216. The limit also applies to the calls of this node to itself. Further calls get
-    /// the answer [`Failure::Overloaded`](crate::types::Failure::Overloaded). Default 65,536.
+    /// The maximum number of concurrent incoming calls from each peer, 1 to 16,777,216. The limit
+    /// also applies to local calls. Further calls fail with
+    /// [`Failure::Overloaded`](crate::types::Failure::Overloaded). Default 65,536.
     pub max_served: usize,
-    /// The bytes of requests that may wait for room on one connection, and the bytes of answers, 1
-    /// to 1 GiB. Beyond either, new calls in that direction fail with
-    /// [`Failure::Overloaded`](crate::types::Failure::Overloaded). The answers to requests that were
-    /// accepted before may take twice as much; further ones become
+    /// The maximum bytes of requests, and separately of replies, that may be queued for one
+    /// congested connection, 1 to 1 GiB. Beyond either limit, new calls in that direction fail with
+    /// [`Failure::Overloaded`](crate::types::Failure::Overloaded). Replies to requests that were
+    /// already accepted may use twice the limit; further ones are replaced by
     /// [`Failure::AnswerTooLarge`](crate::types::Failure::AnswerTooLarge). Default 256 MiB.
     pub max_waiting_bytes: usize,
 }

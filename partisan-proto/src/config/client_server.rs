@@ -19,41 +19,44 @@ pub struct ClientServerConfig {
     /// whose application joins more servers keeps more, until it loses them. Default 2, so that a
     /// client stays connected when it loses one server.
     pub servers: usize,
-    /// The longest wait before a client first dials a lost server again. It doubles with each
-    /// failure. The actual wait is random, between half of this time and all of it. Default 1 s.
+    /// The initial backoff before a client redials a lost server. It doubles with each failure.
+    /// With jitter, the actual delay is between 50% and 100% of the backoff. Default 1 s.
+    #[doc(alias = "min_backoff")]
     #[serde(with = "duration_text")]
     pub retry_least: Duration,
-    /// The upper limit for that wait. Default 30 s.
+    /// The maximum backoff before a client redials a lost server. Default 30 s.
+    #[doc(alias = "max_backoff")]
     #[serde(with = "duration_text")]
     pub retry_most: Duration,
-    /// The time between two gossip rounds of a server. Default 10 s (Partisan's
+    /// The interval between two gossip rounds of a server. Default 10 s (Partisan's
     /// `periodic_interval`).
     #[serde(with = "duration_text")]
     pub gossip_interval: Duration,
     /// The number of random servers that a gossip round contacts. Default 3.
     pub fanout: usize,
-    /// The shortest time between two messages about membership changes to the same peers. Default
+    /// The minimum interval between two batches of membership updates to the same peers. Default
     /// 100 ms.
+    #[doc(alias = "update_interval")]
     #[serde(with = "duration_text")]
     pub news_interval: Duration,
-    /// How long digests include the removal of a member. Default 1 h.
+    /// How long the tombstone of a removed member is included in gossip digests. Default 1 h.
     #[serde(with = "duration_text")]
     pub removal_spread: Duration,
-    /// How long a node remembers the removal of a member. Default 24 h.
+    /// How long a node keeps the tombstone of a removed member. Default 24 h.
+    #[doc(alias = "tombstone_ttl")]
     #[serde(with = "duration_text")]
     pub removal_memory: Duration,
     /// How long a member may be down before the servers forget it. Zero means forever. Default
     /// 24 h. See [`PluggableConfig::forget_after`].
     #[serde(with = "duration_text")]
     pub forget_after: Duration,
-    /// The greatest number of members, both clients and servers. At this limit, a new member
+    /// The maximum number of members, both clients and servers. At this limit, a new member
     /// replaces the one that has been down for the longest time. If all members are up, the node
     /// refuses the new one and counts it. Default 10,000.
     pub max_members: usize,
-    /// The greatest number of remembered removals. The node forgets the oldest first. Default
-    /// 10,000.
+    /// The maximum number of tombstones. The oldest is evicted first. Default 10,000.
     pub max_removals: usize,
-    /// The greatest number of joins at a time. Further joins fail. Default 64.
+    /// The maximum number of concurrent joins. Further joins fail. Default 64.
     pub max_joins: usize,
 }
 
@@ -109,7 +112,7 @@ impl ClientServerConfig {
         Ok(())
     }
 
-    /// The settings of the code that this manager shares with the pluggable one.
+    /// The settings of the pluggable manager, on which this manager runs as a strategy.
     pub(crate) fn machinery(&self) -> PluggableConfig {
         PluggableConfig {
             gossip_interval: self.gossip_interval,

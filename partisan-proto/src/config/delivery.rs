@@ -9,76 +9,78 @@ use super::{duration_text, within};
 use crate::types::{ConfigError, LabelName};
 use crate::wire::MAX_DEPENDENCIES;
 
-/// The greatest number of labels for causal delivery.
+/// The maximum number of labels for causal delivery.
 pub const MAX_LABELS: usize = 64;
 
 /// Acknowledged and causal delivery. See [`delivery`](crate::messaging::delivery).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DeliveryConfig {
-    /// How long the node keeps a message and sends it again while the receiver does not acknowledge
-    /// it. After this time the message fails, and the node tells the application. A message can
-    /// have a shorter time of its own. At most one hour. Default 60 s. (Partisan tries forever.)
-    /// Nodes that share a label need the same value: each waits this long for the others' messages.
+    /// How long the node keeps retransmitting an unacknowledged message. After this time the
+    /// message fails, and the node notifies the application. A message can set a shorter time. At
+    /// most one hour. Default 60 s. (Partisan retries forever.) Nodes that share a causal label
+    /// need the same value, because each waits this long for the others' messages.
     #[serde(with = "duration_text")]
     pub expire_after: Duration,
-    /// How long the node waits for an acknowledgement before it sends a message again on the same
-    /// connection. The wait doubles each time, up to [`DeliveryConfig::retransmit_most`]. If the
-    /// connection is lost, the node sends the message again at once. Default 1 s (Partisan's
+    /// The initial timeout before an unacknowledged message is retransmitted on the same
+    /// connection. It doubles each time, up to [`DeliveryConfig::retransmit_most`]. If the
+    /// connection is lost, the node retransmits immediately. Default 1 s (Partisan's
     /// `retransmit_interval`).
     #[serde(with = "duration_text")]
     pub retransmit_after: Duration,
-    /// The longest wait between two transmissions. Default 30 s.
+    /// The maximum retransmission timeout. Default 30 s.
+    #[doc(alias = "max_retransmit_interval")]
     #[serde(with = "duration_text")]
     pub retransmit_most: Duration,
-    /// How long the node collects acknowledgements before it sends them together. Default 0: the
-    /// node collects them only while the driver handles one batch of events.
+    /// How long the node delays acknowledgments in order to batch them. Default 0, which batches
+    /// them only while the driver handles one batch of events.
     #[serde(with = "duration_text")]
     pub acknowledge_after: Duration,
-    /// The greatest number of messages without an acknowledgement, 1 to 16,777,216. The node
-    /// refuses to send more. Default 65,536.
+    /// The maximum number of unacknowledged messages, 1 to 16,777,216. The node refuses to send
+    /// more. Default 65,536.
     pub max_outstanding: usize,
-    /// The greatest total size of their payloads, 1 KiB to 1 TiB. It also bounds the received messages of
-    /// [`max_waiting`](Self::max_waiting). Default 64 MiB.
+    /// The maximum total payload size of unacknowledged messages, 1 KiB to 1 TiB. It also bounds
+    /// the size of the received messages that [`max_waiting`](Self::max_waiting) counts. Default
+    /// 64 MiB.
     pub max_outstanding_bytes: usize,
-    /// How far the messages of one sender may always be out of order, 1 to 65,536. The receiver
-    /// accepts a message that is further ahead only while it has fewer gaps than this to remember.
-    /// Otherwise the sender sends the message again. Default 65,536.
+    /// The reordering window for each sender, in messages, 1 to 65,536. The receiver accepts a
+    /// message beyond the window only while it tracks fewer gaps than this. Otherwise the sender
+    /// retransmits the message. Default 65,536.
     pub max_ahead: usize,
-    /// The greatest number of relayed messages without an acknowledgement to one target, 1 to
-    /// 65,536. Further ones wait. Default 64.
+    /// The maximum number of unacknowledged relayed messages to one target, 1 to 65,536. Further
+    /// ones are queued. Default 64.
     pub relay_window: usize,
-    /// The greatest number of messages in transit on a monotonic channel, for each destination and
-    /// key, 1 to 65,536. After that, only the newest message waits and replaces older ones. Default
-    /// 16.
+    /// The maximum number of messages in flight on a monotonic channel, for each destination and
+    /// key, 1 to 65,536. Beyond that, only the newest message is queued, and it replaces older
+    /// ones. Default 16.
     pub monotonic_window: usize,
-    /// The greatest number of destinations and keys with unacknowledged messages on monotonic
-    /// channels, 1 to 1,048,576. The node refuses messages for further ones. The same limit applies
-    /// to the destinations and keys that the node remembers of each sender. A message to a node
-    /// that left, was removed, or that no session on demand reaches, is dropped after
-    /// [`expire_after`](Self::expire_after). Default 4,096.
+    /// The maximum number of (destination, key) pairs with unacknowledged messages on monotonic
+    /// channels, 1 to 1,048,576. The node refuses messages for further pairs. The same limit
+    /// applies to the pairs that it tracks for each sender. A message is dropped after
+    /// [`expire_after`](Self::expire_after) if its node has left, was removed, or cannot be reached
+    /// by a session on demand. Default 4,096.
     pub max_places: usize,
-    /// The greatest number of senders that the node remembers to detect duplicates, 1 to 1,048,576.
-    /// It forgets the sender that has been silent for the longest time, and connected senders last.
-    /// Default 4,096.
+    /// The maximum number of senders that the node tracks for duplicate detection, 1 to 1,048,576.
+    /// It evicts the least recently active sender, and connected senders last. Default 4,096.
     pub max_senders: usize,
     /// The labels for causal delivery, at most [`MAX_LABELS`]. All nodes must have the same labels,
     /// and each label may be listed only once. None by default.
     pub labels: Vec<LabelName>,
-    /// The greatest number of messages that wait for earlier ones, 1 to 1,048,576. The limit
-    /// applies to the causal messages of each label, and to the ordered messages of each sender.
-    /// The receiver does not accept more, and the sender sends them again. Default 1,024.
+    /// The maximum number of received messages that are buffered until their predecessors arrive, 1
+    /// to 1,048,576. The limit applies to the causal messages of each label, and to the ordered
+    /// messages of each sender. The receiver rejects further ones, and the sender retransmits them.
+    /// Default 1,024.
     pub max_waiting: usize,
-    /// The number of message identifiers ([`SendReliable::id`](crate::SendReliable::id)) that the
-    /// node remembers for each sender, 1 to 65,536. These are the identifiers of the last delivered
-    /// messages. Default 256.
+    /// How many identifiers ([`SendReliable::id`](crate::SendReliable::id)) of recently delivered
+    /// messages the node remembers for each sender, 1 to 65,536. Default 256.
     pub max_ids: usize,
-    /// The greatest number of dependencies of a causal message, 1 to 1,024. The node refuses to
-    /// send a message with more, until acknowledgements arrive. Default 1,024.
+    /// The maximum number of dependencies of a causal message, 1 to 1,024. The node refuses to
+    /// send a message with more, until acknowledgments arrive. Default 1,024.
     pub max_dependencies: usize,
     /// How long a causal or ordered message waits for earlier ones, and how long the node remembers
     /// dependencies. It must be at least twice [`DeliveryConfig::expire_after`], because messages
     /// that have not arrived by then never will. Default 120 s.
+    #[doc(alias = "causal_timeout")]
     #[serde(with = "duration_text")]
     pub causal_patience: Duration,
 }
@@ -106,8 +108,8 @@ impl Default for DeliveryConfig {
     }
 }
 
-/// The greatest value of `expire_after`.
-pub(crate) const LONGEST_EXPIRY: Duration = Duration::from_secs(3_600);
+/// The maximum value of `expire_after`.
+pub(crate) const MAX_EXPIRY: Duration = Duration::from_secs(3_600);
 
 impl DeliveryConfig {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
@@ -120,9 +122,9 @@ impl DeliveryConfig {
                 return Err(ConfigError::Zero { key });
             }
         }
-        let begun = u64::from(self.expire_after.subsec_nanos() > 0);
-        let seconds = self.expire_after.as_secs().saturating_add(begun);
-        within("delivery.expire_after", seconds, 1, LONGEST_EXPIRY.as_secs())?;
+        let partial_second = u64::from(self.expire_after.subsec_nanos() > 0);
+        let seconds = self.expire_after.as_secs().saturating_add(partial_second);
+        within("delivery.expire_after", seconds, 1, MAX_EXPIRY.as_secs())?;
         let order = |smaller, greater| Err(ConfigError::Order { smaller, greater });
         if self.retransmit_most < self.retransmit_after {
             return order("delivery.retransmit_after", "delivery.retransmit_most");
@@ -148,7 +150,7 @@ impl DeliveryConfig {
             MAX_DEPENDENCIES as u64,
         )?;
         let mut labels = self.labels.iter().enumerate();
-        match labels.find(|(place, label)| self.labels[..*place].contains(label)) {
+        match labels.find(|(index, label)| self.labels[..*index].contains(label)) {
             Some((_, label)) => Err(ConfigError::LabelTwice { label: label.clone() }),
             None => Ok(()),
         }
@@ -166,14 +168,14 @@ mod tests {
             let config = DeliveryConfig { expire_after, causal_patience, ..Default::default() };
             config.validate()
         };
-        assert_eq!(after(LONGEST_EXPIRY), Ok(()));
-        for longer in [LONGEST_EXPIRY + Duration::from_millis(1), Duration::MAX] {
+        assert_eq!(after(MAX_EXPIRY), Ok(()));
+        for longer in [MAX_EXPIRY + Duration::from_millis(1), Duration::MAX] {
             assert!(matches!(after(longer), Err(ConfigError::Range { .. })));
         }
     }
 
     #[test]
-    fn a_label_that_is_listed_twice_is_refused_by_name() {
+    fn a_duplicate_label_is_rejected_and_named_in_the_error() {
         let label = |name| LabelName::new(name).unwrap();
         let labels = [label("room"), label("hall"), label("room")];
         let config = DeliveryConfig { labels: labels[..2].into(), ..DeliveryConfig::default() };

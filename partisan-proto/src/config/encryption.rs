@@ -1,4 +1,4 @@
-//! What the core must know to let connections turn to TLS.
+//! The settings that the core needs to upgrade connections to TLS.
 
 use alloc::format;
 use alloc::string::String;
@@ -6,16 +6,17 @@ use alloc::vec::Vec;
 
 use crate::types::ClusterName;
 
-/// How connections are encrypted. A driver that can speak TLS passes it to
-/// [`Node::encrypt`](crate::Node::encrypt). Without it no connection turns to TLS.
+/// How connections are encrypted. A driver that supports TLS passes it to
+/// [`Node::encrypt`](crate::Node::encrypt). Without it, no connection is upgraded to TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Encryption {
-    /// Whether the node refuses peers that do not turn to TLS. Otherwise such peers prove the
-    /// secret as nodes of 0.1.0 do.
+    /// Whether the node refuses peers that do not upgrade to TLS. Otherwise such peers authenticate
+    /// with the shared secret, as nodes of version 0.1.0 do.
     pub required: bool,
-    /// The keys of the secrets, the present one first. It proves this node, and each of them proves
-    /// a peer. Empty without a secret: the driver must then check the certificates of peers.
+    /// The keys derived from the secrets, the current one first. This node authenticates itself
+    /// with the first key, and accepts any of them from a peer. Empty if there is no secret, in
+    /// which case the driver must verify the certificates of peers.
     pub keys: Vec<StretchedKey>,
 }
 
@@ -27,23 +28,24 @@ impl Encryption {
         Self { required, keys }
     }
 
-    /// The most secrets that are valid at a time: the present one and the previous one.
+    /// The maximum number of secrets that are valid at once: the current one and the previous one.
     pub const MAX_KEYS: usize = 2;
 }
 
 /// A key that is derived from a shared secret by PBKDF2-HMAC-SHA-256, with [`StretchedKey::salt`]
-/// and [`StretchedKey::ROUNDS`]. It makes each guess of a secret expensive. Its `Debug` output does
-/// not contain the key.
+/// and [`StretchedKey::ROUNDS`], to make brute-force attacks on the secret expensive. Its `Debug`
+/// output does not contain the key.
 ///
-/// The derivation takes a part of a second, so a driver does it once, before the node starts.
+/// The derivation takes a fraction of a second, so a driver does it once, before the node starts.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StretchedKey(pub [u8; 32]);
 
 impl StretchedKey {
-    /// The number of rounds. It is part of the protocol: all nodes must use the same.
+    /// The number of PBKDF2 iterations. It is part of the protocol, so all nodes must agree on it.
     pub const ROUNDS: u32 = 100_000;
 
-    /// The salt. It differs between clusters, so that guesses are of use against one cluster alone.
+    /// The salt. It includes the cluster name, so that precomputed guesses work against only one
+    /// cluster.
     #[must_use]
     pub fn salt(cluster: &ClusterName) -> String {
         format!("partisan tls 1 {cluster}")

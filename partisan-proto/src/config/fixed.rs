@@ -14,24 +14,24 @@ use crate::types::{Address, ConfigError, NodeName, NodeSpec};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StaticConfig {
-    /// The peers. The node dials them forever. The list may contain the node itself, which is
-    /// ignored, so all nodes can have the same list. Peers that the application joins or removes at
-    /// run time are stored. After a restart, these changes have priority over this list. A peer that is
-    /// deleted from this list is no member after the next start, even if the application had joined it
-    /// before it was listed. Empty by default.
+    /// The peers, which the node redials indefinitely. The list may contain the node itself, which
+    /// is ignored, so all nodes can share one list. Joins and removals at run time are persisted,
+    /// and override this list after a restart. A peer that is deleted from this list is no longer a
+    /// member after the next start, even if the application had joined it before it was listed.
+    /// Empty by default.
     pub peers: Vec<StaticPeer>,
     /// Whether the node refuses peers that are not in the list
     /// ([`Refusal::NotWanted`](crate::Refusal::NotWanted)). Otherwise they can connect but do not
     /// become members. Default false.
     pub refuse_unlisted: bool,
-    /// The time between two checks of all connections. Default 10 s (Partisan's
+    /// The interval between two checks of all connections. Default 10 s (Partisan's
     /// `periodic_interval`).
     #[serde(with = "duration_text")]
     pub verify_interval: Duration,
-    /// The greatest number of peers in the list, and of remembered removals. Further joins are
+    /// The maximum number of peers in the list, and of remembered removals. Further joins are
     /// refused. Default 1,000.
     pub max_peers: usize,
-    /// The greatest number of joins at a time. Further joins fail. Default 64.
+    /// The maximum number of concurrent joins. Further joins fail. Default 64.
     pub max_joins: usize,
 }
 
@@ -76,7 +76,7 @@ impl StaticConfig {
         Ok(())
     }
 
-    /// The settings of the code that this manager shares with the pluggable one.
+    /// The settings of the pluggable manager, on which this manager runs as a strategy.
     pub(crate) fn machinery(&self) -> PluggableConfig {
         PluggableConfig {
             gossip_interval: self.verify_interval,
@@ -89,7 +89,7 @@ impl StaticConfig {
 }
 
 impl StaticPeer {
-    /// A description of the peer for the time before the first connection.
+    /// A provisional spec of the peer, for use until the first connection.
     pub(crate) fn spec(&self) -> Result<NodeSpec, ConfigError> {
         let Self { name, addresses } = self.clone();
         NodeSpec::new(name, addresses, &Channels::default(), Vec::new())
@@ -97,7 +97,7 @@ impl StaticPeer {
     }
 }
 
-/// Serde functions for addresses as a list of texts.
+/// Serializes addresses as a list of strings.
 mod addresses_text {
     use alloc::string::{String, ToString};
     use alloc::vec::Vec;
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_or_repeated_peer_is_refused_by_name() {
+    fn an_invalid_or_duplicate_peer_is_rejected() {
         let twice = vec![peer("a@h", "10.0.0.1:1"), peer("a@h", "10.0.0.2:1")];
         let error = StaticConfig { peers: twice, ..StaticConfig::default() }.validate();
         assert!(matches!(error, Err(ConfigError::PeerTwice { name }) if name.as_str() == "a@h"));

@@ -17,84 +17,84 @@ use crate::types::{ConfigError, Tag};
 #[serde(default, deny_unknown_fields)]
 #[doc(alias("partial view", "peer sampling"))]
 pub struct HyParViewConfig {
-    /// The greatest number of neighbors, at least 2. Default 5. (Partisan's `active_max_size` of 6
+    /// The maximum number of neighbors, at least 2. Default 5. (Partisan's `active_max_size` of 6
     /// includes the node itself.)
     pub active_size: usize,
-    /// The greatest number of nodes in the passive view. Default 30.
+    /// The maximum number of nodes in the passive view. Default 30.
     pub passive_size: usize,
     /// The number of hops of a random walk, for a joining node or a shuffle (ARWL in the paper).
     /// Default 6.
     pub active_walk: u8,
-    /// When a joining node's walk has this many hops left, the node that it reaches adds the
-    /// joining node to its passive view (PRWL in the paper). Default 3. With Partisan's default of
-    /// 6, only the first hop does so.
+    /// The remaining TTL of a join's random walk at which a node adds the joining node to its
+    /// passive view (PRWL in the paper). Default 3. With Partisan's default of 6, only the first
+    /// hop does so.
     pub passive_walk: u8,
-    /// The time between two shuffles. Default 10 s.
+    /// The interval between two shuffles. Default 10 s.
     #[serde(with = "duration_text")]
     pub shuffle_interval: Duration,
-    /// The greatest number of neighbors that a shuffle contains. Default 3.
+    /// The maximum number of neighbors that a shuffle contains. Default 3.
     pub shuffle_active: usize,
-    /// The greatest number of nodes from the passive view that a shuffle contains. Default 4.
+    /// The maximum number of nodes from the passive view that a shuffle contains. Default 4.
     pub shuffle_passive: usize,
-    /// How many nodes of the passive view in a row must be found alive before the node stops
+    /// How many consecutive liveness checks of the passive view must succeed before the node stops
     /// checking it.
     ///
-    /// The checks begin when the node loses a neighbor that did not leave, or cannot reach a node.
-    /// Each shuffle checks two nodes, and the node forgets those that it cannot reach. Until the
-    /// checks end, it tells other nodes only about nodes that it found alive. It checks each node
-    /// at most once per loss. With 0 there are no checks. Default 16.
+    /// The checks begin when a neighbor fails without leaving, or a dial fails. Each shuffle checks
+    /// two nodes, and evicts those that are unreachable. Until the checks end, the node advertises
+    /// only nodes that it has found alive. It checks each node at most once per failure. Zero
+    /// disables the checks. Default 16.
     pub checks: usize,
-    /// How often a node with too few neighbors looks for more. While it finds none, the interval
-    /// grows up to 8 times this value. The node reacts to the loss of a neighbor at once. Default
-    /// 5 s (Partisan's `random_promotion_interval`).
+    /// How often a node with too few neighbors tries to promote nodes from its passive view. While
+    /// it finds none, the interval backs off to 8 times this value. The loss of a neighbor triggers
+    /// an attempt immediately. Default 5 s (Partisan's `random_promotion_interval`).
     #[serde(with = "duration_text")]
     pub promotion_interval: Duration,
-    /// The number of candidates that the node asks at the same time. Default 3.
+    /// The number of neighbor requests that the node sends concurrently. Default 3.
     pub parallel_requests: usize,
-    /// The time limit for an answer, and for a session between two nodes that do not become
-    /// neighbors. Default 5 s.
+    /// The timeout for a reply, and for a session between two nodes that do not become neighbors.
+    /// Default 5 s.
     #[serde(with = "duration_text")]
     pub answer_timeout: Duration,
     /// How long the node keeps the session with a former neighbor, so that messages in transit
     /// arrive. Default 1 s.
     #[serde(with = "duration_text")]
     pub draining: Duration,
-    /// The shortest time between two replacements in a full active view. A full node gives up a
-    /// neighbor to make room for a node that joins through it, or for a node that was unreachable
-    /// for a while. If it has done so within this time, it sends the newcomer on to other nodes.
-    /// Default 1 s.
+    /// The minimum interval between two evictions from a full active view. A node evicts a neighbor
+    /// to admit a node that joins through it, or one that was unreachable for a while. Within this
+    /// interval after an eviction, it redirects such nodes to others instead. Default 1 s.
+    #[doc(alias = "eviction_interval")]
     #[serde(with = "duration_text")]
     pub eviction_pause: Duration,
-    /// How many joining nodes per second a contact leads through the overlay by random walks. It
-    /// tells further ones about each other instead. Default 128.
+    /// The number of joins per second for which a contact starts random walks. Beyond this rate, it
+    /// introduces the joining nodes to each other instead. Default 128.
     pub joins_per_second: u32,
-    /// How many nodes outside of the views the node remembers. It dials them when it cannot reach
-    /// any other. Default 200.
+    /// The number of nodes outside both views that the node remembers as a fallback. It dials them
+    /// when it cannot reach any other node. Default 200.
     pub remembered: usize,
     /// How often the node dials one of the nodes that it could not reach, in case a partition has
     /// healed. If no node was lost, it dials none. Default 30 s.
     #[serde(with = "duration_text")]
     pub healing_interval: Duration,
-    /// How long the node remembers the removal of another, so that outdated information does not
-    /// bring it back. Default 1 h.
+    /// How long the node keeps the tombstone of a removed node, so that stale gossip does not
+    /// resurrect it. Default 1 h.
+    #[doc(alias = "tombstone_ttl")]
     #[serde(with = "duration_text")]
     pub removal_memory: Duration,
-    /// The greatest number of remembered removals. The node forgets the oldest first. Default
-    /// 1,000.
+    /// The maximum number of tombstones. The oldest is evicted first. Default 1,000.
     pub max_removals: usize,
-    /// The shortest time between two snapshots of the views. With zero, the node stores no
+    /// The minimum interval between two snapshots of the views. With zero, the node stores no
     /// snapshots. Default 10 s.
     #[serde(with = "duration_text")]
     pub store_interval: Duration,
-    /// The greatest number of joins at a time. Further joins fail. Default 64.
+    /// The maximum number of concurrent joins. Further joins fail. Default 64.
     pub max_joins: usize,
-    /// The greatest number of sessions with nodes that are not neighbors. At this limit, the node
+    /// The maximum number of sessions with nodes that are not neighbors. At this limit, the node
     /// refuses new sessions. Default 1,024.
     pub max_strangers: usize,
-    /// The number of places in the active view that are reserved for peers with a tag (Partisan's
+    /// The number of slots in the active view that are reserved for peers with a tag (Partisan's
     /// `reservations`). The sum must not exceed `active_size`. Empty by default.
     pub reservations: BTreeMap<Tag, usize>,
-    /// Replaces neighbors by others with cheaper links. `None`, the default, turns this off.
+    /// Enables X-BOT, which swaps neighbors for ones with cheaper links. Default `None` (disabled).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub xbot: Option<XBotConfig>,
 }
@@ -105,33 +105,35 @@ pub struct HyParViewConfig {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct XBotConfig {
-    /// The mean time between two attempts. Each actual time is random, between half of this value
-    /// and one and a half times this value. Default 10 s.
+    /// The mean interval between optimization attempts, with a jitter of ±50%. Default 10 s.
     #[serde(with = "duration_text")]
     pub interval: Duration,
     /// The number of candidates from the passive view that the node examines in each attempt (the
     /// passive scan length of the paper). Default 2.
     pub candidates: usize,
-    /// How many neighbors the node never exchanges. It protects those with the most expensive
-    /// links, because they keep the overlay a random graph. At least 1, and fewer than
-    /// `active_size`. Default 1. With that, X-BOT saved about 70 % of the link costs in simulations
-    /// of 1,000 nodes on a plane, and paths became a seventh longer.
+    /// The number of neighbors that the node never swaps (the paper's unbiased neighbors). It
+    /// protects those with the most expensive links, because they keep the overlay a random graph.
+    /// At least 1, and fewer than `active_size`. Default 1. With the default, X-BOT cut link costs
+    /// by about 70% in simulations of 1,000 nodes on a plane, and paths became a seventh longer.
     pub protected: usize,
     /// The source of the link costs.
     pub oracle: Oracle,
-    /// The links that must become cheaper.
+    /// Whether each new link must be cheaper, or only their sum.
     pub criterion: Criterion,
-    /// By how many percent the cost must fall. This prevents exchanges because of measurement
-    /// noise, and small gains that would only make paths longer. Default 25.
+    /// The minimum cost reduction for an exchange, in percent. It prevents exchanges caused by
+    /// measurement noise, and small gains that would only make paths longer. Default 25.
+    #[doc(alias = "min_gain")]
     pub least_gain: u32,
-    /// By how much the cost must fall, in the unit of the oracle. For round-trip times the unit is
-    /// microseconds, and smaller differences are mostly noise. Default 1,000.
+    /// The minimum absolute cost reduction for an exchange, in the unit of the oracle. For
+    /// round-trip times the unit is microseconds, and smaller differences are mostly noise. Default
+    /// 1,000.
+    #[doc(alias = "min_saving")]
     pub least_saving: u32,
     /// How long a measured cost is valid. After that the cost is unknown, and a link with an
     /// unknown cost is never preferred. Default 5 min.
     #[serde(with = "duration_text")]
     pub cost_memory: Duration,
-    /// The time limit for one exchange. Default 10 s.
+    /// The timeout for one exchange. Default 10 s.
     #[serde(with = "duration_text")]
     pub round_timeout: Duration,
 }
@@ -144,7 +146,7 @@ pub enum Oracle {
     /// The average of the measured round-trip times.
     #[default]
     RoundTrip,
-    /// The answers of the application to [`Question::Cost`](crate::Question::Cost).
+    /// The application's responses to [`Question::Cost`](crate::Question::Cost).
     Application,
 }
 
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_defaults_are_valid_and_those_of_the_paper() {
+    fn the_defaults_are_valid_and_match_the_paper() {
         check(|_| {}).unwrap();
         check(|config| config.xbot = Some(XBotConfig::default())).unwrap();
         let config = HyParViewConfig::default();

@@ -1,5 +1,5 @@
-//! The configuration of a node. Each part has its own struct, which documents the defaults and
-//! their origin.
+//! The configuration of a node. Each component has its own struct, which documents the defaults and
+//! where they come from.
 //!
 //! All structs implement serde's traits, so a TOML file can contain them. Durations are text
 //! (`"10s"`, `"1500ms"`). Unknown keys are errors. [`Config::validate`] checks the ranges and
@@ -55,8 +55,8 @@ pub struct Config {
     /// never sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
-    /// The secret before the present one, which is accepted too. It lets a cluster change its secret
-    /// node by node. Needs `secret`.
+    /// The previous secret, which is still accepted, so that a cluster can rotate its secret one
+    /// node at a time. Requires `secret`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub previous_secret: Option<Secret>,
     /// The channels. `membership` and `default` always exist, even if they are not listed.
@@ -71,7 +71,7 @@ pub struct Config {
     pub relay: RelayConfig,
     /// Limits for injected partitions.
     pub partitions: PartitionsConfig,
-    /// How messages to all nodes spread.
+    /// The settings of broadcasts.
     pub broadcast: BroadcastConfig,
     /// Limits for processes, names, monitors, links and timers.
     pub processes: ProcessConfig,
@@ -139,7 +139,8 @@ impl Config {
 pub struct Secret(pub String);
 
 impl Secret {
-    /// The smallest allowed length, in bytes.
+    /// The minimum length, in bytes.
+    #[doc(alias = "MIN_LEN")]
     pub const SHORTEST: usize = 16;
 }
 
@@ -153,35 +154,38 @@ impl core::fmt::Debug for Secret {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConnectionsConfig {
-    /// The time limit for dialing one address. Default 1 s (Partisan's connect timeout). The tokio
+    /// The timeout for dialing one address. Default 1 s (Partisan's connect timeout). The tokio
     /// driver waits at least 3 s, so that one lost packet does not fail a dial.
     #[serde(with = "duration_text")]
     pub dial_timeout: Duration,
-    /// The time limit for a handshake, counted from the opening of the connection. Default 5 s.
+    /// The timeout for a handshake, counted from the opening of the connection. Default 5 s.
     #[serde(with = "duration_text")]
     pub handshake_timeout: Duration,
-    /// The longest wait between the first failed dial of a peer and the second dial. It doubles
-    /// with each further failure. The actual wait is random, between half of this time and all of
-    /// it. Default 1 s (Partisan's `connection_interval`).
+    /// The initial backoff after a failed dial. It doubles with each further failure. With jitter,
+    /// the actual delay is between 50% and 100% of the backoff. Default 1 s (Partisan's
+    /// `connection_interval`).
+    #[doc(alias = "min_backoff")]
     #[serde(with = "duration_text")]
     pub retry_least: Duration,
-    /// The upper limit for the wait between two dials. Default 30 s.
+    /// The maximum backoff between two dials. Default 30 s.
+    #[doc(alias = "max_backoff")]
     #[serde(with = "duration_text")]
     pub retry_most: Duration,
-    /// When two nodes learn of each other, one of them dials at once. The other waits this long for
-    /// that connection before it dials too. Default 2 s.
+    /// When two nodes learn of each other, one of them dials immediately. The other waits this long
+    /// for that connection before it dials too. Default 2 s.
     #[serde(with = "duration_text")]
     pub dial_grace: Duration,
     /// How the node detects dead peers on silent connections.
     pub keep_alive: KeepAliveConfig,
-    /// The greatest size of a frame without its length field, 1 KiB to 1 GiB. The node announces it
-    /// in the handshake, and closes a connection that brings a longer frame. Default 16 MiB.
+    /// The maximum size of a frame, excluding its length field, 1 KiB to 1 GiB. The node announces
+    /// it in the handshake, and closes a connection on which a larger frame arrives. Default
+    /// 16 MiB.
     pub max_frame: u32,
-    /// The greatest number of accepted connections whose handshake is not complete. For each further
+    /// The maximum number of accepted connections whose handshake is not complete. For each further
     /// one the node closes [one of them](crate::connections::Pending). Default 256.
     pub max_pending: usize,
-    /// The greatest number of connections of all kinds. At this limit, the node closes accepted
-    /// connections at once and dials no others. Default 65,536.
+    /// The maximum number of connections of all kinds. At this limit, the node closes accepted
+    /// connections immediately and dials no others. Default 65,536.
     pub max_connections: usize,
     /// Whether a message on a channel that the peer does not have is sent on `default` instead.
     /// Otherwise it fails. A message never changes its channel because a lane is down, since that
@@ -224,16 +228,16 @@ impl ConnectionsConfig {
     }
 }
 
-/// Keep-alive: the node pings a silent connection, repeats unanswered pings and then closes the
-/// connection (Partisan's `connection_ping`).
+/// Failure detection by keep-alive pings (Partisan's `connection_ping`). The node pings an idle
+/// connection, retries if there is no reply, and finally closes the connection.
 ///
 /// The membership connection decides whether a peer is alive. The node suspects the peer after the
 /// first unanswered ping. It ends the session after `idle_timeout + max_attempts * ping_timeout` of
 /// silence. With the defaults, that is 7.5 s for the side that dialed and 8.25 s for the other
 /// side.
 ///
-/// In a full mesh of more than nine nodes, only four nodes watch each node at this rate. They tell
-/// all others at the first unanswered ping, so all nodes detect a dead peer within 10 s.
+/// In a full mesh of more than nine nodes, only four nodes monitor each node at this rate. They
+/// notify all others after the first missed ping, so all nodes detect a dead peer within 10 s.
 ///
 /// The other lanes have their own limit, `lane_timeout`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,15 +250,14 @@ pub struct KeepAliveConfig {
     /// connection waits a quarter longer, so that usually only one side sends pings. Default 3 s.
     #[serde(with = "duration_text")]
     pub idle_timeout: Duration,
-    /// How long the node waits for the answer to a ping before it sends the next one. Default
-    /// 1.5 s.
+    /// How long the node waits for the reply to a ping before it sends the next one. Default 1.5 s.
     #[serde(with = "duration_text")]
     pub ping_timeout: Duration,
     /// The number of unanswered pings after which the node closes the connection. Default 3.
     pub max_attempts: u8,
-    /// How long a lane other than `membership` may be silent in spite of pings. Then the node
-    /// closes it and dials it again. On these lanes a ping waits behind long messages, so the time
-    /// must not be short. Default 72 s.
+    /// How long a lane other than `membership` may stay silent despite pings, before the node
+    /// closes and redials it. Keep it long, because pings on these lanes queue behind large
+    /// messages. Default 72 s.
     #[serde(with = "duration_text")]
     pub lane_timeout: Duration,
 }
@@ -297,12 +300,12 @@ pub enum ManagerConfig {
     /// process can share them.
     #[serde(rename = "hyparview")]
     HyParView(Arc<HyParViewConfig>),
-    /// A manager of the application with partial views, which is given in
+    /// A custom manager with partial views, which the application provides in
     /// [`NodeOptions::manager`](crate::NodeOptions::manager). A settings file cannot select it.
     ///
-    /// The other parts of a node read from this setting what kind of overlay they run on. With this
-    /// variant, broadcasts use every neighbor and the node watches every peer closely. Keep the
-    /// default for a custom manager that builds a full mesh.
+    /// The other components of a node use this setting to tell what kind of overlay they run on.
+    /// With this variant, broadcasts use every neighbor, and the node pings every peer at the full
+    /// rate. For a custom manager that builds a full mesh, keep the default instead.
     #[serde(skip_deserializing)]
     Custom,
 }
@@ -314,8 +317,9 @@ impl ManagerConfig {
         matches!(self, Self::Pluggable(pluggable) if pluggable.strategy == StrategyConfig::Full)
     }
 
-    /// Whether the overlay leaves some nodes of the cluster without a session, so that calls between
-    /// them need [sessions on demand](OnDemandConfig). Static lists are left to the application.
+    /// Whether some pairs of nodes have no overlay session, so that calls between them need
+    /// [sessions on demand](OnDemandConfig). False for the static manager, whose topology is up to
+    /// the application.
     #[must_use]
     pub fn needs_sessions_on_demand(&self) -> bool {
         matches!(self, Self::ClientServer(_)) || self.has_partial_view()
@@ -350,38 +354,40 @@ impl Default for ManagerConfig {
 pub struct PluggableConfig {
     /// The membership strategy. Default: full mesh.
     pub strategy: StrategyConfig,
-    /// The time between two gossip rounds. In each round the node sends digests to some peers and
-    /// verifies all connections. Default 10 s (Partisan's `periodic_interval`).
+    /// The interval between two gossip rounds. In each round the node sends digests to some peers
+    /// and verifies all connections. Default 10 s (Partisan's `periodic_interval`).
     #[serde(with = "duration_text")]
     pub gossip_interval: Duration,
     /// The number of random peers that a gossip round contacts, and to which the node forwards
     /// membership changes. Default 3.
     pub fanout: usize,
-    /// The shortest time between two messages about membership changes to the same peers. The first
-    /// change is sent at once. Further changes within this time are sent together. Default 100 ms.
+    /// The minimum interval between two batches of membership updates to the same peers. The first
+    /// update is sent immediately, and further ones within this interval are batched. Default
+    /// 100 ms.
+    #[doc(alias = "update_interval")]
     #[serde(with = "duration_text")]
     pub news_interval: Duration,
-    /// How long digests include the removal of a member. Default 1 h.
+    /// How long the tombstone of a removed member is included in gossip digests. Default 1 h.
     #[serde(with = "duration_text")]
     pub removal_spread: Duration,
-    /// How long the node remembers the removal of a member, to reject outdated information about
-    /// it. Default 24 h.
+    /// How long the node keeps the tombstone of a removed member, to reject stale gossip about it.
+    /// Default 24 h.
+    #[doc(alias = "tombstone_ttl")]
     #[serde(with = "duration_text")]
     pub removal_memory: Duration,
     /// How long a member may be down before this node forgets it. Zero means forever. A member that
-    /// was up only briefly is forgotten sooner: after 24 times the time that it was up, but not
-    /// before one hour. The node does not tell its peers. A forgotten member that is alive after
-    /// all returns by itself. Default 24 h.
+    /// was up only briefly is forgotten sooner: after 24 times its uptime, but not before one hour.
+    /// Forgetting is local, and is not gossiped. A forgotten member that turns out to be alive is
+    /// restored automatically. Default 24 h.
     #[serde(with = "duration_text")]
     pub forget_after: Duration,
-    /// The greatest number of members. At this limit, a new member replaces the one that has been
+    /// The maximum number of members. At this limit, a new member replaces the one that has been
     /// down for the longest time. If all members are up, the node refuses the new one and counts
     /// it. Default 10,000.
     pub max_members: usize,
-    /// The greatest number of remembered removals. The node forgets the oldest first. Default
-    /// 10,000.
+    /// The maximum number of tombstones. The oldest is evicted first. Default 10,000.
     pub max_removals: usize,
-    /// The greatest number of joins at a time. Further joins fail. Default 64.
+    /// The maximum number of concurrent joins. Further joins fail. Default 64.
     pub max_joins: usize,
 }
 
@@ -516,7 +522,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_valid_and_like_those_of_partisan() {
+    fn the_defaults_are_valid_and_match_partisan() {
         let config = Config::default();
         config.validate().unwrap();
         assert_eq!(config.connections.dial_timeout, Duration::from_secs(1));

@@ -7,32 +7,33 @@ use serde::{Deserialize, Serialize};
 use super::{duration_text, positive, within};
 use crate::types::ConfigError;
 
-/// Sessions on demand: a node that needs a node outside its overlay finds the address, and opens a
-/// session for as long as it is used.
+/// Sessions on demand: to reach a node that is not a neighbor, a node looks up its address and
+/// opens a session, which lasts for as long as it is in use.
 ///
-/// Messages, calls, streams, monitors, links, leases and keyed servers then work between any two nodes,
-/// under every manager. Such a session is no part of the overlay: it makes no member and no neighbor,
-/// carries no broadcasts, and causes no up or down event.
+/// Messages, calls, streams, monitors, links, leases and keyed servers then work between any two
+/// nodes, under every manager. Such a session is not part of the overlay: it does not make the peer
+/// a member or a neighbor, carries no broadcasts, and causes no up or down event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OnDemandConfig {
-    /// Whether the node opens and accepts such sessions. Both nodes of a session need it. The membership
-    /// manager is not asked, so only the secret or the certificates keep other nodes out. Default false.
+    /// Whether the node opens and accepts such sessions. Both nodes must enable it. The membership
+    /// manager is not consulted, so only the secret or the certificates keep other nodes out.
+    /// Default false.
     pub enabled: bool,
-    /// The greatest number of such sessions, 1 to 65,536. For one more, the node ends the session that has
-    /// been idle for the longest time. If all stay in use for `timeout`, the new one fails. Publications
-    /// are relayed instead, once three quarters are open. The sessions between holders and voters of leases
-    /// do not count. Default 1,024.
+    /// The maximum number of such sessions, 1 to 65,536. At the limit, the node closes the session
+    /// that has been idle the longest. If all stay in use for `timeout`, the new one fails. Once
+    /// three quarters of the limit are open, topic publications are relayed instead of opening
+    /// more. Sessions between lease holders and voters do not count. Default 1,024.
     pub max_sessions: usize,
-    /// A session ends when it has carried nothing for this time, and no monitor, link, call or lease
-    /// needs it. Default 60 s.
+    /// The idle timeout: a session closes after this time without traffic, unless a monitor, link,
+    /// call or lease needs it. Default 60 s.
     #[serde(with = "duration_text")]
     pub idle: Duration,
-    /// The time limit for finding a node and opening the session. Default 5 s.
+    /// The timeout for finding a node and opening the session. Default 5 s.
     #[serde(with = "duration_text")]
     pub timeout: Duration,
-    /// The greatest number of nodes whose addresses the node remembers, 1 to 1,048,576. It asks the
-    /// cluster for the others, with a broadcast. Default 16,384.
+    /// The maximum number of nodes whose addresses are cached, 1 to 1,048,576. On a cache miss, the
+    /// node looks the address up with a broadcast. Default 16,384.
     pub max_addresses: usize,
 }
 

@@ -10,13 +10,13 @@ use crate::wire::MAX_PARTITIONS;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PartitionsConfig {
-    /// The greatest number of active partitions on this node, 0 to [`MAX_PARTITIONS`]. The node
-    /// refuses further ones and does not pass them on. With 0, no partition affects this node.
+    /// The maximum number of active partitions on this node, 0 to [`MAX_PARTITIONS`]. The node
+    /// refuses further ones and does not forward them. With 0, no partition affects this node.
     /// Default 16.
     pub max_active: usize,
-    /// The greatest number of nodes whose ended partitions this node remembers, 16 to 65,536. So a
-    /// delayed message cannot start an ended partition again. The node forgets the entry that has
-    /// been unused for the longest time. Default 256.
+    /// The maximum number of nodes whose resolved partitions this node remembers, 16 to 65,536.
+    /// These records keep a delayed message from reactivating a resolved partition. The least
+    /// recently used one is evicted first. Default 256.
     pub max_resolved: usize,
 }
 

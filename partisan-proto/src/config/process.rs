@@ -7,29 +7,30 @@ use crate::types::ConfigError;
 
 /// Limits for processes. See [`processes`](crate::processes).
 ///
-/// The defaults give each of 131,072 keyed servers, the default limit of one kind, room for eight timers, four
-/// monitors, two links, two names and a few helper processes. A limit reserves no memory.
-/// [`Notification::LimitReached`](crate::Notification::LimitReached) names the setting behind a `SystemLimit`.
+/// The defaults are sized for 131,072 keyed servers, the default limit of one kind. They allow each
+/// server eight timers, four monitors, two links, two names and a few helper processes. A limit
+/// reserves no memory. [`Notification::LimitReached`](crate::Notification::LimitReached) names the
+/// setting that caused a `SystemLimit`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ProcessConfig {
-    /// The greatest number of processes on the node, 1 to 16,777,216. The node refuses to spawn
+    /// The maximum number of processes on the node, 1 to 16,777,216. The node refuses to spawn
     /// more. Default 1,048,576.
     pub max_processes: usize,
-    /// The greatest number of registered names, 1 to 16,777,216. Default 262,144.
+    /// The maximum number of registered names, 1 to 16,777,216. Default 262,144.
     pub max_names: usize,
-    /// The greatest number of monitors that each peer may have on processes of this node, 1 to
+    /// The maximum number of monitors that each peer may have on processes of this node, 1 to
     /// 16,777,216. The limit also applies to monitors between processes of this node. A further
-    /// monitor reports at once that its target is down, with the reason
+    /// monitor reports immediately that its target is down, with the reason
     /// [`ExitReason::SystemLimit`](crate::types::ExitReason::SystemLimit). Default 524,288.
     pub max_monitors: usize,
-    /// The greatest number of links that each peer may have to processes of this node, 1 to
+    /// The maximum number of links that each peer may have to processes of this node, 1 to
     /// 16,777,216. The limit also applies to links between processes of this node. A process that
     /// asks for a further link gets an exit signal. Default 524,288.
     pub max_links: usize,
-    /// The greatest number of active timers of processes, 1 to 16,777,216. A process that sets a
-    /// further timer ends with [`ExitReason::SystemLimit`](crate::types::ExitReason::SystemLimit),
-    /// as in Erlang. A process also ends that way if it subscribes to nodes when there are already
+    /// The maximum number of active timers of processes, 1 to 16,777,216. A process that sets a
+    /// further timer exits with [`ExitReason::SystemLimit`](crate::types::ExitReason::SystemLimit),
+    /// as in Erlang. So does a process that subscribes to node events when there are already
     /// `max_monitors` subscriptions. Default 1,048,576.
     pub max_timers: usize,
 }

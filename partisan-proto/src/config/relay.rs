@@ -12,25 +12,24 @@ use crate::wire::MAX_RELAY_TTL;
 #[serde(default, deny_unknown_fields)]
 #[doc(alias("multi-hop", "routing"))]
 pub struct RelayConfig {
-    /// The greatest number of hops of a message before its last hop to the target, 1 to
-    /// [`MAX_RELAY_TTL`]. So a message can reach a target that is `ttl + 1` hops away. Default 16,
-    /// which spans partial views of thousands of nodes, and small ones that still form. Partisan's
-    /// `relay_ttl` is 5, since nothing else ends its copies. Here a message crosses each connection
-    /// at most once in each direction.
+    /// The maximum number of hops before a message's final hop, 1 to [`MAX_RELAY_TTL`]. A message
+    /// can therefore reach a target that is `ttl + 1` hops away. Default 16, which is enough for
+    /// partial views of thousands of nodes, and for small overlays that are still forming.
+    /// Partisan's `relay_ttl` is 5, because only the TTL stops its flooding. Here a message crosses
+    /// each connection at most once in each direction.
     pub ttl: u8,
-    /// The greatest number of senders that the node remembers, 1 to 65,536. For each one it stores
-    /// the path to it and which of its messages have arrived. It forgets the sender that has been
-    /// silent for the longest time. A late copy of a message from a forgotten sender counts as new.
-    /// Default 1,024.
+    /// The maximum number of senders that the node tracks, 1 to 65,536. For each one it stores the
+    /// return path and which messages have arrived. It evicts the least recently active sender,
+    /// after which a late duplicate from that sender counts as new. Default 1,024.
     pub max_known: usize,
-    /// The number of newest messages per sender that the node can recognize, 64 to 65,536. The
-    /// value is rounded up to a multiple of 64. The node drops older messages, because it does not
-    /// know whether they have arrived before. For each sender, the node needs up to 1 KiB, plus half a
-    /// byte per message of the window. Default 1,024.
+    /// The size of the duplicate detection window for each sender, in messages, 64 to 65,536. It is
+    /// rounded up to a multiple of 64. The node drops messages older than the window, because it
+    /// cannot tell whether they are duplicates. Each sender takes up to 1 KiB, plus half a byte per
+    /// message of the window. Default 1,024.
     pub window: usize,
-    /// The greatest number of notices per second about the fate of relayed messages, 1 to 65,536.
-    /// The node skips and counts further ones. Notices use the membership channel, which must not
-    /// be flooded. Default 100.
+    /// The rate limit for notices that report the outcome of relayed messages, per second, 1 to
+    /// 65,536. The node drops and counts further ones, because notices use the membership channel,
+    /// which must not be flooded. Default 100.
     pub notices_per_second: u32,
 }
 

@@ -15,7 +15,7 @@ pub enum StrategyConfig {
     /// Every node knows and connects to every other.
     #[default]
     Full,
-    /// SCAMP, version 1: the cluster floods the news that a node left
+    /// SCAMP, version 1: a node that leaves floods its removal through the cluster
     /// (`partisan_scamp_v1_membership_strategy`).
     #[serde(rename = "scamp-v1")]
     ScampV1(ScampConfig),
@@ -25,7 +25,7 @@ pub enum StrategyConfig {
     ScampV2(ScampConfig),
 }
 
-/// The settings of the SCAMP strategies. Some of them count in periods of `gossip_interval`.
+/// The settings of the SCAMP strategies. A *period* below is one `gossip_interval`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ScampConfig {
@@ -33,8 +33,8 @@ pub struct ScampConfig {
     /// its view. With more copies, views are larger and the overlay survives more failures. Default
     /// 5 (Partisan's `scamp_c`).
     pub copies: usize,
-    /// After this number of hops, the next node must keep the subscription. Default 100. Nodes keep
-    /// most subscriptions earlier, by the rule of the paper.
+    /// After this number of hops, the next node must keep the subscription. Default 100. Most
+    /// subscriptions are kept earlier, with the probability that the paper gives.
     pub hop_limit: u16,
     /// After this number of periods without a heartbeat, a node considers itself isolated and
     /// subscribes again. Default 10 (Partisan's `scamp_message_window`).
@@ -50,12 +50,12 @@ pub struct ScampConfig {
     /// processes it (the indirection of the paper).
     ///
     /// Without indirection, views become several times too large if all nodes join through one
-    /// contact. With it, views are somewhat too small if the contacts are random. Default 3. With
-    /// one contact for all, the mean view is then 0.6, 0.7 and 1.9 times the size from the formula,
-    /// for 100, 200 and 1,000 nodes. Longer walks lead back to the contact.
+    /// contact. With it, views are somewhat too small if the contacts are random. Default 3. If all
+    /// nodes join through one contact, the mean view size is then 0.6, 0.7 and 1.9 times the
+    /// paper's `(c + 1) ln n`, for 100, 200 and 1,000 nodes. Longer walks lead back to the contact.
     pub indirection: u16,
-    /// The greatest size of the view. At this limit, the node passes subscriptions on. Default
-    /// 1,000.
+    /// The maximum size of the view. At this limit, the node forwards subscriptions instead of
+    /// keeping them. Default 1,000.
     pub max_view: usize,
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_view_and_a_walk_without_hops_are_refused() {
+    fn a_zero_max_view_or_hop_limit_is_rejected() {
         let check = |config: ScampConfig| StrategyConfig::ScampV2(config).validate();
         check(ScampConfig::default()).unwrap();
         check(ScampConfig { copies: 0, ..ScampConfig::default() }).unwrap();

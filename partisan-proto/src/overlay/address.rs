@@ -1,7 +1,7 @@
-//! Spells the name of a node as an address.
+//! Encodes a node name as an address.
 //!
-//! Managers pass addresses around so that other nodes can dial them, and an overlay dials by name. A
-//! host name allows few characters, so each other byte becomes `_` and two hexadecimal digits.
+//! Managers gossip addresses so that other nodes can dial them, but an overlay dials by name. Host
+//! names allow few characters, so every other byte is escaped as `_` and two hexadecimal digits.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use crate::types::{Address, ConfigError, Host, NodeName};
 
 /// Keeps a name that consists of digits from looking like an IP address.
 const PREFIX: char = 'n';
-/// The longest host name, without the prefix.
+/// The maximum length of the host name, without the prefix.
 const MAX_LENGTH: usize = 252;
 
 pub(crate) fn address_of(name: &NodeName) -> Result<Address, ConfigError> {
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_that_fits_is_a_valid_address_and_comes_back() {
+    fn names_within_the_length_limit_round_trip_through_addresses() {
         let longest = "x".repeat(MAX_LENGTH);
         for name in ["7", "a@host", "10.0.0.1:9000", "[::1]:1", "_5f", "näme", &longest] {
             let name = NodeName::new(name).unwrap();

@@ -1,16 +1,16 @@
-//! Carries the connections of an overlay over one link for each peer.
+//! Multiplexes the connections of an overlay over one transport link per peer.
 //!
-//! A link has more than one connection while two nodes dial each other, or while one session follows
-//! another. So each message names its connection:
+//! A link carries more than one connection during a simultaneous dial, or while one session
+//! replaces another. Each message therefore identifies its connection:
 //!
 //! ```text
 //! message = role:u8  number:u32  sequence:u32  frame      big-endian
 //! ```
 //!
-//! `role` is 0 if the sender has dialed the connection, and 1 if it has accepted it. The dialer
-//! chooses `number`, and its first frame opens the connection. A message without a frame closes it.
-//! `sequence` counts the frames in one direction, so that a message which the transport has lost,
-//! repeated or reordered ends the connection, and cannot make two managers disagree.
+//! `role` is 0 if the sender dialed the connection, and 1 if it accepted it. The dialer chooses the
+//! connection's `number`, and its first frame opens the connection. A message without a frame
+//! closes it. `sequence` counts the frames in each direction. If the transport loses, duplicates or
+//! reorders a message, the connection closes, so the two managers cannot diverge.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -27,10 +27,11 @@ const HEADER_LENGTH: usize = 9;
 /// The links of a node, and the connections on them.
 #[derive(Debug)]
 pub(super) struct Links {
-    /// Each has at least one connection.
+    /// The link to each peer. Every link has at least one connection.
     links: OrderedMap<NodeId, Link>,
     peers: OrderedMap<ConnectionId, NodeId>,
-    /// Begins at random, so that a restarted node takes no message for its predecessor.
+    /// The last connection number used. It starts at a random value, so that a restarted node does
+    /// not accept messages that were meant for its previous run.
     next_number: u32,
     accepted: u64,
 }
@@ -61,7 +62,7 @@ pub(crate) struct Message {
     pub(crate) frame: Option<Frame>,
 }
 
-/// What a message means for the connections.
+/// The effect of a received message on its connection.
 #[derive(Debug)]
 pub(super) enum Arrival {
     /// The first frame of a connection that the peer has dialed.
@@ -135,7 +136,7 @@ impl Links {
         self.add(connection, peer, self.next_number).is_up
     }
 
-    /// Marks a link as up. Returns the dials that have waited for it.
+    /// Marks a link as up. Returns the dialed connections that were waiting for it.
     pub(super) fn on_up(&mut self, peer: NodeId) -> Vec<ConnectionId> {
         let Some(link) = self.links.get_mut(&peer).filter(|link| !link.is_up) else {
             return Vec::new();
@@ -144,7 +145,7 @@ impl Links {
         link.streams.iter().map(|stream| stream.connection).collect()
     }
 
-    /// Forgets a link. Returns whether it was up, and its connections.
+    /// Removes a link. Returns whether it was up, and its connections.
     pub(super) fn on_down(&mut self, peer: NodeId) -> (bool, Vec<ConnectionId>) {
         let Some(link) = self.links.remove(&peer) else { return (false, Vec::new()) };
         let connections: Vec<_> = link.streams.iter().map(|stream| stream.connection).collect();
@@ -166,13 +167,13 @@ impl Links {
         }
     }
 
-    /// Closes a connection, and tells the peer.
+    /// Closes a connection, and notifies the peer.
     pub(super) fn close(&mut self, connection: ConnectionId, output: &mut VecDeque<Output>) {
         self.send(connection, None, output);
         self.remove(connection, output);
     }
 
-    /// Forgets a connection, and with the last one its link.
+    /// Removes a connection, and also its link if no other connection uses it.
     pub(super) fn remove(&mut self, connection: ConnectionId, output: &mut VecDeque<Output>) {
         let Some(peer) = self.peers.remove(&connection) else { return };
         let Some(link) = self.links.get_mut(&peer) else { return };
@@ -183,7 +184,7 @@ impl Links {
         }
     }
 
-    /// Finds the connection of a message.
+    /// Matches a message to its connection, and checks its sequence number.
     pub(super) fn on_message(
         &mut self,
         peer: &NodeName,
@@ -209,7 +210,8 @@ impl Links {
                 self.add(connection, peer, number).is_up = true;
                 Arrival::Accepted(connection, frame)
             }
-            // As TCP's reset: the peer may have missed the end of the connection, or this node has restarted.
+            // Reply with a reset, as TCP does for an unknown connection. The peer may have missed
+            // the close, or this node may have restarted.
             (None, Some(_)) => {
                 let is_from_dialer = !is_from_dialer;
                 let reset = Message { is_from_dialer, number, sequence: 0, frame: None };

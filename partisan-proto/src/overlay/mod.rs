@@ -1,7 +1,8 @@
-//! A membership manager and Plumtree alone, on a transport of your own.
+//! Runs only a membership manager and Plumtree, over a transport that you provide.
 //!
-//! An [`Overlay`] has no processes, services, channels or addresses. It knows each peer by a name that
-//! you choose, such as a public key or a number, and gives you opaque messages to carry there.
+//! An [`Overlay`] has no processes, services, channels or addresses. It identifies each peer by a
+//! name that you choose, such as a public key or a number, and gives you opaque messages to send to
+//! that peer.
 //!
 //! ```
 //! use partisan_proto::overlay::{Output, Overlay, OverlayOptions};
@@ -29,31 +30,33 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The example `gossip` broadcasts among 50 HyParView nodes, with time and failures.
+//! The `gossip` example broadcasts among 50 HyParView nodes, and adds timers and failures.
 //!
-//! # Your part
+//! # What the caller must do
 //!
-//! - After each call that takes `now`, perform every [`Output`] of [`Overlay::poll_output`], in order.
+//! - After each call that takes `now`, perform every [`Output`] of [`Overlay::poll_output`], in
+//!   order.
 //! - Call [`Overlay::on_wake`] at [`Overlay::wake_at`].
-//! - Carry the messages for each peer whole, reliably and in order. A message that is lost, repeated or
-//!   reordered ends the session with that peer, and the overlay opens a new one if it still needs it.
-//! - Report a failed link or peer with [`Overlay::on_link_down`]. If your transport detects no failures,
-//!   turn `connections.keep_alive` on instead.
+//! - Deliver each peer's messages intact, reliably and in FIFO order. A lost, duplicated or
+//!   reordered message closes the session with that peer. The overlay opens a new one if it still
+//!   needs it.
+//! - Report a failed link or peer with [`Overlay::on_link_down`]. If your transport has no failure
+//!   detection, enable `connections.keep_alive` instead.
 //!
-//! # What runs
+//! # Choosing a manager
 //!
 //! | To run | Set `config.manager` to |
 //! |---|---|
 //! | HyParView, SCAMP, a full mesh or client-server | that manager |
-//! | Plumtree alone, over peers that you choose | `Static`, and [`join`](Overlay::join) each peer from both sides |
+//! | Plumtree over chosen peers | `Static`, and [`join`](Overlay::join) each peer from both sides |
 //! | your own manager | `Custom`, and use [`Overlay::with_manager`] |
 //!
-//! Plumtree begins with the first broadcast. Until then it sends nothing and allocates nothing.
+//! Plumtree starts with the first broadcast. Until then it sends nothing and allocates nothing.
 //!
-//! The manager, Plumtree and the sessions are the structs that a [`Node`](crate::Node) runs. So a session
-//! begins with the same four messages, which check the cluster name, the incarnation and the secret, and
-//! resolve simultaneous dials. Nothing is encrypted. Overlays talk only to each other, and not to nodes
-//! on TCP.
+//! The manager, Plumtree and the sessions are the same code that a [`Node`](crate::Node) runs. A
+//! session therefore begins with the same four-message handshake, which checks the cluster name,
+//! the incarnation and the secret, and resolves simultaneous dials. Nothing is encrypted. Overlays
+//! can talk only to each other, not to nodes that use TCP.
 
 pub(crate) mod address;
 pub(crate) mod links;
@@ -90,19 +93,20 @@ use crate::wire::BroadcastMessage;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct OverlayOptions {
-    /// The name by which the transports of other nodes reach this one. It may have 252 bytes, where each
-    /// byte other than an ASCII letter, a digit, `-` and `.` counts as three.
+    /// The name by which other nodes' transports reach this one. At most 252 bytes, where each byte
+    /// other than an ASCII letter, a digit, `-` or `.` counts as three.
     pub name: NodeName,
-    /// Must be greater at each start, such as the time in milliseconds since 1970.
+    /// Must increase with each start. For example, use the Unix time in milliseconds.
     pub incarnation: Incarnation,
-    /// The seed of all random numbers. Draw it anew for each start.
+    /// The seed of all random numbers. Generate a new one for each start.
     pub seed: Seed,
     /// The tags of the node, such as its role under the client-server manager.
     pub tags: Vec<Tag>,
     /// The last [`Output::Store`] of the previous start, if any.
     pub snapshot: Option<Snapshot>,
-    /// An overlay reads `manager`, `broadcast`, `connections`, `cluster` and the secrets. The peers of the
-    /// static manager need no addresses. The default is a full mesh without keep-alive pings.
+    /// An overlay reads `manager`, `broadcast`, `connections`, `cluster` and the secrets. The peers
+    /// of the static manager need no addresses. The default is a full mesh without keep-alive
+    /// pings.
     pub config: Config,
 }
 
@@ -115,7 +119,8 @@ impl OverlayOptions {
         Self { name, incarnation, seed, tags: Vec::new(), snapshot: None, config }
     }
 
-    /// Checks the options, and gives this node and its static peers their names as addresses.
+    /// Validates the options, and derives the addresses of this node and its static peers from
+    /// their names.
     fn split(self) -> Result<(NodeOptions, Config), ConfigError> {
         let Self { name, incarnation, seed, tags, snapshot, mut config } = self;
         config.on_demand.enabled = false;
@@ -132,29 +137,30 @@ impl OverlayOptions {
     }
 }
 
-/// What an [`Overlay`] asks you to do, or tells you.
+/// An action for the caller to perform, or an event that an [`Overlay`] reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Output {
-    /// Open a link to this peer, unless there is one. Then call [`Overlay::on_link_up`], or
-    /// [`Overlay::on_link_down`] if that fails. A transport without connections answers at once. Without an
-    /// answer, the attempt fails after `connections.handshake_timeout`.
+    /// Open a link to this peer, unless one exists. Then call [`Overlay::on_link_up`], or
+    /// [`Overlay::on_link_down`] if that fails. A connectionless transport calls `on_link_up`
+    /// immediately. Without either call, the attempt fails after `connections.handshake_timeout`.
     Connect(NodeName),
-    /// Send this message to a peer, or drop it if the link is down. It has at most 64 KiB, unless it
-    /// carries a longer broadcast.
+    /// Send this message to a peer, or drop it if the link is down. It has at most 64 KiB, unless
+    /// it carries a longer broadcast.
     Send(NodeName, Vec<u8>),
-    /// The overlay does not need the link any longer. You may close it, once its messages are sent.
+    /// The overlay no longer needs the link. You may close it once its messages have been sent.
     Disconnect(NodeName),
-    /// A broadcast, which no node gets twice. Its sender gets it too. A node that is cut off or congested for
-    /// longer than `broadcast.cache.age` misses it.
+    /// A broadcast, delivered at most once to each node, including its sender. A node that is
+    /// partitioned or congested for longer than `broadcast.cache.age` misses it.
     Deliver(Arc<BroadcastMessage>),
-    /// News of the cluster, such as [`Notification::NeighborUp`] and [`Notification::MemberJoined`].
+    /// A cluster event, such as [`Notification::NeighborUp`] or [`Notification::MemberJoined`].
     Notify(Notification),
     /// The result of an [`Overlay::command`].
     Reply(Ticket, Result<Answer, CommandError>),
-    /// An encoded [`Snapshot`], with which the node finds its cluster after a restart. You may ignore it.
+    /// An encoded [`Snapshot`] to persist, so that the node finds its cluster after a restart. You
+    /// may ignore it.
     Store(Bytes),
-    /// A question for a broadcast store or a cost oracle, if you have configured one. Call
+    /// A query for a broadcast store or a cost oracle, if you have configured one. Respond with
     /// [`Overlay::answer`].
     Ask(QuestionId, Question),
 }
@@ -185,12 +191,13 @@ impl Overlay {
 }
 
 impl<M: Manager + ?Sized> Overlay<M> {
-    /// Starts an overlay with the manager that `create` returns: your own, or one built-in manager, which
-    /// keeps the others out of your program. `config.manager` must still say whether it builds a full
-    /// mesh: see [`ManagerConfig::Custom`].
+    /// Starts an overlay with the manager that `create` returns. That can be your own manager, or a
+    /// built-in one, in which case the other built-in managers are not linked into your program.
+    /// `config.manager` must still say whether it builds a full mesh: see
+    /// [`ManagerConfig::Custom`].
     ///
     /// # Errors
-    /// [`ConfigError`] for invalid options, and that of `create`.
+    /// [`ConfigError`] for invalid options, or the error that `create` returns.
     pub fn with_manager(
         now: Instant,
         options: OverlayOptions,
@@ -210,7 +217,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         overlay
     }
 
-    /// An overlay whose parts have not started.
+    /// Creates an overlay without starting its components.
     pub(crate) fn new(environment: Environment, seed: &Seed, manager: Box<M>) -> Self {
         Self {
             environment,
@@ -226,8 +233,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
     /// Joins the cluster of a peer, in the background: see [`Command::Join`].
     ///
     /// # Errors
-    /// The peer is this node, or too many joins are in progress. [`CommandError::NoAddress`] means that the
-    /// name is longer than [`OverlayOptions::name`] allows.
+    /// The peer is this node, or too many joins are in progress. [`CommandError::NoAddress`] means
+    /// that the name is longer than [`OverlayOptions::name`] allows.
     pub fn join(&mut self, now: Instant, peer: NodeName) -> Result<(), CommandError> {
         self.execute(now, Command::Join(Contact { name: Some(peer), addresses: Vec::new() }))
     }
@@ -235,7 +242,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
     /// Sends a message to all nodes, with the default handler: see [`Command::Broadcast`].
     ///
     /// # Errors
-    /// The message is too large, or the links to all neighbors are [congested](Self::set_congested).
+    /// The message is too large, or the links to all neighbors are
+    /// [congested](Self::set_congested).
     pub fn broadcast(
         &mut self,
         now: Instant,
@@ -246,9 +254,10 @@ impl<M: Manager + ?Sized> Overlay<M> {
         self.execute(now, Command::Broadcast(broadcast))
     }
 
-    /// Gives any command about membership or broadcasts, such as [`Command::Leave`], [`Command::Remove`] or
-    /// [`Command::Stop`]. Contacts and specs need names, and no addresses. One [`Output::Reply`] with the
-    /// returned ticket follows. Other commands fail with [`CommandError::NotSupported`].
+    /// Submits a membership or broadcast command, such as [`Command::Leave`], [`Command::Remove`]
+    /// or [`Command::Stop`]. Contacts and specs need only names, not addresses. Exactly one
+    /// [`Output::Reply`] with the returned ticket follows. Other commands fail with
+    /// [`CommandError::NotSupported`].
     pub fn command(&mut self, now: Instant, command: Command) -> Ticket {
         self.set_time(now);
         self.last_ticket += 1;
@@ -257,10 +266,12 @@ impl<M: Manager + ?Sized> Overlay<M> {
         ticket
     }
 
-    /// Handles a message that a peer has sent. A link that the peer has opened needs no other call.
+    /// Handles a message from a peer. If the peer opened the link, there is no need to call
+    /// [`Overlay::on_link_up`] first.
     ///
     /// # Errors
-    /// The bytes are not those of one [`Output::Send`]. They are ignored, as if the transport had lost them.
+    /// The bytes are not exactly one [`Output::Send`] message. The overlay ignores them, as if the
+    /// transport had lost them.
     pub fn on_message(
         &mut self,
         now: Instant,
@@ -268,7 +279,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         message: &[u8],
     ) -> Result<(), DecodeError> {
         let message = Message::decode(message, self.environment.config.connections.max_frame)?;
-        let (connection, reason) = match self.arrive(now, from, message) {
+        let (connection, reason) = match self.demultiplex(now, from, message) {
             Arrival::Ignored => return Ok(()),
             Arrival::Accepted(connection, frame) => {
                 self.step(|parts, cx| parts.connections.accepted(cx, connection, None));
@@ -300,8 +311,8 @@ impl<M: Manager + ?Sized> Overlay<M> {
         }
     }
 
-    /// Reports that a link could not be opened, or has broken. If the manager still needs the peer, another
-    /// [`Output::Connect`] follows, with exponential backoff.
+    /// Reports that a link could not be opened, or has broken. If the manager still needs the peer,
+    /// another [`Output::Connect`] follows, with exponential backoff.
     pub fn on_link_down(&mut self, now: Instant, peer: &NodeName) {
         self.set_time(now);
         let (was_up, connections) = self.links.on_down(peer.id());
@@ -313,16 +324,16 @@ impl<M: Manager + ?Sized> Overlay<M> {
         }
     }
 
-    /// Applies backpressure until it is lifted, or the session with the peer ends. Meanwhile, Plumtree only
-    /// announces its broadcasts to that peer, which requests them later or from another neighbor. They are
-    /// kept for `broadcast.cache.age`, two minutes by default.
+    /// Marks a peer as congested, until you clear the flag or the session closes. Meanwhile,
+    /// Plumtree sends that peer only announcements, and the peer requests the broadcasts later or
+    /// from another neighbor. They stay cached for `broadcast.cache.age`, two minutes by default.
     pub fn set_congested(&mut self, peer: &NodeName, is_congested: bool) {
         if let Some(connection) = self.environment.routes.membership_connection(peer.id()) {
             self.broadcast.set_room(connection, if is_congested { Room::NONE } else { Room::ALL });
         }
     }
 
-    /// Answers an [`Output::Ask`].
+    /// Responds to an [`Output::Ask`].
     pub fn answer(&mut self, now: Instant, id: QuestionId, response: Response) {
         self.set_time(now);
         self.step(|parts, cx| match response {
@@ -331,7 +342,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         });
     }
 
-    /// Fires the timers that are due. An early call does no harm.
+    /// Fires the timers that are due. Calling it early is harmless.
     pub fn on_wake(&mut self, now: Instant) {
         self.set_time(now);
         while let Some(timer) = self.environment.timers.pop_due(self.environment.now) {
@@ -345,7 +356,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
         self.environment.timers.next().map(|(at, _)| at)
     }
 
-    /// Takes the next output. Outputs wait without a bound, so take all of them after each call.
+    /// Returns the next output. The queue is unbounded, so drain it after each call.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.output.pop_front()
     }
@@ -368,13 +379,14 @@ impl<M: Manager + ?Sized> Overlay<M> {
         self.environment.me.instance
     }
 
-    fn arrive(&mut self, now: Instant, from: &NodeName, message: Message) -> Arrival {
-        // The peer has been faster to open the link.
+    fn demultiplex(&mut self, now: Instant, from: &NodeName, message: Message) -> Arrival {
+        // A message proves that the link is up, even if the peer opened it while this node's own
+        // `Output::Connect` was still pending.
         self.on_link_up(now, from);
         self.links.on_message(from, message, &mut self.output)
     }
 
-    /// Gives a command, and takes its immediate reply out of the output.
+    /// Submits a command, and removes its immediate reply from the output queue.
     fn execute(&mut self, now: Instant, command: Command) -> Result<(), CommandError> {
         let ticket = self.command(now, command);
         let is_reply = |output: &Output| matches!(output, Output::Reply(of, _) if *of == ticket);

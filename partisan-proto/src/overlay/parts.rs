@@ -1,4 +1,4 @@
-//! Passes each frame, command and timer of an overlay to the part that handles it.
+//! Dispatches each frame, command and timer of an overlay to the component that handles it.
 
 use alloc::vec;
 
@@ -11,7 +11,7 @@ use crate::messaging::broadcast::Broadcasts;
 use crate::types::{CommandError, ConnectionId, NodeId, NodeSpec, OpenError, Ticket};
 use crate::wire::{ControlMessage, Frame};
 
-/// The parts of an overlay during one step.
+/// The components of an overlay, borrowed for one step.
 pub(crate) struct Parts<'a, M: ?Sized> {
     pub(crate) manager: &'a mut M,
     pub(super) connections: &'a mut Connections,
@@ -32,14 +32,14 @@ impl Users for NoUsers {
 }
 
 impl<M: Manager + ?Sized> Overlay<M> {
-    /// Runs one step, passes its changes to every part, and turns its actions into outputs.
+    /// Runs one step, passes its changes to every component, and converts its actions to outputs.
     pub(crate) fn step(&mut self, step: impl FnOnce(&mut Parts<'_, M>, &mut Context<'_>)) {
         let Self { manager, connections, broadcast, environment, .. } = self;
         step(&mut Parts { manager, connections, broadcast }, &mut environment.context());
-        self.settle();
+        self.run_until_idle();
     }
 
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         while !(self.environment.changes.is_empty() && self.environment.actions.is_empty()) {
             let cx = &mut self.environment.context();
             while let Some(change) = cx.changes.pop_front() {
@@ -63,7 +63,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
                     Some(peer) if links.dial(connection, &peer, output) => {
                         connections.opened(cx, connection);
                     }
-                    // The transport may never answer.
+                    // Set a timeout, because the transport may never report the link as up or down.
                     Some(_) => {
                         let timeout = cx.config.connections.handshake_timeout;
                         cx.set_timer(Timer::EndHandshake(connection), timeout);
@@ -77,7 +77,7 @@ impl<M: Manager + ?Sized> Overlay<M> {
             Action::Reply { ticket, result } => output.push_back(Output::Reply(ticket, result)),
             Action::Persist(bytes) => output.push_back(Output::Store(bytes)),
             Action::Ask { id, question } => output.push_back(Output::Ask(id, question)),
-            // These are for processes.
+            // These actions concern processes, which an overlay does not have.
             Action::Deliver(_) | Action::Signal { .. } | Action::Serve(_) | Action::End { .. } => {}
         }
     }
@@ -106,7 +106,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
                     self.connections.has_other_manager(cx, peer.node);
                 }
             }
-            // The connections have refused all other frames.
+            // `Connections` has already rejected all other frames.
             _ => {}
         }
     }
@@ -159,7 +159,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
     }
 }
 
-/// Lets a contact with a name be dialed by that name.
+/// Derives the address of a contact from its name, if it has one.
 fn add_address(contact: &mut Contact) {
     if let Some(Ok(address)) = contact.name.as_ref().map(address_of) {
         contact.addresses = vec![address];

@@ -1,4 +1,4 @@
-//! Overlays on a network with delays and faults.
+//! Tests of overlays on a simulated network with delays and faults.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -14,19 +14,20 @@ use crate::types::{Duration, Random};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Node `n` is called `n`. A link has a fixed delay of 1 to 50 ms.
+/// A simulated network. Each node is named after its index, and each link has a fixed delay of 1 to
+/// 50 ms.
 struct Net {
     now: Instant,
     random: Random,
     nodes: Vec<Option<Overlay>>,
     configure: fn(usize, &mut OverlayOptions),
-    /// By their arrival, and then in the order of sending: from, to and message.
+    /// The sender, receiver and bytes of each message, keyed by arrival time and then send order.
     in_flight: BTreeMap<(Instant, u64), (usize, usize, Vec<u8>)>,
     sent: u64,
-    /// The share of messages that are lost, and the share that are repeated.
-    unreliability: f64,
+    /// The probability that a message is lost, and also the probability that it is duplicated.
+    fault_probability: f64,
     stored: BTreeMap<usize, Bytes>,
-    /// The other outputs.
+    /// The outputs that the network does not handle itself, each with its node.
     seen: Vec<(usize, Output)>,
 }
 
@@ -43,7 +44,7 @@ impl Net {
             configure,
             in_flight: BTreeMap::new(),
             sent: 0,
-            unreliability: 0.0,
+            fault_probability: 0.0,
             stored: BTreeMap::new(),
             seen: Vec::new(),
         };
@@ -107,7 +108,7 @@ impl Net {
     }
 
     fn send(&mut self, from: usize, to: usize, message: &[u8]) {
-        let [is_lost, is_repeated] = [(); 2].map(|()| self.random.chance(self.unreliability));
+        let [is_lost, is_repeated] = [(); 2].map(|()| self.random.chance(self.fault_probability));
         let delay = Duration::from_millis(1 + (from * to * 7 + from + to) as u64 % 50);
         for _ in 0..usize::from(!is_lost) + usize::from(is_repeated) {
             self.sent += 1;
@@ -135,8 +136,8 @@ impl Net {
         }
     }
 
-    /// Broadcasts, and returns the nodes that get the message, once for each delivery.
-    fn reach_of(&mut self, sender: usize) -> Vec<usize> {
+    /// Sends a broadcast, and returns the nodes that receive it, once for each delivery.
+    fn broadcast_receivers(&mut self, sender: usize) -> Vec<usize> {
         self.seen.clear();
         self.call(sender, |it, now| it.broadcast(now, "news")).unwrap();
         self.run_for(5 * SECOND);
@@ -178,20 +179,20 @@ fn ring(node: usize, options: &mut OverlayOptions) {
 }
 
 #[test]
-fn every_manager_carries_each_broadcast_once_through_crashes_and_restarts() {
+fn every_manager_delivers_each_broadcast_once_despite_crashes_and_restarts() {
     type Configure = fn(usize, &mut OverlayOptions);
     let managers: [(usize, Configure); 4] =
         [(10, full_mesh), (40, hyparview), (20, scamp), (20, star)];
     for (seed, (count, configure)) in (0..8).zip(managers.into_iter().cycle()) {
         let mut net = Net::joined(seed, count, configure);
-        assert_eq!(net.reach_of(1), net.live(), "seed {seed}");
+        assert_eq!(net.broadcast_receivers(1), net.live(), "seed {seed}");
         let crashed = [0, count / 2, count - 1];
         crashed.into_iter().for_each(|node| net.crash(node));
         net.run_for(20 * SECOND);
-        assert_eq!(net.reach_of(4), net.live(), "seed {seed}");
+        assert_eq!(net.broadcast_receivers(4), net.live(), "seed {seed}");
         crashed.into_iter().for_each(|node| net.start(node));
         net.run_for(40 * SECOND);
-        assert_eq!(net.reach_of(0), net.live(), "seed {seed}");
+        assert_eq!(net.broadcast_receivers(0), net.live(), "seed {seed}");
     }
 }
 
@@ -200,11 +201,11 @@ fn plumtree_runs_alone_over_listed_peers() {
     let mut net = Net::new(0, 8, ring);
     net.run_for(5 * SECOND);
     assert!(net.live().into_iter().all(|node| net.node(node).neighbors().len() == 2));
-    assert_eq!(net.reach_of(3), net.live());
+    assert_eq!(net.broadcast_receivers(3), net.live());
 }
 
 #[test]
-fn an_overlay_without_broadcasts_sends_only_what_its_manager_does() {
+fn plumtree_sends_nothing_without_broadcasts() {
     let mut net = Net::new(0, 8, ring);
     net.run_for(5 * SECOND);
     let sent = net.sent;
@@ -219,16 +220,16 @@ fn an_overlay_recovers_from_a_transport_that_loses_and_repeats_messages() {
             hyparview(node, options);
             options.config.connections.keep_alive.enabled = true;
         });
-        net.unreliability = 0.05;
+        net.fault_probability = 0.05;
         for sender in 0..6 {
-            // No neighbor may be left to take it.
+            // The broadcast may be refused, because the sender may have lost all its neighbors.
             _ = net.call(sender, |it, now| it.broadcast(now, "news"));
             net.run_for(5 * SECOND);
         }
         assert!(net.seen.iter().any(|(_, it)| format!("{it:?}").contains("Broken")));
-        net.unreliability = 0.0;
+        net.fault_probability = 0.0;
         net.run_for(90 * SECOND);
-        assert_eq!(net.reach_of(5), net.live(), "seed {seed}");
+        assert_eq!(net.broadcast_receivers(5), net.live(), "seed {seed}");
     }
 }
 
@@ -270,12 +271,12 @@ fn a_peer_needs_the_secret() {
 #[test]
 fn a_broadcast_is_refused_while_all_neighbors_are_congested() {
     let mut net = Net::joined(0, 2, full_mesh);
-    assert_eq!(net.reach_of(0), [0, 1]);
+    assert_eq!(net.broadcast_receivers(0), [0, 1]);
     net.call(0, |it, _| it.set_congested(&name(1), true));
     let refused = net.call(0, |it, now| it.broadcast(now, "news"));
     assert_eq!(refused, Err(CommandError::QueueFull(name(1).id())));
     net.call(0, |it, _| it.set_congested(&name(1), false));
-    assert_eq!(net.reach_of(0), [0, 1]);
+    assert_eq!(net.broadcast_receivers(0), [0, 1]);
 }
 
 fn alone(node: usize) -> Overlay {
@@ -299,7 +300,7 @@ fn hello() -> Vec<u8> {
 }
 
 #[test]
-fn a_peer_cannot_claim_another_name_than_that_of_its_link() {
+fn a_hello_whose_name_does_not_match_the_link_is_reset() {
     let hello = hello();
     let mut overlay = alone(1);
     overlay.on_message(Instant::ZERO, &name(2), &hello).unwrap();
@@ -308,7 +309,7 @@ fn a_peer_cannot_claim_another_name_than_that_of_its_link() {
 }
 
 #[test]
-fn messages_keep_their_format_and_damaged_ones_are_errors() {
+fn the_message_format_is_stable_and_corrupt_messages_are_errors() {
     let hello = hello();
     assert_eq!(hex(&hello[..22]), "003c0a0569000000000000006900504152544953414e");
     let mut overlay = alone(1);
@@ -320,7 +321,7 @@ fn messages_keep_their_format_and_damaged_ones_are_errors() {
 }
 
 #[test]
-fn a_link_that_never_comes_up_is_given_up_and_tried_again() {
+fn a_link_that_never_comes_up_times_out_and_is_retried() {
     let mut overlay = alone(0);
     overlay.join(Instant::ZERO, name(1)).unwrap();
     [5, 7].into_iter().for_each(|second| overlay.on_wake(Instant::from_secs(second)));

@@ -1,5 +1,5 @@
-//! What a client does: find servers, stay connected to some of them, and refer other clients to
-//! them.
+//! The client role: discovers servers, stays connected to some of them, fails over to others, and
+//! refers other clients to them.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,46 +13,49 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Instance, Instant, NodeId, NodeSpec};
 use crate::wire::{Entry, StableHasher, StarMessage, StarPiece};
 
-/// The attempts to connect to servers, at most one for each known server.
+/// The dial state of each known server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Attempts(OrderedMap<NodeId, Attempt>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Attempt {
-    /// Whether a session was asked for that has neither begun nor failed.
-    under_way: bool,
+    /// Whether a dial is in progress.
+    is_dialing: bool,
     /// The failed dials since the last session. The loss of that session counts as one.
     failures: u32,
-    /// The server is not tried again before this time.
-    wait: Option<Instant>,
-    /// Where the server was connected last, if members say that it is elsewhere. They may know only a
-    /// later incarnation that is over: the clock of the server has gone back since. The server learns of
-    /// that incarnation when it is dialed.
-    reached: Option<Arc<NodeSpec>>,
+    /// The end of the backoff: the server is not dialed before this time.
+    retry_at: Option<Instant>,
+    /// The spec of the last session with the server, if the member set has a different one. After
+    /// the server's clock has gone backward, members may know only a higher incarnation that has
+    /// ended, with its old address. Dialing the server lets it learn of that incarnation.
+    last_connected: Option<Arc<NodeSpec>>,
 }
 
 impl Attempt {
-    /// Where to try the server next. The first try after a loss is where it was connected.
+    /// The spec to dial next. Attempts alternate between `last_connected` and `known`, starting
+    /// with `last_connected` after a lost session.
     fn target(&self, known: &Arc<NodeSpec>) -> Arc<NodeSpec> {
-        let reached = self.reached.as_ref().filter(|_| self.failures % 2 == 1);
-        reached.unwrap_or(known).clone()
+        let last_connected = self.last_connected.as_ref().filter(|_| self.failures % 2 == 1);
+        last_connected.unwrap_or(known).clone()
     }
 }
 
 impl ClientServer {
-    /// A server is connected: introduces this node, and sends what it knows.
+    /// Sends this client's own entry and all its confirmed entries to a newly connected server.
     pub(super) fn attach(&mut self, cx: &mut Context<'_>, server: NodeId) {
-        self.attempts.0.entry(server).or_default().under_way = false;
-        // After this time servers have forgotten removals, so any member known here may have left.
+        self.attempts.0.entry(server).or_default().is_dialing = false;
+        // Servers drop tombstones after `removal_memory`. If this client has been out of sync for
+        // that long, any member that it knows may have left.
         if self
-            .uninformed_since
+            .out_of_sync_since
             .is_some_and(|since| cx.now.since(since) >= self.config.removal_memory)
         {
             self.full.unconfirm_all();
         }
         let own = self.full.set().entry(self.me);
-        let told = |entry: &Entry| entry.node != self.me && self.full.tells_of(entry.node);
-        let others = self.full.set().entries().filter(told);
+        let is_gossipable =
+            |entry: &Entry| entry.node != self.me && self.full.can_gossip(entry.node);
+        let others = self.full.set().entries().filter(is_gossipable);
         let entries = own.into_iter().chain(others);
         Self::send_entries(cx, server, entries, StarMessage::Attach);
     }
@@ -64,15 +67,17 @@ impl ClientServer {
         from: NodeId,
         piece: &StarPiece,
     ) {
-        // A connected node is up, even if a server that lost it says that it knows nothing of it.
+        // Ignore an empty entry ("unknown here") for a connected node. That node is up, even if the
+        // sending server has forgotten it.
         let up = |entry: &&Entry| is_empty_entry(entry) && self.peers.contains_key(&entry.node);
         let entries: Vec<Entry> =
             piece.entries.iter().filter(|entry| !up(entry)).cloned().collect();
-        let behind = self.learn(cx, out, from, &entries);
-        if !behind.is_empty() {
-            // No other member may know this. For example, the clock of a server has gone back, and this client
-            // alone remembers its latest incarnation.
-            let later = behind.into_iter().filter_map(|node| self.full.set().entry(node));
+        let stale = self.merge_entries(cx, out, from, &entries);
+        if !stale.is_empty() {
+            // Send the newer entries back, because no other member may have them. For example, a
+            // server's clock has gone backward, and only this client remembers its highest
+            // incarnation.
+            let later = stale.into_iter().filter_map(|node| self.full.set().entry(node));
             Self::send_entries(cx, from, later, StarMessage::News);
         }
         let joined = self.is_server(from);
@@ -83,9 +88,9 @@ impl ClientServer {
             return;
         }
         peer.synced = true;
-        self.uninformed_since = None;
+        self.out_of_sync_since = None;
         self.up.insert(from);
-        self.forget_untold(cx, out);
+        self.forget_unconfirmed(cx, out);
         let Some(peer) = self.peers.get(&from) else { return };
         let instance = peer.instance;
         let spec = peer.spec.clone();
@@ -100,10 +105,10 @@ impl ClientServer {
         } else {
             out.push(Outcome::Release { node: from, reason: CloseReason::NotWanted });
         }
-        self.seek(cx);
+        self.dial_missing_servers(cx);
     }
 
-    /// A server reports that other servers are connected to it, or that they are not.
+    /// Handles a server's report of which other servers are connected to it, or disconnected.
     pub(super) fn on_server_states(&mut self, cx: &mut Context<'_>, nodes: &[NodeId], is_up: bool) {
         for node in nodes {
             if !is_up {
@@ -112,21 +117,21 @@ impl ClientServer {
                 self.up.insert(*node);
             }
         }
-        self.seek(cx);
+        self.dial_missing_servers(cx);
     }
 
-    /// A server has told this client of all servers. Forgets all others that are unconfirmed: they
-    /// come from stored state, or from before this client was without servers for long.
-    fn forget_untold(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        let mut untold = self.full.unconfirmed();
-        untold.retain(|node| !self.peers.contains_key(node));
-        self.within_full(cx, out, |full, cx, out| {
-            untold.iter().for_each(|node| full.forget(cx, out, *node));
+    /// Forgets the members that are still unconfirmed after a server has sent its full server list.
+    /// They come from a snapshot, or from before a long disconnection.
+    fn forget_unconfirmed(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
+        let mut unconfirmed = self.full.unconfirmed();
+        unconfirmed.retain(|node| !self.peers.contains_key(node));
+        self.step_full(cx, out, |full, cx, out| {
+            unconfirmed.iter().for_each(|node| full.forget(cx, out, *node));
         });
     }
 
     /// Adapts an outcome of the full strategy to a client.
-    pub(super) fn as_client(&mut self, out: &mut Outcomes, outcome: Outcome) {
+    pub(super) fn apply_as_client(&mut self, out: &mut Outcomes, outcome: Outcome) {
         match &outcome {
             // A client stays connected only to the servers that it chose.
             Outcome::Keep { instance, .. } if !self.kept.contains(&instance.node) => return,
@@ -140,17 +145,18 @@ impl ClientServer {
         out.push(outcome);
     }
 
-    /// The session with a server has ended.
-    pub(super) fn note_address(&mut self, node: NodeId, spec: Arc<NodeSpec>) {
+    /// Remembers the spec of a server whose session has closed, if the member set has a different
+    /// one.
+    pub(super) fn remember_address(&mut self, node: NodeId, spec: Arc<NodeSpec>) {
         let known = self.full.set().presence(node);
         if known.is_some_and(|known| known.spec != spec) {
-            self.attempts.0.entry(node).or_default().reached = Some(spec);
+            self.attempts.0.entry(node).or_default().last_connected = Some(spec);
         }
     }
 
-    /// A server was lost or could not be reached. It is tried again after a back-off; other servers
-    /// are tried at once.
-    pub(super) fn lost_server(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    /// Handles a lost session or a failed dial. That server is retried after an exponential backoff
+    /// with jitter, while other servers are dialed immediately.
+    pub(super) fn on_server_lost(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.moves.on_lost(node, self.kept.remove(&node));
         if self.role != Role::Client {
             return;
@@ -158,58 +164,58 @@ impl ClientServer {
         if self.is_server(node) {
             let attempt = self.attempts.0.entry(node).or_default();
             let factor = 1u32.checked_shl(attempt.failures).unwrap_or(u32::MAX);
-            attempt.under_way = false;
+            attempt.is_dialing = false;
             attempt.failures = attempt.failures.saturating_add(1);
-            let most = self.config.retry_least.saturating_mul(factor);
-            let most = most.min(self.config.retry_most);
-            let wait = most / 2 + self.random.up_to(most / 2);
-            attempt.wait = Some(cx.now + wait);
+            let backoff = self.config.retry_least.saturating_mul(factor);
+            let backoff = backoff.min(self.config.retry_most);
+            let delay = backoff / 2 + self.random.up_to(backoff / 2);
+            attempt.retry_at = Some(cx.now + delay);
         } else {
             self.attempts.0.remove(&node);
         }
-        self.seek(cx);
+        self.dial_missing_servers(cx);
     }
 
-    /// Connects to as many servers as are missing, and sets a timer for the next attempts.
-    pub(super) fn seek(&mut self, cx: &mut Context<'_>) {
+    /// Dials as many servers as this client lacks, and sets a timer for the next retry.
+    pub(super) fn dial_missing_servers(&mut self, cx: &mut Context<'_>) {
         cx.timers.cancel(Timer::Strategy);
         if cx.me.stopping {
             return;
         }
         let unsynced = |peer: &&super::Peer| peer.role == Role::Server && !peer.synced;
-        let coming = self.peers.values().filter(unsynced).count();
-        let missing = self.config.servers.saturating_sub(self.kept.len() + coming);
+        let syncing = self.peers.values().filter(unsynced).count();
+        let missing = self.config.servers.saturating_sub(self.kept.len() + syncing);
         if missing == 0 {
             return;
         }
-        let (ready, wait) = self.candidates(cx.now);
+        let (ready, retry_at) = self.candidates(cx.now);
         let (up, down): (Vec<_>, Vec<_>) = ready.iter().partition(|node| self.up.contains(*node));
-        // A dial may take its whole timeout. So one to a server that is down does not hold up those
-        // that are up. And since that knowledge may be outdated, a server that has failed a dial
-        // does not hold up the others.
+        // A dial can block for its whole timeout, so dials to servers reported as down must not
+        // delay dials to those reported as up. The reports may be stale, so an "up" server that has
+        // already failed a dial must not delay the "down" ones either.
         let dials = self.count_dials(|node, _| self.up.contains(&node));
         up.into_iter().take(missing.saturating_sub(dials)).for_each(|node| self.dial(cx, node));
         let dials = self.count_dials(|node, it| !self.up.contains(&node) || it.failures <= 1);
         down.into_iter().take(missing.saturating_sub(dials)).for_each(|node| self.dial(cx, node));
-        if let Some(wait) = wait {
-            cx.timers.set(Timer::Strategy, wait.max(cx.now + Duration::from_millis(1)));
+        if let Some(retry_at) = retry_at {
+            cx.timers.set(Timer::Strategy, retry_at.max(cx.now + Duration::from_millis(1)));
         }
     }
 
     fn count_dials(&self, counts: impl Fn(NodeId, &Attempt) -> bool) -> usize {
-        self.attempts.0.iter().filter(|(node, it)| it.under_way && counts(**node, it)).count()
+        self.attempts.0.iter().filter(|(node, it)| it.is_dialing && counts(**node, it)).count()
     }
 
     pub(super) fn dial(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(known) = self.full.set().presence(node) else { return };
         let attempt = self.attempts.0.entry(node).or_default();
-        attempt.under_way = true;
+        attempt.is_dialing = true;
         let instance = Instance { node, incarnation: known.incarnation };
         cx.change(Change::Probe { instance, spec: attempt.target(&known.spec) });
     }
 
-    /// The place of a server in this client's own order, in which the least comes first. A server
-    /// that comes or goes does not change the order of the others (Thaler and Ravishankar 1998).
+    /// This client's preference for a server, where lower is better. With rendezvous hashing
+    /// (Thaler and Ravishankar 1998), adding or removing a server does not reorder the others.
     pub(super) fn rank(&self, server: NodeId) -> u64 {
         let mut hasher = StableHasher::default();
         hasher.write_u64(server.as_u64());
@@ -217,17 +223,17 @@ impl ClientServer {
         hasher.finish()
     }
 
-    /// The servers that may be tried now, best first, and the time at which the next one of the
-    /// others may be.
+    /// Returns the servers that can be dialed now, best first, and the earliest time at which the
+    /// backoff of another one ends.
     pub(super) fn candidates(&self, now: Instant) -> (Vec<NodeId>, Option<Instant>) {
         let servers = self.known_servers().into_iter();
         let mut ready = Vec::new();
         let mut next = None;
         for node in servers.filter(|node| !self.peers.contains_key(node)) {
             match self.attempts.0.get(&node) {
-                Some(Attempt { under_way: true, .. }) => {}
-                Some(Attempt { wait: Some(wait), .. }) if *wait > now => {
-                    next = Some(next.map_or(*wait, |next: Instant| next.min(*wait)));
+                Some(Attempt { is_dialing: true, .. }) => {}
+                Some(Attempt { retry_at: Some(retry_at), .. }) if *retry_at > now => {
+                    next = Some(next.map_or(*retry_at, |next: Instant| next.min(*retry_at)));
                 }
                 _ => ready.push(node),
             }
@@ -237,20 +243,20 @@ impl ClientServer {
         (ready, next)
     }
 
-    /// Another client is connected. The client that accepted the connection names the servers, and
-    /// ends the session.
+    /// Handles a session with another client. The client that accepted the connection sends the
+    /// server list, and closes the session.
     pub(super) fn refer(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: NodeId) {
-        let dialled =
+        let is_dialer =
             cx.routes.membership_connection(node).is_some_and(|connection| connection.is_dialled());
-        if dialled {
-            // The peer names the servers, and ends the session.
+        if is_dialer {
+            // This node dialed, so it waits for the peer's referral.
             return;
         }
         Self::send_entries(cx, node, self.server_entries(), StarMessage::Refer);
         out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
     }
 
-    /// Another client names the servers.
+    /// Handles the server list that another client sends as a referral.
     pub(super) fn on_referral(
         &mut self,
         cx: &mut Context<'_>,
@@ -263,7 +269,7 @@ impl ClientServer {
             spec.is_some_and(|spec| Role::of(spec, &self.config) == Role::Server)
         });
         let servers: Vec<_> = servers.cloned().collect();
-        self.learn(cx, out, from, &servers);
+        self.merge_entries(cx, out, from, &servers);
         if !piece.last {
             return;
         }

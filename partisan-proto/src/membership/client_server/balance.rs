@@ -1,10 +1,11 @@
-//! How a client moves to the servers that it ranks first, so that servers that were restarted or
-//! added get their share.
+//! Rebalancing: a client gradually moves to the servers that it ranks highest, so that new and
+//! restarted servers get their share of clients.
 //!
-//! A client connects before it drops: it keeps the better server as a *spare*, and releases its worst
-//! one in a later round, once all lanes are open. A released session goes on as a
-//! [session on demand](crate::config::OnDemandConfig), which ends by agreement, so nothing is lost
-//! and the application can still reach that server. Without such sessions a client does not move.
+//! A move is make-before-break. The client first connects to the better server as a *spare*, and
+//! releases its worst server in a later round, once all lanes are open. The released session
+//! continues as a [session on demand](crate::config::OnDemandConfig), which closes only when both
+//! sides agree. No message is lost, and the application can still reach that server. If sessions on
+//! demand are disabled, the client does not rebalance.
 
 use alloc::vec::Vec;
 
@@ -13,31 +14,32 @@ use crate::interface::{Context, Step};
 use crate::types::{Duration, Instant, NodeId};
 use crate::wire::FEATURE_ON_DEMAND;
 
-/// The shortest and the longest time between two moves of a client. The spread keeps the clients
-/// from dialing a new server all at once.
+/// The minimum and maximum interval between two moves. The jitter keeps all clients from dialing a
+/// new server at once.
 const MIN_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_INTERVAL: Duration = Duration::from_secs(90);
 
-/// The moves of a client.
+/// The rebalancing state of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Moves {
     /// When the client next checks for a better server.
     next_check: Option<Instant>,
-    /// The better server, until the attempt to connect to it has ended.
+    /// The better server that is being dialed, until it has synced or failed.
     target: Option<NodeId>,
-    /// How many servers moves have added for which none was dropped yet.
+    /// The number of extra servers that moves have added and that are yet to be offset by a
+    /// release.
     spares: usize,
 }
 
 impl Moves {
-    /// A server has answered. Returns whether the client moves to it.
+    /// Handles a completed sync with a server. Returns whether it is the target of a move.
     pub(super) fn on_synced(&mut self, server: NodeId, lacks_server: bool) -> bool {
         let is_target = self.target.take_if(|target| *target == server).is_some();
         self.spares += usize::from(is_target && !lacks_server);
         is_target
     }
 
-    /// A dial has failed, or a session has ended.
+    /// Handles a failed dial or a closed session.
     pub(super) fn on_lost(&mut self, server: NodeId, was_kept: bool) {
         self.target.take_if(|target| *target == server);
         self.spares = self.spares.saturating_sub(usize::from(was_kept));
@@ -45,7 +47,8 @@ impl Moves {
 }
 
 impl ClientServer {
-    /// Drops the servers that better ones have replaced, and dials a better one if that is due.
+    /// Releases the servers that better ones have replaced, and dials a better one if a check is
+    /// due.
     pub(super) fn rebalance(&mut self, cx: &mut Context<'_>) {
         if self.role != Role::Client || !cx.config.on_demand.enabled {
             return;

@@ -1,31 +1,32 @@
 //! The client-server manager (`partisan_client_server_peer_service_manager`): servers form a full
 //! mesh, and clients are connected only to servers.
 //!
-//! A node's tags give it a role ([`Role`]). Servers run the full strategy among themselves, and so
-//! know every member, clients included. A client knows the servers, and stays connected to some of
-//! them.
-//!
-//! This module also does what Partisan in Erlang leaves undone. Both sides check whether a
-//! connection is allowed. A client that joins a client is told the servers, and joins those. A
-//! client that loses a server connects to another one. Leaves and removals spread from any node.
+//! A node's tags determine its [`Role`]. Servers run the full-mesh strategy among themselves, so
+//! they know every member, including clients. A client knows only the servers, and stays connected
+//! to some of them.
 //!
 //! - *Dialing.* Servers dial servers, and clients dial servers. A server dials a client only when
-//!   the application joins it, or to check whether a lost client is still a member.
-//! - *Attaching.* A client introduces itself with everything that it knows of servers. The server
-//!   answers with everything that differs, so both then know the same of them. From then on the
-//!   server tells the client of each server that joins, moves or leaves, and the client answers if it
-//!   knows something later.
-//! - *Choosing servers.* A server tells its clients which other servers it is connected to, because
-//!   servers that are gone stay members for long. A client dials those first, in an order of its own
-//!   that spreads the clients evenly (rendezvous hashing). Over time it moves to the first ones in
-//!   that order.
-//! - *Finding a client.* Each server tells every other server which clients are connected to it,
-//!   for as long as the session between the two servers lasts. So a message to a client goes
-//!   through its server ([`Manager::next_hop`](super::Manager::next_hop)), and a message from a
-//!   client through any of its servers. Clients are often lost together, so losses are collected for
-//!   `news_interval`.
+//!   the application joins it, or to check whether a disconnected client is still a member.
+//! - *Attaching.* A client sends its own entry and the entries of the servers that it knows. The
+//!   server replies with its server list and any corrections, so both then agree on the servers.
+//!   From then on, the server notifies the client whenever a server joins, changes its address or
+//!   leaves. The client replies if it has a newer entry.
+//! - *Choosing servers.* A dead server remains a member for a long time, so each server reports to
+//!   its clients which other servers it is connected to. A client dials those first, ordered by
+//!   rendezvous hashing, which spreads the clients evenly. Over time it rebalances to the servers
+//!   that come first in its order.
+//! - *Routing.* Each server reports its connected clients to every other server. That information
+//!   is valid while the session between the two servers lasts. A message to a client goes through
+//!   one of its servers ([`Manager::next_hop`](super::Manager::next_hop)), and a message from a
+//!   client can go through any of its servers. Clients often disconnect together, so those reports
+//!   are batched for `news_interval`.
 //!
-//! The pluggable manager handles commands, joins and storage; this module is a [`Strategy`] for it.
+//! Beyond what Erlang's Partisan does, both sides check whether a connection is allowed, a client
+//! that joins another client is referred to the servers, a client that loses a server fails over to
+//! another one, and leaves and removals spread from any node.
+//!
+//! This module is a [`Strategy`] for the pluggable manager, which handles commands, joins and
+//! persistence.
 
 mod attach;
 mod balance;
@@ -46,7 +47,7 @@ use alloc::vec::Vec;
 use core::hash::Hash;
 
 use super::pluggable::Pluggable;
-use super::pluggable::full::{Full, pieces};
+use super::pluggable::full::{Full, split_into_deltas};
 use super::pluggable::strategy::{Outcome, Outcomes, Saved, Strategy};
 use super::{Member, MembershipCounters, Views};
 use crate::config::ClientServerConfig;
@@ -60,35 +61,34 @@ use crate::wire::{ControlMessage, Entry, StableHasher, StarMessage, StarPiece};
 use attach::Attempts;
 use balance::Moves;
 
-/// The rules of the client-server manager.
+/// The membership strategy of the client-server manager.
 #[derive(Debug)]
 pub struct ClientServer {
     me: NodeId,
     role: Role,
     config: ClientServerConfig,
-    /// What is known of members: on a server of all members, on a client of the servers and itself.
-    /// Its sessions are those between servers.
+    /// The member set: all members on a server, and only the servers and itself on a client. It
+    /// gossips only over sessions between servers.
     full: Full,
     random: Random,
     peers: OrderedMap<NodeId, Peer>,
     /// On a client: the servers that it stays connected to.
     kept: OrderedSet<NodeId>,
-    /// On a client: the servers that were up when a server last told of them.
+    /// On a client: the servers that were last reported as up.
     up: OrderedSet<NodeId>,
-    /// On a client: the attempts to connect to servers.
+    /// On a client: the dial state of each server.
     attempts: Attempts,
-    /// On a client: its moves to better servers.
+    /// On a client: the state of rebalancing.
     moves: Moves,
-    /// On a client: since when no connected server has told it of the members. `None` while one
-    /// has.
-    uninformed_since: Option<Instant>,
-    /// On a server: the other servers. Clients were told of them.
+    /// On a client: since when it has had no synced server, or `None` while it has one.
+    out_of_sync_since: Option<Instant>,
+    /// On a server: the other servers, as announced to its clients.
     servers: OrderedSet<NodeId>,
     /// On a server: each connected server, with the clients that are connected to it.
     remote_clients: OrderedMap<NodeId, OrderedSet<NodeId>>,
-    /// On a server: the clients whose sessions ended since the last round.
+    /// On a server: the clients that have disconnected since the last round.
     lost: OrderedSet<NodeId>,
-    /// On a server: the clients whose sessions ended since the other servers were last told.
+    /// On a server: the disconnected clients that have not been reported to other servers yet.
     unannounced: OrderedSet<NodeId>,
 }
 
@@ -98,14 +98,14 @@ struct Peer {
     role: Role,
     instance: Instance,
     spec: Arc<NodeSpec>,
-    /// Whether the application joins through this peer.
+    /// Whether a join is waiting for this peer.
     joining: bool,
-    /// Between a client and a server: whether each of them knows all that the other knew at first.
+    /// Whether the initial sync is complete. Used only between a client and a server.
     synced: bool,
 }
 
 impl ClientServer {
-    /// Creates the client-server manager of a node: the pluggable manager with these rules.
+    /// Creates the client-server manager, which is the pluggable manager with this strategy.
     ///
     /// # Errors
     /// [`ConfigError::NoRole`] when the node's tags give it no role, [`ConfigError::Snapshot`] when
@@ -126,8 +126,8 @@ impl ClientServer {
         Pluggable::with_strategy(me, config.machinery(), seed, snapshot, |saved| {
             let full = Full::new(node, &config.machinery(), seed, saved);
             let full = match role {
-                Role::Server => full.seeking(config.server_tag.clone()),
-                Role::Client | Role::Other => full.following(),
+                Role::Server => full.with_dial_tag(config.server_tag.clone()),
+                Role::Client | Role::Other => full.into_follower(),
             };
             Box::new(Self {
                 me: node,
@@ -140,7 +140,7 @@ impl ClientServer {
                 up: OrderedSet::new(),
                 attempts: Attempts::default(),
                 moves: Moves::default(),
-                uninformed_since: None,
+                out_of_sync_since: None,
                 servers: OrderedSet::new(),
                 remote_clients: OrderedMap::new(),
                 lost: OrderedSet::new(),
@@ -159,8 +159,8 @@ impl ClientServer {
         self.known_servers().into_iter().filter_map(|node| self.full.set().entry(node))
     }
 
-    /// All servers among the members, sorted. A server needs them at each join, so it does not
-    /// search its clients.
+    /// All servers among the members, sorted. A server calls this for every join, so it uses its
+    /// `servers` index instead of scanning all its clients.
     fn known_servers(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = match self.role {
             Role::Server => self.servers.iter().copied().chain([self.me]).collect(),
@@ -178,7 +178,7 @@ impl ClientServer {
     }
 
     /// Runs a step of the full strategy, and adapts its outcomes to the role of this node.
-    fn within_full(
+    fn step_full(
         &mut self,
         cx: &mut Context<'_>,
         out: &mut Outcomes,
@@ -188,36 +188,38 @@ impl ClientServer {
         step(&mut self.full, cx, &mut outcomes);
         for outcome in outcomes {
             match self.role {
-                Role::Server => self.as_server(cx, out, outcome),
-                Role::Client | Role::Other => self.as_client(out, outcome),
+                Role::Server => self.apply_as_server(cx, out, outcome),
+                Role::Client | Role::Other => self.apply_as_client(out, outcome),
             }
         }
         if self.role == Role::Client {
-            self.seek(cx);
+            self.dial_missing_servers(cx);
         }
     }
 
-    /// Sends entries to a peer, in as many pieces as needed.
+    /// Sends entries to a peer, in as many chunks as needed. Always sends a final chunk, even if it
+    /// is empty.
     fn send_entries(
         cx: &mut Context<'_>,
         peer: NodeId,
         entries: impl Iterator<Item = Entry>,
         message: fn(Box<StarPiece>) -> StarMessage,
     ) {
-        let mut pieces = pieces(entries).into_iter().map(|delta| delta.entries).peekable();
-        if pieces.peek().is_none() {
+        let mut chunks =
+            split_into_deltas(entries).into_iter().map(|delta| delta.entries).peekable();
+        if chunks.peek().is_none() {
             let piece = Box::new(StarPiece { last: true, ..StarPiece::default() });
             cx.send(peer, ControlMessage::Star(message(piece)));
         }
-        while let Some(entries) = pieces.next() {
-            let piece = Box::new(StarPiece { entries, last: pieces.peek().is_none() });
+        while let Some(entries) = chunks.next() {
+            let piece = Box::new(StarPiece { entries, last: chunks.peek().is_none() });
             cx.send(peer, ControlMessage::Star(message(piece)));
         }
     }
 
-    /// Tells the peers with which the full strategy does not speak what is known of some nodes: a
-    /// server tells its clients, and a client its servers.
-    fn tell(&self, cx: &mut Context<'_>, nodes: &[NodeId]) {
+    /// Sends the entries of `nodes` to the peers that full-mesh gossip does not reach: from a
+    /// server to its clients, or from a client to its servers.
+    fn send_update(&self, cx: &mut Context<'_>, nodes: &[NodeId]) {
         let (role, message): (_, fn(Box<StarPiece>) -> StarMessage) = match self.role {
             Role::Server => (Role::Client, StarMessage::Servers),
             Role::Client | Role::Other => (Role::Server, StarMessage::News),
@@ -228,23 +230,23 @@ impl ClientServer {
         }
     }
 
-    /// Takes in what a peer tells. Returns the nodes of which the peer knows less.
-    fn learn(
+    /// Merges entries from a peer. Returns the nodes for which the peer's entry is stale.
+    fn merge_entries(
         &mut self,
         cx: &mut Context<'_>,
         out: &mut Outcomes,
         from: NodeId,
         entries: &[Entry],
     ) -> Vec<NodeId> {
-        let mut behind = Vec::new();
-        self.within_full(cx, out, |full, cx, out| {
+        let mut stale = Vec::new();
+        self.step_full(cx, out, |full, cx, out| {
             for entry in entries {
-                if full.learn(cx, out, from, entry) {
-                    behind.push(entry.node);
+                if full.on_entry(cx, out, from, entry) {
+                    stale.push(entry.node);
                 }
             }
         });
-        behind
+        stale
     }
 
     fn on_star(
@@ -262,7 +264,7 @@ impl ClientServer {
                 self.on_attach(cx, out, from, &piece);
             }
             (Role::Server, Role::Client, StarMessage::News(piece)) => {
-                self.learn(cx, out, from, &piece.entries);
+                self.merge_entries(cx, out, from, &piece.entries);
             }
             (Role::Server, Role::Server, StarMessage::Clients { nodes, attached }) => {
                 self.on_clients(cx, out, from, &nodes, attached);
@@ -276,7 +278,7 @@ impl ClientServer {
             (Role::Client, Role::Client, StarMessage::Refer(piece)) => {
                 self.on_referral(cx, out, from, &piece);
             }
-            // A peer with that role must not send this message.
+            // Ignore messages that are invalid for this pair of roles.
             _ => {}
         }
     }
@@ -284,8 +286,8 @@ impl ClientServer {
 
 impl Strategy for ClientServer {
     fn start(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        self.uninformed_since = Some(cx.now);
-        self.within_full(cx, out, |full, cx, out| full.start(cx, out));
+        self.out_of_sync_since = Some(cx.now);
+        self.step_full(cx, out, |full, cx, out| full.start(cx, out));
     }
 
     fn admit(
@@ -296,7 +298,7 @@ impl Strategy for ClientServer {
     ) -> Result<(), Refusal> {
         match acceptance(self.role, Role::of(spec, &self.config)) {
             Acceptance::Accept => self.full.admit(instance, spec, known),
-            // The peer can only be referred to servers that are known here.
+            // Accept a client for a referral only if this node knows a server to refer it to.
             Acceptance::Refer if known.is_none() && self.server_entries().next().is_some() => {
                 Ok(())
             }
@@ -311,7 +313,7 @@ impl Strategy for ClientServer {
         node: NodeId,
         upto: Incarnation,
     ) {
-        self.within_full(cx, out, |full, cx, out| full.not_member(cx, out, node, upto));
+        self.step_full(cx, out, |full, cx, out| full.not_member(cx, out, node, upto));
     }
 
     fn peer_up(
@@ -328,11 +330,12 @@ impl Strategy for ClientServer {
         match (acceptance(self.role, role), self.role, role) {
             (Acceptance::Accept, Role::Server, Role::Server) => {
                 self.remote_clients.entry(node).or_default();
-                self.within_full(cx, out, |full, cx, out| {
+                self.step_full(cx, out, |full, cx, out| {
                     full.peer_up(cx, out, (instance, spec), joining);
                 });
-                self.tell_clients(cx, node);
-                self.announce_server(cx, node, true);
+                self.send_client_list(cx, node);
+                let attached = true;
+                self.announce_server(cx, node, attached);
             }
             // The client sends the first message.
             (Acceptance::Accept, Role::Server, _) => {}
@@ -358,11 +361,11 @@ impl Strategy for ClientServer {
         node: NodeId,
         _error: DialError,
     ) {
-        self.lost_server(cx, node);
+        self.on_server_lost(cx, node);
     }
 
     fn fire(&mut self, cx: &mut Context<'_>, _out: &mut Outcomes) {
-        self.seek(cx);
+        self.dial_missing_servers(cx);
     }
 
     fn peer_down(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, instance: Instance) {
@@ -373,8 +376,9 @@ impl Strategy for ClientServer {
         match (self.role, peer.role) {
             (Role::Server, Role::Server) => {
                 self.remote_clients.remove(&node);
-                self.announce_server(cx, node, false);
-                self.within_full(cx, out, |full, cx, out| full.peer_down(cx, out, instance));
+                let attached = false;
+                self.announce_server(cx, node, attached);
+                self.step_full(cx, out, |full, cx, out| full.peer_down(cx, out, instance));
             }
             (Role::Server, _) if peer.synced => {
                 out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
@@ -384,10 +388,10 @@ impl Strategy for ClientServer {
             (Role::Client, Role::Server) => {
                 out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
                 if peer.synced && !self.peers.values().any(|peer| peer.synced) {
-                    self.uninformed_since = Some(cx.now);
+                    self.out_of_sync_since = Some(cx.now);
                 }
-                self.note_address(node, peer.spec);
-                self.lost_server(cx, node);
+                self.remember_address(node, peer.spec);
+                self.on_server_lost(cx, node);
             }
             _ => {}
         }
@@ -409,9 +413,9 @@ impl Strategy for ClientServer {
     }
 
     fn round(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        self.note_attached(cx, out);
-        self.within_full(cx, out, |full, cx, out| full.round(cx, out));
-        self.look_for_clients(cx);
+        self.mark_attached_clients_up(cx, out);
+        self.step_full(cx, out, |full, cx, out| full.round(cx, out));
+        self.probe_lost_clients(cx);
         self.rebalance(cx);
     }
 
@@ -419,19 +423,19 @@ impl Strategy for ClientServer {
         let known = |node: &NodeId| self.member(*node).is_some();
         let nodes: Vec<NodeId> = nodes.iter().copied().filter(known).collect();
         if self.role == Role::Client {
-            // The peers are told first, because the outcomes end sessions.
+            // Notify the servers before applying the outcomes, because those close sessions.
             let mut outcomes = Outcomes::new();
             self.full.remove(cx, &mut outcomes, &nodes);
-            self.tell(cx, &nodes);
-            outcomes.into_iter().for_each(|outcome| self.as_client(out, outcome));
-            return self.seek(cx);
+            self.send_update(cx, &nodes);
+            outcomes.into_iter().for_each(|outcome| self.apply_as_client(out, outcome));
+            return self.dial_missing_servers(cx);
         }
-        self.within_full(cx, out, |full, cx, out| full.remove(cx, out, &nodes));
+        self.step_full(cx, out, |full, cx, out| full.remove(cx, out, &nodes));
     }
 
     fn leave(&mut self, cx: &mut Context<'_>) {
         self.full.leave(cx);
-        self.tell(cx, &[self.me]);
+        self.send_update(cx, &[self.me]);
     }
 
     fn begin_anew(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, removed: Incarnation) {
@@ -457,8 +461,8 @@ impl Strategy for ClientServer {
     }
 
     fn announce(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        self.within_full(cx, out, |full, cx, out| full.announce(cx, out));
-        self.tell(cx, &[self.me]);
+        self.step_full(cx, out, |full, cx, out| full.announce(cx, out));
+        self.send_update(cx, &[self.me]);
     }
 
     fn has_news(&self) -> bool {
@@ -468,7 +472,8 @@ impl Strategy for ClientServer {
     fn send_news(&mut self, cx: &mut Context<'_>) {
         self.full.send_news(cx);
         let lost: Vec<NodeId> = core::mem::take(&mut self.unannounced).into_iter().collect();
-        self.announce_clients(cx, &lost, false);
+        let attached = false;
+        self.announce_clients(cx, &lost, attached);
     }
 
     fn is_synced(&self, node: NodeId) -> bool {
@@ -481,23 +486,23 @@ impl Strategy for ClientServer {
 
     fn members(&self) -> Vec<Member> {
         let members = self.full.members();
-        let seen = |member: &Member| {
+        let is_visible = |member: &Member| {
             let server = Role::of(&member.spec, &self.config) == Role::Server;
             self.role == Role::Server || server || member.spec.id() == self.me
         };
-        members.into_iter().filter(seen).collect()
+        members.into_iter().filter(is_visible).collect()
     }
 
     fn member(&self, node: NodeId) -> Option<Member> {
-        let seen = self.role == Role::Server || node == self.me || self.is_server(node);
-        self.full.member(node).filter(|_| seen)
+        let is_visible = self.role == Role::Server || node == self.me || self.is_server(node);
+        self.full.member(node).filter(|_| is_visible)
     }
 
-    /// A client that starts without its state does not know this server before it is told. Until then it
-    /// would ignore broadcasts of the server.
+    /// A client becomes a neighbor only once it has synced. Until then, a client that started
+    /// without a snapshot does not know this server, and would ignore its broadcasts.
     fn is_neighbor(&self, node: NodeId) -> bool {
-        let waits = |peer: &Peer| peer.role == Role::Client && !peer.synced;
-        self.member(node).is_some() && !self.peers.get(&node).is_some_and(waits)
+        let is_unsynced_client = |peer: &Peer| peer.role == Role::Client && !peer.synced;
+        self.member(node).is_some() && !self.peers.get(&node).is_some_and(is_unsynced_client)
     }
 
     fn is_joined(&self, node: NodeId) -> bool {
@@ -520,18 +525,18 @@ impl Strategy for ClientServer {
     fn next_hop(&self, to: NodeId) -> Option<NodeId> {
         match self.role {
             Role::Server => {
-                let mut with =
+                let mut servers =
                     self.remote_clients.iter().filter(|(_, clients)| clients.contains(&to));
-                with.next().map(|(server, _)| *server)
+                servers.next().map(|(server, _)| *server)
             }
             Role::Client | Role::Other => {
                 let synced = self.peers.iter().filter(|(node, peer)| {
                     peer.role == Role::Server && peer.synced && self.kept.contains(*node)
                 });
-                // Always the same server for the same target, so that messages keep their order.
+                // Always pick the same server for a given target, to preserve message order.
                 let servers: Vec<NodeId> = synced.map(|(node, _)| *node).collect();
-                let place = to.as_u64().checked_rem(servers.len() as u64)?;
-                servers.get(place as usize).copied()
+                let index = to.as_u64().checked_rem(servers.len() as u64)?;
+                servers.get(index as usize).copied()
             }
         }
     }

@@ -32,13 +32,13 @@ impl Role {
 pub enum Acceptance {
     /// It is accepted.
     Accept,
-    /// It ends after one side has named the servers to join instead.
+    /// It is closed after one side has sent the list of servers to join instead.
     Refer,
     /// It is refused.
     Refuse,
 }
 
-/// What happens to a connection between these roles. It is the same from both ends.
+/// Decides what happens to a connection between two roles. The result is symmetric.
 ///
 /// | | server | client | other |
 /// |---|---|---|---|
@@ -68,8 +68,8 @@ mod tests {
         for (ours, theirs) in accepted {
             assert_eq!(acceptance(ours, theirs), acceptance(theirs, ours), "{ours:?} {theirs:?}");
             let servers = [ours, theirs].iter().filter(|role| **role == Role::Server).count();
-            let strangers = [ours, theirs].contains(&Role::Other);
-            let expected = match (strangers, servers) {
+            let has_invalid_role = [ours, theirs].contains(&Role::Other);
+            let expected = match (has_invalid_role, servers) {
                 (true, _) => Acceptance::Refuse,
                 (false, 0) => Acceptance::Refer,
                 (false, _) => Acceptance::Accept,

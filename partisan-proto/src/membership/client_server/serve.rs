@@ -1,5 +1,5 @@
-//! What a server does besides running the full strategy: admit clients, tell them of servers, and
-//! tell other servers where clients are.
+//! The server role, on top of the full-mesh strategy: admits clients, sends them the server list,
+//! and reports them to other servers for routing.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,7 +12,7 @@ use crate::types::{Bounded, Instance, NodeId};
 use crate::wire::{ControlMessage, Gossip, MAX_SUMMARY, StarMessage, StarPiece};
 
 impl ClientServer {
-    /// A client introduces itself.
+    /// Handles a chunk of the entries that a client sends when it connects.
     pub(super) fn on_attach(
         &mut self,
         cx: &mut Context<'_>,
@@ -21,24 +21,27 @@ impl ClientServer {
         piece: &StarPiece,
     ) {
         let new = self.full.set().presence(from).is_none();
-        let behind = self.learn(cx, out, from, &piece.entries);
+        let stale = self.merge_entries(cx, out, from, &piece.entries);
         let member = self.full.set().presence(from).is_some();
         if member && new {
-            self.full.introduce(from);
+            self.full.announce_to_all(from);
         }
-        let gone = behind.into_iter().filter(|node| !self.is_server(*node));
-        let gone: Vec<_> = gone.filter_map(|node| self.full.set().entry(node)).collect();
+        let corrections = stale.into_iter().filter(|node| !self.is_server(*node));
+        let corrections: Vec<_> =
+            corrections.filter_map(|node| self.full.set().entry(node)).collect();
         if !piece.last || !member {
-            // A client that is not admitted, or has more to send, is only corrected.
-            let correction = StarPiece { entries: Bounded::from_first(gone), last: false };
+            // If the client was not admitted or has more chunks to send, reply only with
+            // corrections.
+            let correction = StarPiece { entries: Bounded::from_first(corrections), last: false };
             if !correction.entries.is_empty() {
                 cx.send(from, ControlMessage::Star(StarMessage::Servers(Box::new(correction))));
             }
             return;
         }
-        // Before the list, because the client chooses its other servers at the end of that.
-        self.tell_server_states(cx, from);
-        let entries = gone.into_iter().chain(self.server_entries());
+        // Send the up/down states first, because the client chooses its other servers as soon as
+        // the list is complete.
+        self.send_server_states(cx, from);
+        let entries = corrections.into_iter().chain(self.server_entries());
         Self::send_entries(cx, from, entries, StarMessage::Servers);
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.synced) {
             peer.synced = true;
@@ -49,28 +52,34 @@ impl ClientServer {
                 .membership_connection(from)
                 .is_some_and(|connection| connection.is_dialled())
             {
-                // The side that dialed opens the lanes. This node does not dial again after this
-                // session: clients dial.
+                // The dialer opens the lanes, so this server must keep the session. It releases the
+                // client when the session closes, because redialing is the client's job.
                 out.push(Outcome::Keep { instance, spec });
             }
             self.unannounced.remove(&from);
-            self.announce_clients(cx, &[from], true);
+            let attached = true;
+            self.announce_clients(cx, &[from], attached);
             out.push(Outcome::Synced { node: from });
         }
     }
 
     /// Adapts an outcome of the full strategy to a server.
-    pub(super) fn as_server(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, outcome: Outcome) {
+    pub(super) fn apply_as_server(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Outcomes,
+        outcome: Outcome,
+    ) {
         match &outcome {
-            // The full strategy returns this after every change of what is known of a member.
+            // The full-mesh strategy reports `Keep` after every change to a member's entry.
             Outcome::Keep { instance, .. } => {
                 let node = instance.node;
                 if self.is_server(node) {
                     self.servers.insert(node);
-                    self.tell(cx, &[node]);
+                    self.send_update(cx, &[node]);
                 } else {
                     if self.servers.remove(&node) {
-                        self.tell(cx, &[node]);
+                        self.send_update(cx, &[node]);
                     }
                     // Clients dial servers, not the other way round.
                     return;
@@ -78,17 +87,17 @@ impl ClientServer {
             }
             Outcome::Forgotten { node } if self.servers.remove(node) => {
                 for client in self.peers_of(Role::Client) {
-                    let nothing = core::iter::once(empty_entry(*node));
-                    Self::send_entries(cx, client, nothing, StarMessage::Servers);
+                    let empty = core::iter::once(empty_entry(*node));
+                    Self::send_entries(cx, client, empty, StarMessage::Servers);
                 }
             }
             Outcome::Left { node } => {
                 if self.servers.remove(node) {
-                    self.tell(cx, &[*node]);
+                    self.send_update(cx, &[*node]);
                 } else if let Some(peer) = self.peers.get(node)
                     && peer.role == Role::Client
                 {
-                    // The client is told the reason before its session ends.
+                    // Send the client its tombstone, so that it knows why its session closes.
                     let entry = self.full.set().entry(*node);
                     Self::send_entries(cx, *node, entry.into_iter(), StarMessage::Servers);
                 }
@@ -98,8 +107,8 @@ impl ClientServer {
         out.push(outcome);
     }
 
-    /// Tells a client which other servers are connected here, and which are not.
-    fn tell_server_states(&self, cx: &mut Context<'_>, client: NodeId) {
+    /// Reports to a client which other servers are connected to this one, and which are not.
+    fn send_server_states(&self, cx: &mut Context<'_>, client: NodeId) {
         let up: Vec<NodeId> = self.remote_clients.keys().copied().collect();
         let down = self.servers.iter().filter(|node| !self.remote_clients.contains_key(*node));
         let down: Vec<NodeId> = down.copied().collect();
@@ -107,22 +116,22 @@ impl ClientServer {
         send_attached(cx, client, &down, false);
     }
 
-    /// Tells all clients that another server connected or disconnected here.
+    /// Notifies all clients that another server has connected to this one, or disconnected.
     pub(super) fn announce_server(&self, cx: &mut Context<'_>, server: NodeId, attached: bool) {
         for client in self.peers_of(Role::Client) {
             send_attached(cx, client, &[server], attached);
         }
     }
 
-    /// Tells another server which clients are connected here.
-    pub(super) fn tell_clients(&self, cx: &mut Context<'_>, server: NodeId) {
+    /// Sends the list of this server's clients to another server.
+    pub(super) fn send_client_list(&self, cx: &mut Context<'_>, server: NodeId) {
         let clients =
             self.peers.iter().filter(|(_, peer)| peer.role == Role::Client && peer.synced);
         let clients: Vec<NodeId> = clients.map(|(node, _)| *node).collect();
         send_attached(cx, server, &clients, true);
     }
 
-    /// Tells all other servers that clients connected or disconnected here.
+    /// Notifies all other servers that clients have connected to this one, or disconnected.
     pub(super) fn announce_clients(
         &self,
         cx: &mut Context<'_>,
@@ -137,7 +146,7 @@ impl ClientServer {
         }
     }
 
-    /// Another server reports that clients connected or disconnected there.
+    /// Handles another server's report that clients have connected to it, or disconnected.
     pub(super) fn on_clients(
         &mut self,
         cx: &mut Context<'_>,
@@ -155,14 +164,15 @@ impl ClientServer {
             }
         }
         if attached {
-            self.within_full(cx, out, |full, cx, out| {
-                nodes.iter().for_each(|node| full.is_up_elsewhere(cx, out, *node));
+            self.step_full(cx, out, |full, cx, out| {
+                nodes.iter().for_each(|node| full.mark_up_elsewhere(cx, out, *node));
             });
         }
     }
 
-    /// Notes that the clients that are connected to any server are not down.
-    pub(super) fn note_attached(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
+    /// Resets the downtime of every client that is connected to some server, so that it is not
+    /// forgotten.
+    pub(super) fn mark_attached_clients_up(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
         if self.role != Role::Server {
             return;
         }
@@ -170,18 +180,18 @@ impl ClientServer {
         let here = here.map(|(node, _)| *node);
         let attached: Vec<NodeId> =
             here.chain(self.remote_clients.values().flatten().copied()).collect();
-        self.within_full(cx, out, |full, cx, out| {
-            attached.iter().for_each(|node| full.is_up_elsewhere(cx, out, *node));
+        self.step_full(cx, out, |full, cx, out| {
+            attached.iter().for_each(|node| full.mark_up_elsewhere(cx, out, *node));
         });
     }
 
-    /// Dials the clients that were lost since the last round and are not connected to another
-    /// server. A client may have left, with its last messages lost. It then says so when it is
-    /// dialed, and no other node would dial it.
-    pub(super) fn look_for_clients(&mut self, cx: &mut Context<'_>) {
+    /// Dials the clients that have disconnected since the last round and are not connected to
+    /// another server. A client's leave message may have been lost. Such a client reports its leave
+    /// when it is dialed, and no other node would dial it.
+    pub(super) fn probe_lost_clients(&mut self, cx: &mut Context<'_>) {
         for node in core::mem::take(&mut self.lost) {
-            let mut with = self.remote_clients.values();
-            if self.peers.contains_key(&node) || with.any(|clients| clients.contains(&node)) {
+            let mut servers = self.remote_clients.values();
+            if self.peers.contains_key(&node) || servers.any(|clients| clients.contains(&node)) {
                 continue;
             }
             if let Some(known) = self.full.set().presence(node) {
@@ -206,12 +216,12 @@ impl ClientServer {
         }
         let message = ControlMessage::Gossip(gossip);
         let mut result = Ok(());
-        self.within_full(cx, out, |full, cx, out| result = full.receive(cx, out, from, message));
+        self.step_full(cx, out, |full, cx, out| result = full.receive(cx, out, from, message));
         result
     }
 }
 
-/// Tells a peer that these nodes are connected here, or that they are not.
+/// Reports to a peer that `nodes` are connected to this server, or that they are not.
 fn send_attached(cx: &mut Context<'_>, peer: NodeId, nodes: &[NodeId], attached: bool) {
     for nodes in nodes.chunks(MAX_SUMMARY) {
         let nodes = Bounded::from_first(nodes.iter().copied());

@@ -1,4 +1,4 @@
-//! Clients and servers, run against each other without connections in between.
+//! Tests of the client-server manager, with messages passed directly between managers.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -33,7 +33,7 @@ fn machine(role: &str, name: &str, port: u16) -> Machine<Pluggable> {
     machine_with(&ClientServerConfig::default(), role, name, port)
 }
 
-/// Servers first, then clients. None has joined another.
+/// Creates the servers and then the clients. None has joined another.
 fn nodes(servers: u16, clients: u16) -> Mesh<Pluggable> {
     nodes_with(&ClientServerConfig::default(), servers, clients)
 }
@@ -88,7 +88,7 @@ fn a_client_keeps_as_many_servers_as_configured() {
     }
 }
 
-fn knock(machine: &mut Machine<Pluggable>, spec: Arc<NodeSpec>) -> Vec<Change> {
+fn request_session(machine: &mut Machine<Pluggable>, spec: Arc<NodeSpec>) -> Vec<Change> {
     let connection = ConnectionId::accepted(9);
     let instance = instance(&spec, 1);
     machine.change(Change::Knock { connection, instance, spec, known: None }).changes
@@ -99,7 +99,7 @@ fn nodes_without_a_role_and_clients_that_cannot_be_referred_are_refused() {
     for (ours, theirs) in [("server", ""), ("client", ""), ("client", "client")] {
         let mut machine = machine(ours, "m", 1);
         machine.start();
-        let answer = knock(&mut machine, spec_of(theirs, "x", 9));
+        let answer = request_session(&mut machine, spec_of(theirs, "x", 9));
         let wanted = Refusal::NotWanted;
         let refused = matches!(answer[..], [Change::TurnAway { refusal, .. }] if refusal == wanted);
         assert!(refused, "{ours} {theirs}");
@@ -107,7 +107,7 @@ fn nodes_without_a_role_and_clients_that_cannot_be_referred_are_refused() {
 }
 
 #[test]
-fn a_client_that_loses_a_server_connects_to_another() {
+fn a_client_fails_over_to_another_server() {
     let mut mesh = cluster(3, 1);
     let kept = mesh.machines[3].manager.views().active;
     let is_kept = |i: &usize| kept.contains(&mesh.machines[*i].me.instance.node);
@@ -121,7 +121,7 @@ fn a_client_that_loses_a_server_connects_to_another() {
 }
 
 #[test]
-fn a_client_that_leaves_is_forgotten_by_every_server() {
+fn a_client_that_leaves_is_removed_on_every_server() {
     let mut mesh = cluster(3, 2);
     mesh.command(3, Command::Leave);
     mesh.settle();
@@ -142,17 +142,17 @@ fn a_server_removed_by_a_client_is_gone_everywhere() {
     for node in [0, 1, 3, 4] {
         assert!(mesh.machines[node].manager.member(removed).is_none(), "node {node}");
     }
-    // The removed server learns of it when it asks for a session.
+    // The removed server learns of its removal when it requests a session.
     let removed = mesh.machines[2].me.spec.clone();
     let connection = ConnectionId::accepted(9);
     let instance = instance(&removed, 10);
-    let knock = Change::Knock { connection, instance, spec: removed, known: None };
-    let answer = mesh.machines[0].change(knock).changes;
+    let request_session = Change::Knock { connection, instance, spec: removed, known: None };
+    let answer = mesh.machines[0].change(request_session).changes;
     assert!(matches!(answer[..], [Change::TurnAway { refusal: Refusal::Removed(_), .. }]));
 }
 
 #[test]
-fn a_client_that_was_isolated_for_long_does_not_bring_back_a_removed_node() {
+fn a_long_isolated_client_does_not_resurrect_a_removed_node() {
     let removal_spread = Duration::from_secs(5);
     let removal_memory = Duration::from_secs(20);
     let config = ClientServerConfig { removal_spread, removal_memory, ..Default::default() };
@@ -197,7 +197,7 @@ fn a_message_between_clients_is_routed_through_servers() {
 }
 
 #[test]
-fn gossip_of_a_client_is_returned_as_an_error() {
+fn a_server_rejects_gossip_from_a_client() {
     let mut server = machine("server", "m", 1);
     server.start();
     let client = spec_of("client", "c", 2);
@@ -208,9 +208,9 @@ fn gossip_of_a_client_is_returned_as_an_error() {
     server.run(|manager, cx| assert!(manager.receive(cx, from, message).is_err()));
 }
 
-/// For example, the clock of a server has gone back, and the other server has lost its state.
+/// This happens if one server's clock has gone backward and the other server has lost its state.
 #[test]
-fn a_client_tells_a_server_what_only_it_knows() {
+fn a_client_corrects_a_stale_entry_from_a_server() {
     let mut client = machine("client", "c", 1);
     client.start();
     let server = spec_of("server", "m", 2);
@@ -222,13 +222,13 @@ fn a_client_tells_a_server_what_only_it_knows() {
         let entry = Entry { node: other.id(), removed: Incarnation(0), presence: Some(presence) };
         Bounded::from_first([entry])
     };
-    let told = |incarnation| {
+    let server_list = |incarnation| {
         let piece = StarPiece { entries: entries(incarnation), last: false };
         ControlMessage::Star(StarMessage::Servers(Box::new(piece)))
     };
-    assert_eq!(client.receive(instance(&server, 1), told(20)).sent(), []);
+    assert_eq!(client.receive(instance(&server, 1), server_list(20)).sent(), []);
     let answer = StarPiece { entries: entries(20), last: true };
     let answer = ControlMessage::Star(StarMessage::News(Box::new(answer)));
-    let sent = client.receive(instance(&server, 1), told(10));
+    let sent = client.receive(instance(&server, 1), server_list(10));
     assert_eq!(sent.sent(), [(ConnectionId::dialled(1), &answer)]);
 }

@@ -1,4 +1,4 @@
-//! The membership commands of the application, and the end of a join.
+//! Handles the application's membership commands, and completes joins.
 
 use alloc::vec::Vec;
 
@@ -19,11 +19,11 @@ impl MembershipCommands for Pluggable {
         cx: &mut Context<'_>,
         ticket: Ticket,
         contact: (Contact, Duration),
-        lasting: bool,
+        retry_after_deadline: bool,
     ) {
         let strategy = &self.strategy;
         let is_member = |node| strategy.is_joined(node);
-        match lasting {
+        match retry_after_deadline {
             true => self.joining.sync_join(cx, ticket, contact, is_member),
             false => self.joining.try_join(cx, ticket, contact, is_member),
         }
@@ -63,21 +63,22 @@ impl MembershipCommands for Pluggable {
         let members = self.strategy.members();
         let members = members.iter().map(|member| member.spec.id());
         let is_unwanted = |node: &NodeId| *node != own && !wanted.contains_key(node);
-        let gone: Vec<NodeId> = members.filter(is_unwanted).collect();
-        // A node that an earlier list named, and that was never reached, is no member but still dialed.
+        let to_remove: Vec<NodeId> = members.filter(is_unwanted).collect();
+        // A node from an earlier list that was never reached is not a member, but it is still being
+        // dialed. Cancel those joins too.
         let joins = if partial { Vec::new() } else { self.joining.list() };
         let dialed = joins.iter().filter_map(|join| Some(join.contact.name.as_ref()?.id()));
-        for node in gone.iter().copied().chain(dialed.filter(is_unwanted)) {
+        for node in to_remove.iter().copied().chain(dialed.filter(is_unwanted)) {
             self.joining.cancel(cx, node, &CommandError::Join(JoinError::Cancelled));
         }
-        self.step(cx, |strategy, cx, out| strategy.remove(cx, out, &gone));
+        self.step(cx, |strategy, cx, out| strategy.remove(cx, out, &to_remove));
         // A node that cannot be joined does not prevent the other joins.
         let mut first_error = Ok(());
         for spec in wanted.into_values() {
             let node = spec.id();
             if node != own && self.strategy.member(node).is_none() {
-                let begun = self.joining.join(cx, Contact::from(&spec), |_| false);
-                first_error = first_error.and(begun);
+                let result = self.joining.join(cx, Contact::from(&spec), |_| false);
+                first_error = first_error.and(result);
             }
         }
         first_error
@@ -93,7 +94,7 @@ impl Pluggable {
     ) {
         self.joining.reached(contact, node);
         if self.strategy.is_synced(node) {
-            self.join_through(cx, node);
+            self.complete_joins_through(cx, node);
         } else if !cx.is_connected(node) {
             self.joining.retry(cx, node);
         } else {
@@ -101,21 +102,22 @@ impl Pluggable {
         }
     }
 
-    /// The contact of a join is this node itself. That is enough if it is in a cluster already.
+    /// Handles a join whose contact turned out to be this node itself. The join succeeds if this
+    /// node has already synced with another member.
     pub(super) fn on_own_contact(&mut self, cx: &mut Context<'_>, contact: ContactId) {
         let members = self.strategy.members().into_iter().map(|member| member.spec.id());
         let mut others = members.filter(|node| *node != cx.me.instance.node);
         if let Some(node) = others.find(|node| self.strategy.is_synced(*node)) {
             self.joining.continue_through(cx, contact, node);
-            self.join_through(cx, node);
+            self.complete_joins_through(cx, node);
         }
     }
 
-    /// This node knows everything that `node` knew: joins through it have succeeded.
-    pub(super) fn join_through(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    /// Completes the joins through `node`, now that this node has synced with it.
+    pub(super) fn complete_joins_through(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if self.joining.is_through(node) {
-            // Stored at once: a node that was told that it joined finds its cluster again after a
-            // crash.
+            // Persist before reporting success, so that a node that crashes right after the join
+            // still finds its cluster.
             self.save(cx);
             self.joining.through(cx, node);
         }

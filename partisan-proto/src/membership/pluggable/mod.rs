@@ -1,15 +1,15 @@
-//! The pluggable manager (`partisan_pluggable_peer_service_manager`): commands, joins, timers and
-//! storage, around a membership [`Strategy`] that decides which nodes are members.
+//! The pluggable manager (`partisan_pluggable_peer_service_manager`). It handles commands, joins,
+//! timers and persistence on behalf of a [`Strategy`], which decides which nodes are members.
 //!
-//! Joining is connecting: this node dials a contact, and the two strategies exchange what they
-//! know. Then both nodes are members of one cluster. There is no separate request to join.
+//! There is no separate join request. To join, a node dials a contact, and the two strategies
+//! exchange their state. Both nodes are then members of the same cluster.
 //!
-//! A node that dials a member says which incarnation of it is known. A node whose stay up to that
-//! incarnation is over refuses. Otherwise a member that has not heard of a leave would bring the
-//! node back by dialing it.
+//! A node that dials a member states which incarnation of it is known. If the member has left or
+//! was removed since that incarnation, it refuses the session. Otherwise a node that missed the
+//! leave would pull the member back into the cluster just by dialing it.
 //!
 //! The static, client-server and SCAMP overlays are strategies too, so that commands, joins,
-//! restarts and storing exist once.
+//! restarts and persistence are implemented only once.
 
 pub mod full;
 pub mod member_set;
@@ -45,8 +45,8 @@ use full::Full;
 use scamp::{Scamp, Version};
 use strategy::{Outcome, Outcomes, Saved, Strategy};
 
-/// How long each stored entry delays the next write. A write holds the whole state, so this bounds
-/// the rate at 5,000 entries per second, whatever the size of the cluster.
+/// How long each entry of a snapshot delays the next write. Every write contains the whole state,
+/// so this limits the rate to 5,000 entries per second, regardless of cluster size.
 const STORE_DELAY_PER_ENTRY: Duration = Duration::from_micros(200);
 
 /// The pluggable manager.
@@ -58,24 +58,26 @@ pub struct Pluggable {
     random: Random,
     /// The incarnation in the snapshot that the node started with.
     stored: Incarnation,
-    /// Whether the node is starting. It then dials all members at once: they cannot dial it before
-    /// it has told them its current address.
-    starting: bool,
-    /// Whether there are changes to store.
-    unsaved: bool,
-    /// When a peer last said that it is connected to another node with this node's name.
+    /// Whether the node is starting. If so, it dials all members immediately, because they cannot
+    /// dial it until they know its current address.
+    is_starting: bool,
+    /// Whether the state has changed since the last snapshot.
+    is_dirty: bool,
+    /// When a peer last reported that it is connected to another node with this node's name.
     duplicate: Option<Instant>,
-    /// Whether the application was told of another node with this node's name.
-    told_duplicate: bool,
+    /// Whether the application has been notified of a duplicate name.
+    has_notified_duplicate: bool,
+    /// A peer's report of a conflicting incarnation of this node, which is yet to be acted on.
     rumor: Option<Rumor>,
-    /// Whether this node has left its cluster or was removed from it, and knows no member since.
+    /// Whether this node has left or was removed from its cluster, and has gained no member since.
     left: bool,
-    /// Whether joins waited at the last round for the nodes that a contact had named.
+    /// Whether joins were already waiting in the previous round for the nodes that a contact
+    /// referred them to.
     was_referred: bool,
     former: Former,
-    /// When this node last knew that it has moved and had met no member.
+    /// The last time at which this node had a new address and had not yet reached any member.
     moved: Option<Instant>,
-    asked: moved::AskedAddresses,
+    identity_queries: moved::IdentityQueries,
 }
 
 impl Pluggable {
@@ -101,7 +103,7 @@ impl Pluggable {
         })
     }
 
-    /// Creates the manager with a strategy that is made from the stored state.
+    /// Creates the manager with a custom strategy, which `strategy` builds from the saved state.
     ///
     /// # Errors
     /// [`ConfigError::Snapshot`] when the snapshot belongs to another node.
@@ -135,16 +137,16 @@ impl Pluggable {
             random: Random::fork(seed, "pluggable manager"),
             config,
             stored,
-            starting: true,
-            unsaved: true,
+            is_starting: true,
+            is_dirty: true,
             duplicate: None,
-            told_duplicate: false,
+            has_notified_duplicate: false,
             rumor: None,
             left,
             was_referred: false,
             former,
             moved: None,
-            asked: moved::AskedAddresses::new(),
+            identity_queries: moved::IdentityQueries::new(),
         })
     }
 
@@ -155,7 +157,8 @@ impl Pluggable {
         for outcome in outcomes {
             match outcome {
                 Outcome::Joined { instance, spec } => {
-                    (changed, self.left) = (true, false);
+                    changed = true;
+                    self.left = false;
                     let incarnation = instance.incarnation;
                     cx.notify(Notification::MemberJoined { spec, incarnation });
                     if let Some(peer) = cx.routes.peer(instance.node).map(|peer| peer.instance) {
@@ -176,13 +179,15 @@ impl Pluggable {
                     cx.change(Change::Release { node, reason: CloseReason::NotWanted });
                 }
                 Outcome::Keep { instance, spec } => {
-                    let later = cx.me.instance.node > instance.node;
-                    let patient = !self.starting && later && self.strategy.is_mutual();
+                    // To avoid a simultaneous dial, the node with the higher ID waits for the
+                    // other.
+                    let has_higher_id = cx.me.instance.node > instance.node;
+                    let patient = !self.is_starting && has_higher_id && self.strategy.is_mutual();
                     cx.change(Change::Keep { instance, spec, patient });
                 }
                 Outcome::Release { node, reason } => cx.change(Change::Release { node, reason }),
                 Outcome::Synced { node } => {
-                    self.join_through(cx, node);
+                    self.complete_joins_through(cx, node);
                     self.check_neighbor(cx, node);
                 }
                 Outcome::Referred { by } => {
@@ -193,15 +198,15 @@ impl Pluggable {
                     let refusal = JoinError::Refused(Refusal::NotWanted);
                     self.joining.cancel(cx, node, &CommandError::Join(refusal));
                 }
-                // Applied after all other outcomes, which still belong to the incarnation that this
-                // one ends.
+                // A removal ends the current incarnation. It is applied last, because the other
+                // outcomes still belong to that incarnation.
                 Outcome::Removed { upto } => removed = removed.max(Some(upto)),
                 Outcome::DuplicateName { spec } => self.notify_duplicate(cx, Some(&spec)),
                 Outcome::Outdated { known } => {
                     let rumor = self.rumor.get_or_insert(Rumor { known, heard: cx.now });
                     rumor.known = rumor.known.max(known);
                 }
-                Outcome::Changed => self.unsaved = true,
+                Outcome::Changed => self.is_dirty = true,
             }
         }
         if changed {
@@ -212,7 +217,7 @@ impl Pluggable {
         }
     }
 
-    /// Makes a peer a neighbor if it is one in the overlay.
+    /// Reports a connected peer as a neighbor, if the strategy considers it one.
     fn check_neighbor(&self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(peer) = cx.routes.peer(node).map(|peer| peer.instance)
             && self.strategy.is_neighbor(node)
@@ -232,29 +237,30 @@ impl Pluggable {
         self.apply(cx, outcomes);
     }
 
-    /// Sends news and stores changes: at once, or at the end of `news_interval` if that was done
-    /// within it. A large state also waits for [`Timer::Store`].
-    fn settle(&mut self, cx: &mut Context<'_>) {
-        let news = self.strategy.has_news();
-        let must_save = self.unsaved && cx.timers.due(Timer::Store).is_none();
-        if !(news || must_save) || cx.timers.due(Timer::News).is_some() || cx.me.stopping {
+    /// Sends pending updates and persists changes, at most once per `news_interval`: the first
+    /// change is flushed immediately, and later ones are batched. Writing a large state also waits
+    /// for [`Timer::Store`].
+    fn flush(&mut self, cx: &mut Context<'_>) {
+        let has_updates = self.strategy.has_news();
+        let must_save = self.is_dirty && cx.timers.due(Timer::Store).is_none();
+        if !(has_updates || must_save) || cx.timers.due(Timer::News).is_some() || cx.me.stopping {
             return;
         }
-        if news {
+        if has_updates {
             self.strategy.send_news(cx);
         }
         if must_save {
             self.save(cx);
         }
-        // A write that has its own timer must not delay the next news.
-        if news || cx.timers.due(Timer::Store).is_none() {
+        // A write that is rate limited by `Timer::Store` must not also delay the next update.
+        if has_updates || cx.timers.due(Timer::Store).is_none() {
             cx.set_timer(Timer::News, self.config.news_interval);
         }
     }
 
-    /// Stores the state if it has changed.
+    /// Writes a snapshot if the state has changed.
     fn save(&mut self, cx: &mut Context<'_>) {
-        if !core::mem::take(&mut self.unsaved) {
+        if !core::mem::take(&mut self.is_dirty) {
             return;
         }
         let Saved { joined, mut entries } = self.strategy.saved();
@@ -277,20 +283,23 @@ impl Pluggable {
         self.start_alone(cx, upto, CloseReason::Removed);
         let incarnation = cx.me.instance.incarnation;
         cx.notify(Notification::Removed { incarnation });
-        // Joins under way continue as the new incarnation.
+        // Pending joins continue with the new incarnation.
         self.joining.renew(cx);
     }
 
-    /// Becomes a later incarnation that knows no other node.
+    /// Starts a new incarnation as a single-node cluster.
     fn start_alone(&mut self, cx: &mut Context<'_>, upto: Incarnation, reason: CloseReason) {
-        // The stay is over with all its incarnations, even if the node that ended it knew only an
-        // earlier one.
+        // End the membership period up to the current incarnation, even if the node that removed
+        // this one knew only an earlier incarnation.
         let ended = upto.max(cx.me.instance.incarnation);
         cx.begin_stay_after(ended);
         cx.change(Change::Reborn { reason });
-        (self.duplicate, self.told_duplicate, self.left) = (None, false, true);
+        self.duplicate = None;
+        self.has_notified_duplicate = false;
+        self.left = true;
         self.former.forget();
-        (self.moved, self.rumor) = (None, None);
+        self.moved = None;
+        self.rumor = None;
         let mut outcomes = Outcomes::new();
         self.strategy.begin_anew(cx, &mut outcomes, ended);
         for outcome in &outcomes {
@@ -299,12 +308,12 @@ impl Pluggable {
             }
         }
         self.apply(cx, outcomes);
-        // Stored at once, so that a crash does not restore the old membership.
-        self.unsaved = true;
+        // Persist immediately, so that a crash does not restore the old membership.
+        self.is_dirty = true;
         self.save(cx);
     }
 
-    /// A peer refused this incarnation.
+    /// Handles a peer's refusal of this node's current incarnation.
     fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
         let stay = Stay {
             has_ended: self.left,
@@ -331,32 +340,34 @@ impl Pluggable {
         }
     }
 
-    /// Takes an incarnation after `known`, and stays in the cluster.
+    /// Switches to an incarnation later than `known`, without leaving the cluster.
     fn catch_up(&mut self, cx: &mut Context<'_>, known: Incarnation) {
-        (self.duplicate, self.told_duplicate) = (None, false);
+        self.duplicate = None;
+        self.has_notified_duplicate = false;
         cx.catch_up(known);
         cx.change(Change::Verify);
-        // Not delayed, because the node would reuse this incarnation after a crash.
+        // Skip the write delay, because the node would reuse this incarnation after a crash.
         cx.timers.cancel(Timer::Store);
-        self.unsaved = true;
+        self.is_dirty = true;
         self.step(cx, |strategy, cx, out| strategy.announce(cx, out));
     }
 
-    /// Another node has this node's name. If a peer refused this node for that, the peer is
-    /// connected to the other node, which is therefore alive. Gossip (`spec` is given) may be about
-    /// an earlier incarnation of this node instead.
+    /// Notifies the application, once, that another node has this node's name. Without `spec`, a
+    /// peer has refused this node because it is connected to the duplicate, which is therefore
+    /// alive. With `spec`, the report came by gossip, and may only describe an earlier run of this
+    /// node.
     fn notify_duplicate(&mut self, cx: &mut Context<'_>, spec: Option<&NodeSpec>) {
         if spec.is_none() {
             self.duplicate = Some(cx.now);
         }
-        if !core::mem::replace(&mut self.told_duplicate, true) {
+        if !core::mem::replace(&mut self.has_notified_duplicate, true) {
             let at = spec.map(|spec| Box::new(spec.clone()));
             cx.notify(Notification::DuplicateName { at });
         }
     }
 
     /// Admits or refuses a peer that asks for a session.
-    fn on_knock(
+    fn on_session_request(
         &self,
         cx: &mut Context<'_>,
         connection: ConnectionId,
@@ -384,11 +395,12 @@ impl Pluggable {
         contact: Option<ContactId>,
     ) {
         let instance = peer.0;
-        self.on_met(cx, peer.1);
+        self.check_peer_moved(cx, peer.1);
         if let Some(contact) = contact {
             self.joining.reached(contact, instance.node);
         }
-        // If the contact dialed this node first, the join knows already which node the contact is.
+        // In a simultaneous dial the contact's connection may win, so `contact` can be `None`
+        // although a join is waiting for this peer.
         let joining = self.joining.is_through(instance.node);
         self.step(cx, |strategy, cx, out| strategy.peer_up(cx, out, peer, joining));
         self.check_neighbor(cx, instance.node);
@@ -400,18 +412,18 @@ impl Pluggable {
         self.joining.lost(cx, instance.node, reason);
     }
 
-    /// The nodes that a contact named may be dead or have moved. After a while the contact is asked
-    /// again, which may know others by then.
-    fn ask_contacts_again(&mut self, cx: &mut Context<'_>) {
+    /// Retries the contacts of referred joins that have waited for a full round. The nodes that a
+    /// contact named may be dead or have moved, and it may know others by now.
+    fn retry_referred_joins(&mut self, cx: &mut Context<'_>) {
         let me = cx.me.instance.node;
-        let waits = self.joining.is_through(me);
-        if waits && self.was_referred {
+        let is_waiting = self.joining.is_through(me);
+        if is_waiting && self.was_referred {
             self.joining.retry(cx, me);
         }
-        self.was_referred = waits && !self.was_referred;
+        self.was_referred = is_waiting && !self.was_referred;
     }
 
-    /// The node stops without leaving.
+    /// Shuts down without leaving the cluster.
     fn stop(&mut self, cx: &mut Context<'_>) {
         cx.timers.cancel(Timer::Gossip);
         cx.timers.cancel(Timer::News);
@@ -428,22 +440,22 @@ impl Manager for Pluggable {
             cx.reincarnate(self.stored);
         }
         self.step(cx, |strategy, cx, out| strategy.start(cx, out));
-        self.starting = false;
-        self.look_for_moved(cx);
+        self.is_starting = false;
+        self.poll_moved_members(cx);
         let first = self.random.up_to(self.config.gossip_interval);
         cx.set_timer(Timer::Gossip, first);
-        self.settle(cx);
+        self.flush(cx);
     }
 
     fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         self.run_command(cx, ticket, command);
-        self.settle(cx);
+        self.flush(cx);
     }
 
     fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
             Change::Knock { connection, instance, spec, known } => {
-                self.on_knock(cx, *connection, (*instance, spec, *known))
+                self.on_session_request(cx, *connection, (*instance, spec, *known))
             }
             Change::PeerUp { instance, spec, contact, .. } => {
                 self.on_peer_up(cx, (*instance, spec), *contact);
@@ -480,7 +492,7 @@ impl Manager for Pluggable {
             // Other changes do not concern this manager.
             _ => return,
         }
-        self.settle(cx);
+        self.flush(cx);
     }
 
     fn receive(
@@ -492,7 +504,7 @@ impl Manager for Pluggable {
         let mut outcomes = Outcomes::new();
         self.strategy.receive(cx, &mut outcomes, from, message)?;
         self.apply(cx, outcomes);
-        self.settle(cx);
+        self.flush(cx);
         Ok(())
     }
 
@@ -501,17 +513,17 @@ impl Manager for Pluggable {
             Timer::Gossip => {
                 self.step(cx, |strategy, cx, out| strategy.round(cx, out));
                 self.check_rumor(cx);
-                self.ask_contacts_again(cx);
-                self.look_for_moved(cx);
+                self.retry_referred_joins(cx);
+                self.poll_moved_members(cx);
                 cx.change(Change::Verify);
                 cx.set_timer(Timer::Gossip, self.config.gossip_interval);
             }
             Timer::EndJoin(ticket) => self.joining.expire(cx, ticket),
             Timer::Strategy => self.step(cx, |strategy, cx, out| strategy.fire(cx, out)),
-            // What was collected is sent and stored below.
+            // `Timer::News` and `Timer::Store` only need the flush below.
             _ => {}
         }
-        self.settle(cx);
+        self.flush(cx);
     }
 
     fn members(&self) -> Vec<Member> {
@@ -545,9 +557,10 @@ impl Manager for Pluggable {
         self.strategy.fingerprint(&mut hasher);
         hasher.write_usize(self.joining.len());
         hasher.write_usize(self.joining.waiting());
-        self.unsaved.hash(&mut hasher);
-        (self.duplicate, self.told_duplicate, self.rumor, self.was_referred).hash(&mut hasher);
-        (&self.former, self.moved, &self.asked).hash(&mut hasher);
+        self.is_dirty.hash(&mut hasher);
+        (self.duplicate, self.has_notified_duplicate, self.rumor, self.was_referred)
+            .hash(&mut hasher);
+        (&self.former, self.moved, &self.identity_queries).hash(&mut hasher);
         hasher.finish()
     }
 }

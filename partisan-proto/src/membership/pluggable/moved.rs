@@ -1,8 +1,9 @@
-//! Finds members that have returned at each other's addresses.
+//! Finds members that have restarted at each other's addresses.
 //!
-//! A dial for a member then ends with a refusal by another node. This node asks that node for its
-//! name. If it is a member, this node dials it there, as it dials any member. So a node of another
-//! cluster is not joined when it gets the address of a member, and a node that has left refuses.
+//! After such a swap, a dial for one member reaches another node, which refuses it. This node then
+//! asks that node for its name. If the name is a member's, this node dials that member at the new
+//! address, as an ordinary member dial and not as a join. A node of another cluster that inherits a
+//! member's address is therefore not joined, and a node that has left still refuses.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,15 +13,15 @@ use crate::interface::{Change, Context};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Address, Duration, Instance, Instant, Member, NodeId, NodeName, NodeSpec};
 
-/// The addresses of a node are asked at most once in this time.
-const PAUSE: Duration = Duration::from_secs(5);
-/// For this long after its own move, a node also asks at the addresses that its peers had, and with
-/// a partial view tries nodes that it does not know.
-const AFTER_MOVE: Duration = Duration::from_secs(300);
+/// The minimum interval between two identity queries to the addresses of one node.
+const MIN_QUERY_INTERVAL: Duration = Duration::from_secs(5);
+/// For this long after its own address has changed, a node also queries the former addresses of its
+/// peers. With a partial view, it also probes unknown nodes that it finds there.
+const SEARCH_WINDOW: Duration = Duration::from_secs(300);
 
-/// The addresses that were asked lately, and when, by the node that had them. There is at most one
-/// entry for each node that the strategy dials.
-pub(super) type AskedAddresses = OrderedMap<NodeId, (Instant, Arc<[Address]>)>;
+/// The recently queried addresses and the time of each query, keyed by their former owner. There is
+/// at most one entry for each node that the strategy dials.
+pub(super) type IdentityQueries = OrderedMap<NodeId, (Instant, Arc<[Address]>)>;
 
 impl Pluggable {
     /// Asks which node listens at the addresses that `former` had.
@@ -30,28 +31,33 @@ impl Pluggable {
         former: NodeId,
         addresses: Arc<[Address]>,
     ) {
-        if self.asked.get(&former).is_none_or(|(at, _)| cx.now.since(*at) >= PAUSE) {
-            self.asked.insert(former, (cx.now, addresses.clone()));
+        if self
+            .identity_queries
+            .get(&former)
+            .is_none_or(|(at, _)| cx.now.since(*at) >= MIN_QUERY_INTERVAL)
+        {
+            self.identity_queries.insert(former, (cx.now, addresses.clone()));
             cx.change(Change::Identify { former, addresses });
         }
     }
 
-    /// At the start and in each round: forgets questions that cannot be answered any more, and asks
-    /// at this node's own former addresses.
-    pub(super) fn look_for_moved(&mut self, cx: &mut Context<'_>) {
+    /// Expires identity queries that can no longer get a response, and queries this node's own
+    /// former addresses. Runs at startup and in each gossip round.
+    pub(super) fn poll_moved_members(&mut self, cx: &mut Context<'_>) {
         let config = &cx.config.connections;
-        let open = config.dial_timeout.saturating_add(config.handshake_timeout).max(PAUSE);
-        self.asked.retain(|_, (at, _)| cx.now.since(*at) <= open);
+        let timeout =
+            config.dial_timeout.saturating_add(config.handshake_timeout).max(MIN_QUERY_INTERVAL);
+        self.identity_queries.retain(|_, (at, _)| cx.now.since(*at) <= timeout);
         if let Some(addresses) = self.former.addresses().map(Arc::from) {
             self.moved = Some(cx.now);
             self.identify(cx, cx.me.instance.node, addresses);
         }
     }
 
-    /// A node has told its name at the addresses that `former` had.
+    /// Handles the response to an identity query: `name` now listens at the addresses of `former`.
     pub(super) fn on_identified(&mut self, cx: &mut Context<'_>, former: NodeId, name: &NodeName) {
         let node = name.id();
-        let Some((_, addresses)) = self.asked.get(&former).cloned() else {
+        let Some((_, addresses)) = self.identity_queries.get(&former).cloned() else {
             return;
         };
         if cx.is_connected(node) {
@@ -69,10 +75,11 @@ impl Pluggable {
         }
     }
 
-    /// A session begins. If the peer has moved, no dial goes to its former addresses any more. A
-    /// third member may have them, which cannot find this node if that has moved too.
-    pub(super) fn on_met(&mut self, cx: &mut Context<'_>, spec: &NodeSpec) {
-        self.unsaved |= self.former.forget();
+    /// Handles a new session. If the peer's addresses have changed, nothing dials its former ones
+    /// anymore. A third member may listen there now, and it cannot find this node if this node has
+    /// moved too, so this node queries those addresses.
+    pub(super) fn check_peer_moved(&mut self, cx: &mut Context<'_>, spec: &NodeSpec) {
+        self.is_dirty |= self.former.forget();
         if self.has_moved(cx.now)
             && let Some(known) = self.strategy.member(spec.id())
             && !known.spec.addresses().is_empty()
@@ -83,6 +90,6 @@ impl Pluggable {
     }
 
     fn has_moved(&self, now: Instant) -> bool {
-        self.moved.is_some_and(|at| now.since(at) < AFTER_MOVE)
+        self.moved.is_some_and(|at| now.since(at) < SEARCH_WINDOW)
     }
 }

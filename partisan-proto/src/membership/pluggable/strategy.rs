@@ -1,13 +1,13 @@
-//! The [`Strategy`] trait: the rules by which news of members spreads.
+//! The [`Strategy`] trait: the membership protocol that the pluggable manager runs.
 //!
-//! The pluggable manager does what all strategies share: commands, joins, timers and storage. A
-//! strategy decides which nodes are members, which of them to stay connected to, and what to tell
-//! other nodes. It sends messages through the context, and returns everything that concerns the
+//! The pluggable manager does what all strategies share: commands, joins, timers and persistence. A
+//! strategy decides which nodes are members, which of them to stay connected to, and what to
+//! gossip. It sends messages through the context, and reports everything that affects the local
 //! node as [`Outcome`]s.
 //!
-//! The full mesh, both versions of SCAMP, and the rules of the static and the client-server manager
-//! are strategies. `examples/custom_strategy.rs` shows a custom one. It may have
-//! [messages and stored state of its own](crate::membership::custom).
+//! The full mesh, both versions of SCAMP, and the static and client-server managers are all
+//! strategies. `examples/custom_strategy.rs` shows a custom one, which may have [its own messages
+//! and persistent state](crate::membership::custom).
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ use crate::membership::{MembershipCounters, Views};
 use crate::types::{CloseReason, Incarnation, Instance, Member, NodeId, NodeSpec, Refusal};
 use crate::wire::{ControlMessage, Entry, StableHasher};
 
-/// What a strategy reports to the node, or asks of it.
+/// An event that a strategy reports to the manager, or an action that it requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
@@ -31,7 +31,7 @@ pub enum Outcome {
         /// The spec of the node.
         spec: Arc<NodeSpec>,
     },
-    /// A node is not a member any more.
+    /// A node is no longer a member.
     Left {
         /// The node.
         node: NodeId,
@@ -41,39 +41,40 @@ pub enum Outcome {
         /// The node.
         node: NodeId,
     },
-    /// Stay connected to this node. Returned again with another spec when the node has moved.
+    /// Stay connected to this node. Report it again with the new spec when its addresses change.
     Keep {
         /// The node and its known incarnation.
         instance: Instance,
         /// The spec of the node, with its addresses.
         spec: Arc<NodeSpec>,
     },
-    /// Do not stay connected to this node.
+    /// Close the session with this node, and stop dialing it.
     Release {
         /// The node.
         node: NodeId,
         /// The reason.
         reason: CloseReason,
     },
-    /// This node now knows everything that a connected peer knew at the beginning of the session.
+    /// The initial sync with a peer is complete: this node has all the state that the peer had when
+    /// the session opened.
     Synced {
         /// The peer.
         node: NodeId,
     },
-    /// Another node removed this one. Its stay in the cluster is over.
+    /// Another node has removed this one from the cluster.
     Removed {
-        /// The last incarnation that is over.
+        /// The last incarnation that the removal covers.
         upto: Incarnation,
     },
-    /// A join was under way through this connected node, but the node cannot become a member here:
-    /// there is no room, or its role does not fit. The join goes on, and dials the node again
+    /// A join is in progress through this peer, but the peer cannot become a member here, because
+    /// there is no capacity or its role does not fit. The join continues, and redials the peer
     /// later.
     Unwanted {
         /// The node.
         node: NodeId,
     },
-    /// This connected node cannot be joined through, and has named other nodes for that. Joins
-    /// through it wait for the next [`Outcome::Synced`].
+    /// This peer cannot serve as a contact, and has referred this node to others. Joins through it
+    /// complete with the next [`Outcome::Synced`].
     Referred {
         /// The node.
         by: NodeId,
@@ -83,43 +84,43 @@ pub enum Outcome {
         /// The spec of the other node.
         spec: Arc<NodeSpec>,
     },
-    /// A peer has reported an incarnation of this node that is not its present one, and not a smaller one.
-    /// Members that know it dial the addresses of that run.
+    /// A peer has reported a conflicting run of this node, whose incarnation is not lower than the
+    /// current one. Members that know that run dial its addresses instead of the current ones.
     Outdated {
         /// That incarnation.
         known: Incarnation,
     },
-    /// Something changed that [`Strategy::saved`] returns.
+    /// The state that [`Strategy::saved`] returns has changed, and must be persisted.
     Changed,
 }
 
 /// The outcomes of a strategy's step.
 pub type Outcomes = Vec<Outcome>;
 
-/// The state of a strategy that is stored.
+/// The persistent state of a strategy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Saved {
-    /// The incarnation in which the current stay in the cluster began; 0 if there is none.
+    /// The incarnation in which this node joined its current cluster, or 0 if there is none.
     pub joined: Incarnation,
-    /// What is known of other nodes. Of the node itself, only its removals.
+    /// The entries of other nodes, and this node's own tombstone if it has one.
     pub entries: Vec<Entry>,
 }
 
 /// A membership strategy (`partisan_membership_strategy`).
 ///
-/// Its messages travel on the membership channel, in order, to connected peers only.
+/// Its messages travel on the membership channel, in FIFO order, to connected peers only.
 pub trait Strategy: fmt::Debug + Send {
-    /// The node starts. Its incarnation is in the context.
+    /// Called when the node starts. The context has its incarnation.
     fn start(&mut self, cx: &mut Context<'_>, out: &mut Outcomes);
 
-    /// Whether a node may have a session, as far as membership is concerned.
+    /// Decides whether to accept a session from a node.
     ///
-    /// `known` is the incarnation of this node that the other node counts as a member of its
-    /// cluster. It is admitted unless that stay of this node is over. Without `known` the node
-    /// wants to join, and is admitted, since a join begins with a session.
+    /// `known` is the incarnation of this node that the dialer lists as a member. Admit the dialer
+    /// unless this node has left or was removed since that incarnation. Without `known`, the dialer
+    /// wants to join. Admit it, because a join begins with a session.
     ///
     /// # Errors
-    /// The reason, which the node is told.
+    /// The reason for the refusal, which is sent to the dialer.
     fn admit(
         &self,
         instance: Instance,
@@ -127,7 +128,8 @@ pub trait Strategy: fmt::Debug + Send {
         known: Option<Incarnation>,
     ) -> Result<(), Refusal>;
 
-    /// A peer that was dialed as a member says that its own incarnations up to `upto` are over.
+    /// Called when a node that was dialed as a member replies that it has left or was removed, up
+    /// to incarnation `upto`.
     fn not_member(
         &mut self,
         cx: &mut Context<'_>,
@@ -136,7 +138,7 @@ pub trait Strategy: fmt::Debug + Send {
         upto: Incarnation,
     );
 
-    /// A session has begun. `joining` is true if it was dialed for a join.
+    /// Called when a session opens. `joining` is true if a join is waiting for this peer.
     fn peer_up(
         &mut self,
         cx: &mut Context<'_>,
@@ -145,11 +147,11 @@ pub trait Strategy: fmt::Debug + Send {
         joining: bool,
     );
 
-    /// The application joins a node that is connected already and is not synced. Does nothing by
-    /// default, since an exchange is under way.
+    /// Called when the application joins a peer that is already connected but not yet synced. Does
+    /// nothing by default, because the initial sync is already in progress.
     fn join(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes, _node: NodeId) {}
 
-    /// A session that was asked for with [`Change::Probe`](crate::Change::Probe) could not begin.
+    /// Called when a dial requested with [`Change::Probe`](crate::Change::Probe) fails.
     /// Does nothing by default.
     fn probe_failed(
         &mut self,
@@ -160,24 +162,26 @@ pub trait Strategy: fmt::Debug + Send {
     ) {
     }
 
-    /// This node has moved, and a node that is no member here listens at an address that a member
-    /// had. The spec has only its name, which is not proven, and the address. Returns the node as
-    /// which it is probed. `None` by default: a strategy that knows all members needs no stranger.
+    /// Called when this node has changed its address, and finds a non-member listening at a
+    /// member's former address. `spec` has only that address and the node's unauthenticated name.
+    /// Returns the member to probe, if any. The default is `None`, because a strategy that knows
+    /// all members has no use for unknown nodes.
+    #[doc(alias = "unknown_node")]
     fn stranger(&mut self, _spec: Arc<NodeSpec>) -> Option<Member> {
         None
     }
 
-    /// [`Timer::Strategy`](crate::Timer::Strategy), which the strategy set, is due. Does nothing by
-    /// default.
+    /// Called when [`Timer::Strategy`](crate::Timer::Strategy), which the strategy sets, fires.
+    /// Does nothing by default.
     fn fire(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes) {}
 
-    /// A session has ended.
+    /// Called when a session closes.
     fn peer_down(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, instance: Instance);
 
-    /// A peer sent a message.
+    /// Handles a message from a peer.
     ///
     /// # Errors
-    /// The message, when it belongs to another strategy.
+    /// Returns the message if it belongs to another strategy.
     fn receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -186,37 +190,39 @@ pub trait Strategy: fmt::Debug + Send {
         message: ControlMessage,
     ) -> Result<(), Box<ControlMessage>>;
 
-    /// The gossip interval has passed.
+    /// Runs a gossip round. Called once per gossip interval.
     fn round(&mut self, cx: &mut Context<'_>, out: &mut Outcomes);
 
-    /// The application removes other nodes from the cluster. Nodes that are not members change
-    /// nothing. The strategy sends the news before it returns.
+    /// Removes other nodes from the cluster at the application's request. Non-members are ignored.
+    /// The strategy must send the removals before it returns.
     fn remove(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, nodes: &[NodeId]);
 
-    /// This node leaves. The strategy tells its peers before it returns. [`Strategy::begin_anew`]
-    /// follows.
+    /// Leaves the cluster. The strategy must notify its peers before it returns, because
+    /// [`Strategy::begin_anew`] follows.
     fn leave(&mut self, cx: &mut Context<'_>);
 
-    /// The node has a new incarnation and is alone: no other node is a member. Incarnations up to
-    /// `removed` are over.
+    /// Resets the strategy to a single-node cluster, after a leave or a removal. The node has a new
+    /// incarnation, and those up to `removed` have ended.
+    #[doc(alias = "reset")]
     fn begin_anew(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, removed: Incarnation);
 
-    /// The node has taken a new incarnation within its cluster, since peers knew a later one than
-    /// its last. The strategy tells them.
+    /// Announces this node's new incarnation to its peers. The node has raised it without leaving
+    /// the cluster, because peers knew a later one.
     fn announce(&mut self, cx: &mut Context<'_>, out: &mut Outcomes);
 
-    /// Whether there is news that [`Strategy::send_news`] would send.
+    /// Whether there are pending membership updates for [`Strategy::send_news`] to send.
+    #[doc(alias = "has_updates")]
     fn has_news(&self) -> bool;
 
-    /// Sends the news collected so far. The first news is sent at once, further news at most once
-    /// per `news_interval`.
+    /// Sends the pending membership updates. The manager calls it immediately for the first update,
+    /// and then at most once per `news_interval`.
+    #[doc(alias = "send_updates")]
     fn send_news(&mut self, cx: &mut Context<'_>);
 
-    /// Whether this node knows everything that a connected peer knew at the beginning of the
-    /// session.
+    /// Whether the initial sync with a connected peer is complete. See [`Outcome::Synced`].
     fn is_synced(&self, node: NodeId) -> bool;
 
-    /// All members, this node included, in an order that is the same in every run.
+    /// All members, including this node, in a deterministic order.
     fn members(&self) -> Vec<Member>;
 
     /// The member with this identifier, if there is one.
@@ -227,7 +233,7 @@ pub trait Strategy: fmt::Debug + Send {
         self.member(node).is_some()
     }
 
-    /// Whether this node needs no join to `node`. By default, if `node` is a member.
+    /// Whether a join to `node` is already complete. By default, it is if `node` is a member.
     fn is_joined(&self, node: NodeId) -> bool {
         self.member(node).is_some()
     }
@@ -244,24 +250,24 @@ pub trait Strategy: fmt::Debug + Send {
         true
     }
 
-    /// The nodes it stays connected to and the other nodes it knows, if the strategy keeps such
-    /// views. Empty by default.
+    /// The active view (nodes to stay connected to) and the passive view (other known nodes), if
+    /// the strategy keeps such views. Empty by default.
     fn views(&self) -> Views {
         Views::default()
     }
 
-    /// The connected peer that leads to `to`, a node that is not connected itself, if the strategy
-    /// knows one. `None` by default.
+    /// The peer to relay through in order to reach `to`, which is not directly connected. `None` if
+    /// the strategy knows no route, which is the default.
     fn next_hop(&self, _to: NodeId) -> Option<NodeId> {
         None
     }
 
-    /// What the strategy has refused or dropped. All zero by default.
+    /// Counts of the entries that the strategy has refused or dropped. All zero by default.
     fn counters(&self) -> MembershipCounters {
         MembershipCounters::default()
     }
 
-    /// The state to store.
+    /// The state to persist.
     fn saved(&self) -> Saved;
 
     /// Adds the strategy's state to a fingerprint.

@@ -1,4 +1,6 @@
-//! The exchange between two nodes: digests, summaries, requests, deltas.
+//! Anti-entropy between two nodes. They compare *digests* (a hash of the whole member set). If
+//! those differ, one sends a *summary* (a hash for each entry). The other replies with a *delta*
+//! (the entries that the sender lacks) and a *request* for the entries that it lacks itself.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -13,8 +15,8 @@ use crate::wire::{
     ControlMessage, Delta, Digest, Entry, Gossip, MAX_SUMMARY, Request, Summary, SummaryEntry,
 };
 
-/// The most bytes of entries in one delta, well below the limit of control frames.
-const DELTA_BYTES: usize = 48 << 10;
+/// The maximum size of the entries in one delta, well below the size limit of control frames.
+const MAX_DELTA_BYTES: usize = 48 << 10;
 
 const FIRST: NodeId = NodeId::from_u64(0);
 const LAST: NodeId = NodeId::from_u64(u64::MAX);
@@ -25,13 +27,13 @@ impl Full {
         cx.send(peer, ControlMessage::Gossip(digest));
     }
 
-    /// Sends what is known of these nodes, in as many deltas as it takes.
+    /// Sends the entries of `nodes`, split into as many deltas as needed.
     pub(super) fn send_entries(&self, cx: &mut Context<'_>, peer: NodeId, nodes: &[NodeId]) {
         if cx.routes.peer(peer).is_none() {
             return;
         }
         let known = nodes.iter().filter_map(|node| self.set.entry(*node));
-        for delta in pieces(known) {
+        for delta in split_into_deltas(known) {
             cx.send(peer, ControlMessage::Gossip(Gossip::Delta(delta)));
         }
     }
@@ -53,26 +55,26 @@ impl Full {
         let equal = digest == self.set.digest();
         match self.sessions.get(&from) {
             None => {}
-            // The answer to this node's digest. Either both know the same, or the peer sent all
-            // that it had before this message.
-            Some(session) if session.dialled && !session.greeted => {
-                self.sync(out, from);
+            // This is the reply to this node's first digest. Either the sets are equal, or the peer
+            // has already sent all its entries ahead of this message.
+            Some(session) if session.is_dialer && !session.is_initial_sync_done => {
+                self.complete_sync(out, from);
                 if !equal {
                     self.send_summary(cx, from);
                 }
             }
-            Some(session) if !session.greeted => {
-                self.answer_first(cx, from, digest);
-                self.sync(out, from);
+            Some(session) if !session.is_initial_sync_done => {
+                self.on_first_digest(cx, from, digest);
+                self.complete_sync(out, from);
             }
             Some(_) if !equal => self.send_summary(cx, from),
             Some(_) => {}
         }
     }
 
-    /// Answers the first digest of a peer that dialed. There is always an answer, since the peer
-    /// waits for it.
-    fn answer_first(&mut self, cx: &mut Context<'_>, from: NodeId, digest: Digest) {
+    /// Replies to the first digest of a peer that dialed. This node replies even if the digests are
+    /// equal, because the peer waits for the reply to complete its sync.
+    fn on_first_digest(&mut self, cx: &mut Context<'_>, from: NodeId, digest: Digest) {
         if digest == self.set.digest() {
             self.send_digest(cx, from);
         } else if Some(digest) == self.set.digest_of(from) {
@@ -81,8 +83,8 @@ impl Full {
             let others: Vec<_> = all.filter(|node| *node != from).collect();
             self.send_entries(cx, from, &others);
             self.send_digest(cx, from);
-            // The first node that a newcomer meets introduces it to all.
-            self.news.for_all(from);
+            // The first contact of a joining node announces it to all peers.
+            self.updates.queue_for_all(from);
         } else {
             self.send_summary(cx, from);
         }
@@ -90,10 +92,10 @@ impl Full {
 
     /// The summary of the nodes from `first` to `last`, without unconfirmed members.
     fn summary(&self, first: NodeId, last: NodeId) -> impl Iterator<Item = SummaryEntry> {
-        self.set.summary(first, last).filter(|own| self.tells_of(own.node))
+        self.set.summary(first, last).filter(|own| self.can_gossip(own.node))
     }
 
-    /// Sends a summary of everything, in pieces that cover all identifiers without a gap.
+    /// Sends a summary of the whole set, in chunks whose ranges cover all node IDs without a gap.
     fn send_summary(&self, cx: &mut Context<'_>, peer: NodeId) {
         let mut first = FIRST;
         let mut entries = Bounded::new();
@@ -102,12 +104,12 @@ impl Full {
             if let Err(entry) = entries.push(entry) {
                 let full = mem::take(&mut entries);
                 let last = NodeId::from_u64(node.as_u64().saturating_sub(1));
-                send_piece(cx, peer, first, last, full);
+                send_summary_chunk(cx, peer, first, last, full);
                 first = node;
                 entries = Bounded::from_first([entry]);
             }
         }
-        send_piece(cx, peer, first, LAST, entries);
+        send_summary_chunk(cx, peer, first, LAST, entries);
     }
 
     pub(super) fn on_summary(
@@ -126,7 +128,7 @@ impl Full {
         }
         let Difference { newer, wanted, unconfirmed, forgotten } = self.compare(theirs);
         self.send_entries(cx, from, &newer);
-        self.ask(cx, from, unconfirmed);
+        self.request_entries(cx, from, unconfirmed);
         self.on_forgotten(cx, from, &forgotten);
         if !wanted.is_empty() {
             let nodes = Bounded::from_first(wanted.iter().copied());
@@ -134,40 +136,40 @@ impl Full {
             cx.send(from, ControlMessage::Gossip(request));
         }
         if let Some(session) = self.sessions.get_mut(&from)
-            && !session.greeted
+            && !session.is_initial_sync_done
         {
-            // Nodes beyond the capacity of the set cannot become known here, so this node does not
-            // wait for them.
+            // Wait for no more entries than the set can hold, so that an endless summary cannot
+            // grow `requested` without bound.
             let room = self.capacity.saturating_sub(session.requested.len());
             session.requested.extend(wanted.into_iter().take(room));
-            session.covered |= last == LAST;
+            session.has_whole_summary |= last == LAST;
         }
-        self.check_covered(out, from);
+        self.check_initial_sync(out, from);
     }
 
-    /// Compares a peer's summary with what is known here.
+    /// Compares a peer's summary with the local set.
     fn compare(&mut self, theirs: &Summary) -> Difference {
         let mut found = Difference::default();
         for entry in theirs.entries.iter() {
             if let Some(known) = self.forgotten.get(entry.node)
-                && !is_news_of(entry, known)
+                && !is_newer_than(entry, known)
             {
                 found.forgotten.push(entry.node);
                 continue;
             }
-            if self.knows_later(entry.node, entry.present) {
+            if self.has_later_unconfirmed(entry.node, entry.present) {
                 found.wanted.push(entry.node);
                 continue;
             }
-            self.absence.confirm(entry.node);
+            self.downtime.confirm(entry.node);
             let own = self.set.summary_of(entry.node).unwrap_or(SummaryEntry {
                 node: entry.node,
                 hash: 0,
                 removed: Incarnation::NONE,
                 present: Incarnation::NONE,
             });
-            let stranger = self.set.presence(entry.node).is_none();
-            let refused = stranger && self.is_full() && entry.present > own.removed;
+            let is_unknown = self.set.presence(entry.node).is_none();
+            let refused = is_unknown && self.is_full() && entry.present > own.removed;
             if has_more(entry, &own) && !refused {
                 found.wanted.push(entry.node);
             }
@@ -175,22 +177,25 @@ impl Full {
                 found.newer.push(entry.node);
             }
         }
-        let told = |node: &NodeId| theirs.entries.binary_search_by_key(node, |e| e.node).is_ok();
+        let is_listed =
+            |node: &NodeId| theirs.entries.binary_search_by_key(node, |e| e.node).is_ok();
         let own = self.set.summary(theirs.first, theirs.last);
-        let untold = own.map(|own| own.node).filter(|node| !told(node));
-        let (newer, unconfirmed): (Vec<_>, Vec<_>) = untold.partition(|node| self.tells_of(*node));
+        let omitted = own.map(|own| own.node).filter(|node| !is_listed(node));
+        let (newer, unconfirmed): (Vec<_>, Vec<_>) =
+            omitted.partition(|node| self.can_gossip(*node));
         found.newer.extend(newer);
         found.unconfirmed = unconfirmed;
         found
     }
 
     pub(super) fn on_request(&mut self, cx: &mut Context<'_>, from: NodeId, request: &Request) {
-        // Nodes that were forgotten since are answered too, so that the peer does not wait for
-        // them.
+        // A node that was forgotten since the summary gets an empty entry, so that the peer does
+        // not wait for it forever.
         let known = |node: &NodeId| self.set.entry(*node).unwrap_or_else(|| empty_entry(*node));
-        // Two nodes that were both away for long must not confirm outdated members to each other.
-        let sure = request.nodes.iter().filter(|node| !self.absence.is_restored(**node));
-        for delta in pieces(sure.map(known)) {
+        // Skip members known only from a snapshot. Otherwise two nodes that were both offline for a
+        // long time could confirm stale members to each other.
+        let not_restored = request.nodes.iter().filter(|node| !self.downtime.is_restored(**node));
+        for delta in split_into_deltas(not_restored.map(known)) {
             cx.send(from, ControlMessage::Gossip(Gossip::Delta(delta)));
         }
     }
@@ -204,7 +209,7 @@ impl Full {
     ) {
         let mut behind = Vec::new();
         for entry in delta.entries.iter() {
-            if self.learn(cx, out, from, entry) {
+            if self.on_entry(cx, out, from, entry) {
                 behind.push(entry.node);
             }
             if let Some(session) = self.sessions.get_mut(&from) {
@@ -212,40 +217,42 @@ impl Full {
             }
         }
         self.send_entries(cx, from, &behind);
-        self.check_covered(out, from);
+        self.check_initial_sync(out, from);
     }
 
-    /// After a summary, the peer's state is known as soon as everything that was asked for has
+    /// Completes the initial sync once the peer's whole summary and all requested entries have
     /// arrived.
-    fn check_covered(&mut self, out: &mut Outcomes, from: NodeId) {
-        let done = |s: &super::Session| !s.greeted && s.covered && s.requested.is_empty();
+    fn check_initial_sync(&mut self, out: &mut Outcomes, from: NodeId) {
+        let done = |s: &super::Session| {
+            !s.is_initial_sync_done && s.has_whole_summary && s.requested.is_empty()
+        };
         if self.sessions.get(&from).is_some_and(done) {
-            self.sync(out, from);
+            self.complete_sync(out, from);
         }
     }
 }
 
-/// The differences between what a peer knows and what is known here.
+/// The differences between a peer's summary and the local set.
 #[derive(Debug, Default)]
 struct Difference {
-    /// Nodes of which the peer lacks something.
+    /// Nodes for which the local entry has information that the peer lacks.
     newer: Vec<NodeId>,
-    /// Nodes of which this node lacks something.
+    /// Nodes for which the peer's entry has information that this node lacks.
     wanted: Vec<NodeId>,
-    /// Members that the peer does not know. They may have left long ago.
+    /// Unconfirmed members that the peer does not know. They may have left long ago.
     unconfirmed: Vec<NodeId>,
     /// Members that this node has forgotten and the peer has not.
     forgotten: Vec<NodeId>,
 }
 
-/// Whether a peer knows something new of a forgotten member.
-fn is_news_of(told: &SummaryEntry, known: &Entry) -> bool {
+/// Whether a peer's summary of a forgotten member is newer than its last known entry.
+fn is_newer_than(theirs: &SummaryEntry, known: &Entry) -> bool {
     known.presence.as_ref().is_none_or(|presence| {
-        told.removed >= presence.joined || told.present > presence.incarnation
+        theirs.removed >= presence.joined || theirs.present > presence.incarnation
     })
 }
 
-fn send_piece(
+fn send_summary_chunk(
     cx: &mut Context<'_>,
     peer: NodeId,
     first: NodeId,
@@ -256,9 +263,9 @@ fn send_piece(
     cx.send(peer, ControlMessage::Gossip(Gossip::Summary(summary)));
 }
 
-/// Whether `one` knows something of a node that `other` does not. A presence that the other's
-/// removal covers does not count. If the hashes differ and all numbers are equal, only the entries
-/// can tell, so both sides count as knowing more.
+/// Whether `one` has information about a node that `other` lacks. A presence that `other` has
+/// already removed does not count. If the hashes differ but the incarnations are equal, only the
+/// full entries show which is newer, so the result is true in both directions.
 fn has_more(one: &SummaryEntry, other: &SummaryEntry) -> bool {
     if one.hash == other.hash {
         return false;
@@ -270,23 +277,23 @@ fn has_more(one: &SummaryEntry, other: &SummaryEntry) -> bool {
 }
 
 /// Splits entries into deltas that fit a control frame.
-pub(crate) fn pieces(entries: impl Iterator<Item = Entry>) -> Vec<Delta> {
+pub(crate) fn split_into_deltas(entries: impl Iterator<Item = Entry>) -> Vec<Delta> {
     let mut done = Vec::new();
-    let mut piece = Bounded::new();
+    let mut chunk = Bounded::new();
     let mut bytes = 0;
     for entry in entries {
         let size = encoded_size(&entry);
-        if piece.is_full() || (bytes + size > DELTA_BYTES && !piece.is_empty()) {
-            let entries = mem::take(&mut piece);
+        if chunk.is_full() || (bytes + size > MAX_DELTA_BYTES && !chunk.is_empty()) {
+            let entries = mem::take(&mut chunk);
             done.push(Delta { entries });
             bytes = 0;
         }
         bytes += size;
-        // There is room, since a full piece was taken out above.
-        let _ = piece.push(entry);
+        // The push cannot fail, because a full chunk was flushed above.
+        let _ = chunk.push(entry);
     }
-    if !piece.is_empty() {
-        done.push(Delta { entries: piece });
+    if !chunk.is_empty() {
+        done.push(Delta { entries: chunk });
     }
     done
 }
@@ -294,5 +301,5 @@ pub(crate) fn pieces(entries: impl Iterator<Item = Entry>) -> Vec<Delta> {
 fn encoded_size(entry: &Entry) -> usize {
     let size = postcard::ser_flavors::Size::default();
     // Counting bytes cannot fail.
-    postcard::serialize_with_flavor(entry, size).unwrap_or(DELTA_BYTES)
+    postcard::serialize_with_flavor(entry, size).unwrap_or(MAX_DELTA_BYTES)
 }

@@ -1,22 +1,24 @@
-//! Forgetting members that are down for too long.
+//! Forgets members that have been down for too long.
 //!
-//! - *Forgetting.* Each node forgets by its own clock, and no removal spreads. A member that is
-//!   alive but cut off therefore keeps its incarnation and its stay. Its address is dialed less and
-//!   less often, and it is a member again as soon as it introduces itself.
-//! - *Indirect news.* A peer may still count a forgotten member as a member. Unless the peer
-//!   tells of a later incarnation, this node does not believe it. It dials the address instead, and
-//!   answers that it knows nothing of the node. The peer then forgets the member too, if the member
-//!   is down there.
-//! - *Old knowledge.* Nodes forget removals after `removal_memory`. A node that was away for longer
-//!   may know members that have left since. It does not tell other nodes of stored members, nor of
-//!   members that were down for so long, until a peer or the member itself confirms them. It asks
-//!   its peers, and believes them even if they know only an earlier incarnation.
+//! - *Forgetting is local.* Each node forgets a member by its own clock, and gossips no removal. A
+//!   member that is alive but partitioned therefore keeps its incarnation and its membership
+//!   period. This node dials its address with growing backoff, and restores it as soon as it
+//!   connects and sends its own entry.
+//! - *Secondhand reports.* A peer may still list a forgotten member. This node does not restore the
+//!   member unless the peer reports a later incarnation. Instead, it dials the member's address and
+//!   replies with an empty entry, which means "unknown here". The peer then forgets the member too,
+//!   if it also sees the member as down.
+//! - *Stale state.* Nodes drop tombstones after `removal_memory`, so a node that was offline for
+//!   longer may still list members that have left. Members from a snapshot, and members that have
+//!   been down for that long, are therefore *unconfirmed*: this node does not gossip them until a
+//!   peer or the member itself confirms them. It asks its peers about them, and accepts a peer's
+//!   entry even if that has an earlier incarnation.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::exchange::pieces;
+use super::exchange::split_into_deltas;
 use super::{Full, Session};
 use crate::interface::{Change, Context};
 use crate::membership::pluggable::member_set::{Merged, Rejected, is_sound};
@@ -25,8 +27,8 @@ use crate::types::{Bounded, CloseReason, Incarnation, Instance, NodeId, NodeSpec
 use crate::wire::{ControlMessage, Entry, Gossip, MAX_SUMMARY, Request};
 
 impl Full {
-    /// Merges an entry. In a full set, the member that has been down for the longest time makes
-    /// room.
+    /// Merges an entry. If the set is at capacity, a new member evicts the one that has been down
+    /// the longest.
     pub(super) fn merge(
         &mut self,
         cx: &Context<'_>,
@@ -39,11 +41,11 @@ impl Full {
             let removed = Entry { removed: known, ..empty_entry(node) };
             self.set.merge(&removed, cx.now)?;
         }
-        let over = self.set.removed(node).max(entry.removed);
-        let joins = entry.presence.as_ref().is_some_and(|presence| presence.joined > over);
+        let removed_upto = self.set.removed(node).max(entry.removed);
+        let joins = entry.presence.as_ref().is_some_and(|presence| presence.joined > removed_upto);
         if joins && self.set.presence(node).is_none() && self.set.is_full() && is_sound(entry) {
             self.clock = cx.now;
-            if let Some(oldest) = self.replaceable() {
+            if let Some(oldest) = self.eviction_candidate() {
                 self.forget(cx, out, oldest);
             }
         }
@@ -52,24 +54,25 @@ impl Full {
         Ok(merged)
     }
 
-    /// The member that would make room for another one.
-    fn replaceable(&self) -> Option<NodeId> {
-        self.absence.longest_down(self.grace, self.clock).filter(|_| !self.follows)
+    /// The member to evict when the set is at capacity, if any has been down for long enough.
+    fn eviction_candidate(&self) -> Option<NodeId> {
+        self.downtime.longest_down(self.grace_period, self.clock).filter(|_| !self.is_follower)
     }
 
-    /// Whether another member would be refused.
+    /// Whether a new member would be refused, because the set is at capacity and none can be
+    /// evicted.
     pub(super) fn is_full(&self) -> bool {
-        self.set.is_full() && self.replaceable().is_none()
+        self.set.is_full() && self.eviction_candidate().is_none()
     }
 
     pub(crate) fn forget(&mut self, cx: &Context<'_>, out: &mut Outcomes, node: NodeId) {
-        // A peer may claim anything of this node.
+        // Never forget the local node, whatever a peer claims about it.
         let Some(entry) = (node != self.me).then(|| self.set.forget_member(node)).flatten() else {
             return;
         };
-        self.absence.remove(node);
-        self.news.forget(node);
-        if !self.follows {
+        self.downtime.remove(node);
+        self.updates.forget(node);
+        if !self.is_follower {
             self.forgotten.add(entry, cx.now, self.max_removals);
         }
         out.push(Outcome::Forgotten { node });
@@ -78,136 +81,148 @@ impl Full {
 
     /// Forgets members that have been down for too long, and dials a forgotten one.
     pub(super) fn forget_dead(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        if self.follows {
+        if self.is_follower {
             return;
         }
         if !self.forget_after.is_zero() {
-            for node in self.absence.overdue(self.forget_after, cx.now) {
+            for node in self.downtime.overdue(self.forget_after, cx.now) {
                 self.forget(cx, out, node);
             }
         }
-        if self.forgotten.age(cx.now, self.memory) {
+        if self.forgotten.expire(cx.now, self.memory) {
             out.push(Outcome::Changed);
         }
-        let sought = |spec: &NodeSpec| is_sought(self.sought.as_ref(), spec);
-        if let Some((instance, spec)) = self.forgotten.next(cx.now, self.memory, sought) {
+        let should_dial = |spec: &NodeSpec| has_dial_tag(self.dial_tag.as_ref(), spec);
+        if let Some((instance, spec)) =
+            self.forgotten.next_to_dial(cx.now, self.memory, should_dial)
+        {
             dial(cx, instance, spec);
         }
-        self.ask_about_unconfirmed(cx);
+        self.request_unconfirmed(cx);
     }
 
-    /// Asks a peer about unconfirmed members. A peer whose session began within the last period may
-    /// be new and know no other node yet.
-    fn ask_about_unconfirmed(&mut self, cx: &mut Context<'_>) {
-        let mut unconfirmed = self.absence.unconfirmed();
-        let asked =
-            |session: &Session| session.greeted && cx.now.since(session.since) >= self.period;
-        let peers = self.sessions.iter().filter(|(_, session)| asked(session));
+    /// Asks a random peer about unconfirmed members. Skips sessions younger than one gossip
+    /// interval, because such a peer may have just started and know no other node yet.
+    fn request_unconfirmed(&mut self, cx: &mut Context<'_>) {
+        let mut unconfirmed = self.downtime.unconfirmed();
+        let can_query = |session: &Session| {
+            session.is_initial_sync_done && cx.now.since(session.since) >= self.gossip_interval
+        };
+        let peers = self.sessions.iter().filter(|(_, session)| can_query(session));
         let peers: Vec<NodeId> = peers.map(|(node, _)| *node).collect();
         if unconfirmed.is_empty() || peers.is_empty() {
             return;
         }
         let peer = peers[self.random.below(peers.len())];
         self.random.shuffle_front(&mut unconfirmed, MAX_SUMMARY);
-        self.ask(cx, peer, unconfirmed);
+        self.request_entries(cx, peer, unconfirmed);
     }
 
-    pub(super) fn ask(&self, cx: &mut Context<'_>, peer: NodeId, nodes: Vec<NodeId>) {
+    pub(super) fn request_entries(&self, cx: &mut Context<'_>, peer: NodeId, nodes: Vec<NodeId>) {
         if !nodes.is_empty() {
             let nodes = Bounded::from_first(nodes);
             cx.send(peer, ControlMessage::Gossip(Gossip::Request(Request { nodes })));
         }
     }
 
-    /// A peer knows nothing of a node. This node forgets it too if it has been down for a while.
+    /// Handles a peer's report that it does not know `node`. This node forgets the member too if it
+    /// has been down for the grace period.
     pub(super) fn on_unknown(&mut self, cx: &Context<'_>, out: &mut Outcomes, node: NodeId) {
-        if self.absence.is_down_for(node, self.grace, cx.now) {
+        if self.downtime.is_down_for(node, self.grace_period, cx.now) {
             self.forget(cx, out, node);
         }
     }
 
-    /// A peer counts forgotten members as members. It may be right, so this node dials them.
+    /// Handles a peer that still lists members that this node has forgotten. They may be alive, so
+    /// this node dials them.
     pub(super) fn on_forgotten(&mut self, cx: &mut Context<'_>, from: NodeId, nodes: &[NodeId]) {
         for node in nodes {
-            if let Some((instance, spec)) = self.forgotten.heard(*node, cx.now)
-                && is_sought(self.sought.as_ref(), &spec)
+            if let Some((instance, spec)) = self.forgotten.on_listed(*node, cx.now)
+                && has_dial_tag(self.dial_tag.as_ref(), &spec)
             {
                 dial(cx, instance, spec);
             }
         }
-        // A node of 0.1.0 would answer with its entry, and the two would answer each
-        // other without end.
+        // A peer of version 0.1.0, recognized by its lack of flow control, would reply to an empty
+        // entry with its own entry, and the two nodes would loop forever.
         if !nodes.is_empty() && cx.routes.controls_flow(from) {
-            for delta in pieces(nodes.iter().copied().map(empty_entry)) {
+            for delta in split_into_deltas(nodes.iter().copied().map(empty_entry)) {
                 cx.send(from, ControlMessage::Gossip(Gossip::Delta(delta)));
             }
         }
     }
 
-    /// A node is connected to another server, so it is up.
-    pub(crate) fn is_up_elsewhere(&mut self, cx: &Context<'_>, out: &mut Outcomes, node: NodeId) {
+    /// Records that a client is up because it is connected to a server, and restores it if it was
+    /// forgotten.
+    pub(crate) fn mark_up_elsewhere(&mut self, cx: &Context<'_>, out: &mut Outcomes, node: NodeId) {
         if let Some(entry) = self.forgotten.get(node).cloned()
             && self.merge(cx, out, &entry).is_ok()
         {
-            self.absence.seen(node, cx.now);
-            self.joined(out, node);
+            self.downtime.mark_seen(node, cx.now);
+            self.on_member_joined(out, node);
             out.push(Outcome::Changed);
         } else if node != self.me && self.set.presence(node).is_some() {
-            self.absence.seen(node, cx.now);
+            self.downtime.mark_seen(node, cx.now);
         }
     }
 
-    /// If a member is unconfirmed and a peer knows an earlier incarnation of it, the peer is right:
-    /// the later incarnation is over, and the clock of the member has gone back since.
-    pub(super) fn drop_outdated(&mut self, cx: &Context<'_>, out: &mut Outcomes, told: &Entry) {
-        let node = told.node;
-        let removed = self.set.removed(told.node);
-        let Some(presence) = told.presence.as_ref().filter(|told| told.joined > removed) else {
+    /// Drops an unconfirmed member if a peer reports an earlier incarnation of it. The peer is
+    /// trusted, on the assumption that the later incarnation has ended and the member's clock has
+    /// since gone backward.
+    pub(super) fn drop_outdated(&mut self, cx: &Context<'_>, out: &mut Outcomes, reported: &Entry) {
+        let node = reported.node;
+        let removed = self.set.removed(reported.node);
+        let Some(presence) =
+            reported.presence.as_ref().filter(|reported| reported.joined > removed)
+        else {
             return;
         };
-        if !self.knows_later(node, presence.incarnation) || self.set.forget_member(node).is_none() {
+        if !self.has_later_unconfirmed(node, presence.incarnation)
+            || self.set.forget_member(node).is_none()
+        {
             return;
         }
-        // The dials must forget the later incarnation too, since they take no addresses from an earlier
-        // one. A node that follows others chooses itself which node to dial.
-        if !self.follows && cx.routes.peer(node).is_none() {
+        // The dialer must drop the later incarnation too, because it ignores addresses from an
+        // earlier one. A follower needs no release, because it chooses which nodes to dial itself.
+        if !self.is_follower && cx.routes.peer(node).is_none() {
             out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
         }
         if removed != Incarnation::NONE {
-            // There is room, since the member was just taken out.
+            // The merge cannot fail for lack of capacity, because the member was just removed.
             let _ = self.set.merge(&Entry { removed, ..empty_entry(node) }, cx.now);
         }
     }
 
-    /// Whether this node knows a later incarnation of a node than `told`, and that is not
-    /// confirmed.
-    pub(super) fn knows_later(&self, node: NodeId, told: Incarnation) -> bool {
-        let known = self.set.presence(node).filter(|_| self.absence.is_unconfirmed(node));
-        known.is_some_and(|known| told != Incarnation::NONE && told < known.incarnation)
+    /// Whether the local entry of `node` is unconfirmed and has a later incarnation than
+    /// `reported`.
+    pub(super) fn has_later_unconfirmed(&self, node: NodeId, reported: Incarnation) -> bool {
+        let known = self.set.presence(node).filter(|_| self.downtime.is_unconfirmed(node));
+        known.is_some_and(|known| reported != Incarnation::NONE && reported < known.incarnation)
     }
 
-    /// This node has had no news of members for so long that any of them may have left.
+    /// Marks all members as unconfirmed. For a node that has had no updates for so long that any of
+    /// them may have left.
     pub(crate) fn unconfirm_all(&mut self) {
-        self.absence.unconfirm_all();
+        self.downtime.unconfirm_all();
     }
 
-    /// The members that are not confirmed.
+    /// The unconfirmed members that are down.
     pub(crate) fn unconfirmed(&self) -> Vec<NodeId> {
-        self.absence.unconfirmed()
+        self.downtime.unconfirmed()
     }
 
-    /// Whether other nodes may be told of a member.
-    pub(crate) fn tells_of(&self, node: NodeId) -> bool {
-        !self.absence.is_unconfirmed(node)
+    /// Whether this node may gossip a member, which it does not while the member is unconfirmed.
+    pub(crate) fn can_gossip(&self, node: NodeId) -> bool {
+        !self.downtime.is_unconfirmed(node)
     }
 
-    /// The stored entries of forgotten members: for each its entry and an empty one. The first
-    /// release reads the two as a member.
+    /// The snapshot entries of forgotten members. Each is stored as its last entry followed by an
+    /// empty entry as a marker. Version 0.1.0 reads such a pair as an ordinary member.
     pub(super) fn saved_forgotten(&self) -> impl Iterator<Item = Entry> {
         self.forgotten.entries().flat_map(|entry| [entry.clone(), empty_entry(entry.node)])
     }
 
-    /// Restores what an earlier incarnation of this node stored of other nodes.
+    /// Restores the entries of other nodes from the snapshot.
     pub(super) fn restore(&mut self, cx: &Context<'_>, out: &mut Outcomes) {
         let saved = mem::take(&mut self.saved);
         let forgotten = saved.iter().filter(|entry| is_empty_entry(entry)).map(|entry| entry.node);
@@ -217,45 +232,46 @@ impl Full {
             saved.into_iter().filter(|entry| entry.node != self.me && !is_empty_entry(entry))
         {
             let node = entry.node;
-            if forgotten.binary_search(&node).is_ok() && is_sound(&entry) && !self.follows {
+            if forgotten.binary_search(&node).is_ok() && is_sound(&entry) && !self.is_follower {
                 self.forgotten.add(entry, cx.now, self.max_removals);
             } else if self.set.merge(&entry, cx.now).is_ok() && self.set.presence(node).is_some() {
-                self.absence.restored(node, cx.now);
+                self.downtime.add_restored(node, cx.now);
                 self.keep(out, node);
             }
         }
     }
 
-    /// A session begins. If it is with a later incarnation than the known one, the known one may have
-    /// left. The introduction that follows replaces it.
-    pub(super) fn on_session_begun(&mut self, cx: &Context<'_>, instance: Instance) {
+    /// Marks a member as up when its session opens, unless the session is with a later incarnation
+    /// than the known one. The known one may have left in that case, so its entry is not confirmed.
+    /// The peer is about to send its own entry, which replaces it.
+    pub(super) fn on_session_opened(&mut self, cx: &Context<'_>, instance: Instance) {
         self.update_clock(cx);
         let known = self.set.presence(instance.node);
         if known.is_none_or(|known| known.incarnation >= instance.incarnation) {
-            self.absence.up(instance.node);
+            self.downtime.mark_up(instance.node);
         }
-        self.absence.unconfirm_after(self.memory, cx.now);
+        self.downtime.unconfirm_after(self.memory, cx.now);
     }
 
-    /// Remembers the time and the grace period, which `admit` needs and has no context to get.
+    /// Caches the time and the grace period for `admit`, which has no `Context` to read them from.
     pub(super) fn update_clock(&mut self, cx: &Context<'_>) {
         self.clock = cx.now;
-        self.grace = cx.config.connections.retry_most.saturating_mul(2);
+        self.grace_period = cx.config.connections.retry_most.saturating_mul(2);
     }
 }
 
-/// Dials a forgotten member, unless a session with it has begun and its introduction is on the way.
+/// Dials a forgotten member, unless it is already connected and its own entry is still in flight.
 fn dial(cx: &mut Context<'_>, instance: Instance, spec: Arc<NodeSpec>) {
     if cx.routes.peer(instance.node).is_none() {
         cx.change(Change::Probe { instance, spec });
     }
 }
 
-fn is_sought(tag: Option<&Tag>, spec: &NodeSpec) -> bool {
+fn has_dial_tag(tag: Option<&Tag>, spec: &NodeSpec) -> bool {
     tag.is_none_or(|tag| spec.tags().contains(tag))
 }
 
-/// Whether an entry says that its sender knows nothing of the node.
+/// Whether an entry is empty, which means that its sender does not know the node.
 pub(crate) fn is_empty_entry(entry: &Entry) -> bool {
     entry.removed == Incarnation::NONE && entry.presence.is_none()
 }

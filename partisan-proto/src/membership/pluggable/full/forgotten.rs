@@ -1,5 +1,5 @@
-//! Forgotten members. Their addresses are still dialed, since they may be alive behind a broken
-//! network.
+//! Forgotten members. This node keeps dialing their addresses, because they may be alive on the
+//! other side of a network partition.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,50 +10,56 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Instance, Instant, NodeId, NodeSpec};
 use crate::wire::{Entry, Presence};
 
-/// At least this many forgotten members are remembered and dialed without end. One that answers
-/// tells of all nodes on its side of a partition.
+/// This many forgotten members never expire, and are dialed indefinitely. Reaching one of them is
+/// enough to discover all nodes on its side of a partition.
 const MIN_KEPT: usize = 16;
-/// The longest wait between two dials within the time for which removals are remembered.
-const MAX_PAUSE: Duration = Duration::from_secs(60);
-/// The longest wait between two dials after that.
-const MAX_LATE_PAUSE: Duration = Duration::from_secs(3600);
+/// The maximum interval between dials of a member that was last listed within `removal_memory`.
+const MAX_DIAL_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum interval between dials of a member that was last listed before that.
+const MAX_LATE_DIAL_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The forgotten members.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Forgotten(OrderedMap<NodeId, Lost>);
+pub(super) struct Forgotten(OrderedMap<NodeId, ForgottenMember>);
 
 #[derive(Clone, Debug)]
-struct Lost {
+struct ForgottenMember {
     /// The last known entry.
     entry: Entry,
-    /// What a peer says of it, if that differs. Its clock may have gone back, and it may have moved.
-    told: Option<Presence>,
-    /// Whether the last dial was to where it was known to be. The next one is to where it is said to
-    /// be.
-    tried_known: bool,
-    /// When a peer last counted it as a member, or when it was forgotten.
-    heard: Instant,
-    tried: Instant,
+    /// The presence that a peer reports, if it differs from `entry`. The member's clock may have
+    /// gone backward, and its address may have changed.
+    reported: Option<Presence>,
+    /// Whether the last dial used the address in `entry`. Dials alternate between that address and
+    /// the one in `reported`.
+    dialed_known_address: bool,
+    /// When a peer last listed it as a member, or else when it was forgotten.
+    last_listed: Instant,
+    last_dialed: Instant,
 }
 
 impl Forgotten {
-    /// Remembers a forgotten member. If there are more than `max_len`, the one is dropped that no
-    /// peer has named for the longest time.
+    /// Adds a forgotten member. Beyond `max_len`, evicts the one that peers listed least recently.
     pub(super) fn add(&mut self, entry: Entry, now: Instant, max_len: usize) {
-        let lost = Lost { entry, told: None, tried_known: false, heard: now, tried: now };
-        self.0.insert(lost.entry.node, lost);
+        let member = ForgottenMember {
+            entry,
+            reported: None,
+            dialed_known_address: false,
+            last_listed: now,
+            last_dialed: now,
+        };
+        self.0.insert(member.entry.node, member);
         while self.0.len() > max_len {
-            let oldest = self.0.iter().min_by_key(|(_, lost)| lost.heard);
+            let oldest = self.0.iter().min_by_key(|(_, member)| member.last_listed);
             let Some(oldest) = oldest.map(|(node, _)| *node) else { return };
             self.0.remove(&oldest);
         }
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<&Entry> {
-        self.0.get(&node).map(|lost| &lost.entry)
+        self.0.get(&node).map(|member| &member.entry)
     }
 
-    /// The node is a member again, or its stay is over.
+    /// Removes a node that has become a member again, or was removed from the cluster.
     pub(super) fn remove(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
@@ -63,64 +69,67 @@ impl Forgotten {
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.0.values().map(|lost| &lost.entry)
+        self.0.values().map(|member| &member.entry)
     }
 
-    /// Whether an entry says nothing new of a forgotten member. The peer that sent it may not have
-    /// forgotten a dead member yet.
+    /// Whether an entry has no new information about a forgotten member. Its sender may simply not
+    /// have forgotten the dead member yet.
     pub(super) fn covers(&self, entry: &Entry) -> bool {
         let known = self.get(entry.node).and_then(|known| known.presence.as_ref());
         known.is_some_and(|known| {
-            let newer = entry.presence.as_ref().is_some_and(|told| rank(told) > rank(known));
+            let newer =
+                entry.presence.as_ref().is_some_and(|reported| rank(reported) > rank(known));
             entry.removed < known.joined && !newer
         })
     }
 
-    /// A peer says where a forgotten member is.
-    pub(super) fn told(&mut self, entry: &Entry) {
-        if let Some(lost) = self.0.get_mut(&entry.node) {
-            let differs = |told: &&Presence| lost.entry.presence.as_ref() != Some(*told);
-            lost.told =
+    /// Records the presence that a peer reports for a forgotten member.
+    pub(super) fn on_reported(&mut self, entry: &Entry) {
+        if let Some(member) = self.0.get_mut(&entry.node) {
+            let differs = |reported: &&Presence| member.entry.presence.as_ref() != Some(*reported);
+            member.reported =
                 entry.presence.as_ref().filter(differs).filter(|_| is_sound(entry)).cloned();
         }
     }
 
-    /// A peer counts a forgotten member as a member. Returns the member if it should be dialed now,
-    /// that is, if it was not dialed within [`MAX_PAUSE`].
-    pub(super) fn heard(
+    /// Records that a peer still lists a forgotten member. Returns the member to dial, unless it
+    /// was dialed within [`MAX_DIAL_INTERVAL`].
+    pub(super) fn on_listed(
         &mut self,
         node: NodeId,
         now: Instant,
     ) -> Option<(Instance, Arc<NodeSpec>)> {
-        let lost = self.0.get_mut(&node)?;
-        lost.heard = now;
-        if now.since(lost.tried) < MAX_PAUSE {
+        let member = self.0.get_mut(&node)?;
+        member.last_listed = now;
+        if now.since(member.last_dialed) < MAX_DIAL_INTERVAL {
             return None;
         }
-        lost.try_at(now)
+        member.record_dial(now)
     }
 
-    /// The next member to dial, among those for which `sought` is true. The pauses grow with the
-    /// time since a peer last counted it as a member.
-    pub(super) fn next(
+    /// The next member to dial, among those that `should_dial` accepts. The interval between dials
+    /// grows with the time since a peer last listed the member.
+    pub(super) fn next_to_dial(
         &mut self,
         now: Instant,
-        memory: Duration,
-        sought: impl Fn(&NodeSpec) -> bool,
+        removal_memory: Duration,
+        should_dial: impl Fn(&NodeSpec) -> bool,
     ) -> Option<(Instance, Arc<NodeSpec>)> {
-        let due = |lost: &&mut Lost| {
-            let presence = lost.entry.presence.as_ref();
-            presence.is_some_and(|presence| sought(&presence.spec)) && lost.is_due(now, memory)
+        let due = |member: &&mut ForgottenMember| {
+            let presence = member.entry.presence.as_ref();
+            presence.is_some_and(|presence| should_dial(&presence.spec))
+                && member.is_due(now, removal_memory)
         };
-        let next = self.0.values_mut().filter(due).min_by_key(|lost| lost.tried)?;
-        next.try_at(now)
+        let next = self.0.values_mut().filter(due).min_by_key(|member| member.last_dialed)?;
+        next.record_dial(now)
     }
 
-    /// Drops the members that no peer has named within `memory`, but keeps at least [`MIN_KEPT`].
-    /// Returns whether any was dropped.
-    pub(super) fn age(&mut self, now: Instant, memory: Duration) -> bool {
-        let old = self.0.iter().filter(|(_, lost)| now.since(lost.heard) >= memory);
-        let mut old: Vec<_> = old.map(|(node, lost)| (lost.heard, *node)).collect();
+    /// Drops the members that no peer has listed within `removal_memory`, but keeps at least
+    /// [`MIN_KEPT`]. Returns whether any was dropped.
+    pub(super) fn expire(&mut self, now: Instant, removal_memory: Duration) -> bool {
+        let old =
+            self.0.iter().filter(|(_, member)| now.since(member.last_listed) >= removal_memory);
+        let mut old: Vec<_> = old.map(|(node, member)| (member.last_listed, *node)).collect();
         old.sort_unstable();
         old.truncate(self.0.len().saturating_sub(MIN_KEPT));
         for (_, node) in &old {
@@ -130,18 +139,19 @@ impl Forgotten {
     }
 }
 
-impl Lost {
-    fn is_due(&self, now: Instant, memory: Duration) -> bool {
-        let age = now.since(self.heard);
-        let pause = if age < memory { MAX_PAUSE } else { MAX_LATE_PAUSE };
-        now.since(self.tried) >= (age / 64).min(pause)
+impl ForgottenMember {
+    fn is_due(&self, now: Instant, removal_memory: Duration) -> bool {
+        let age = now.since(self.last_listed);
+        let max_interval =
+            if age < removal_memory { MAX_DIAL_INTERVAL } else { MAX_LATE_DIAL_INTERVAL };
+        now.since(self.last_dialed) >= (age / 64).min(max_interval)
     }
 
-    fn try_at(&mut self, now: Instant) -> Option<(Instance, Arc<NodeSpec>)> {
-        self.tried = now;
-        let told = self.told.as_ref().filter(|_| self.tried_known);
-        self.tried_known = told.is_none();
-        let presence = told.or(self.entry.presence.as_ref())?;
+    fn record_dial(&mut self, now: Instant) -> Option<(Instance, Arc<NodeSpec>)> {
+        self.last_dialed = now;
+        let reported = self.reported.as_ref().filter(|_| self.dialed_known_address);
+        self.dialed_known_address = reported.is_none();
+        let presence = reported.or(self.entry.presence.as_ref())?;
         let node = self.entry.node;
         let incarnation = presence.incarnation;
         Some((Instance { node, incarnation }, presence.spec.clone()))
@@ -150,9 +160,10 @@ impl Lost {
 
 impl Hash for Forgotten {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        for (node, lost) in &self.0 {
-            let told = lost.told.as_ref().map(|told| told.incarnation);
-            (node, lost.heard, lost.tried, told, lost.tried_known).hash(state);
+        for (node, member) in &self.0 {
+            let reported = member.reported.as_ref().map(|reported| reported.incarnation);
+            (node, member.last_listed, member.last_dialed, reported, member.dialed_known_address)
+                .hash(state);
         }
     }
 }

@@ -1,20 +1,22 @@
 //! The full-mesh strategy (`partisan_full_membership_strategy`): every node knows every member.
 //!
-//! The state is a [`MemberSet`]. Partisan in Erlang sends the whole state to every member in each
-//! round. Here a round sends one digest of constant size to each of a few random peers, and after
-//! that only what differs:
+//! The state is a [`MemberSet`], a CRDT that the nodes replicate by gossip. Erlang's Partisan sends
+//! the whole state to every member in each round. To save bandwidth, a round here sends a
+//! constant-size digest to a few random peers, and the nodes then exchange only the entries that
+//! differ.
 //!
-//! - *Start of a session.* Each side sends its own entry. The side that dialed also sends its
-//!   digest, and the answer tells it everything it lacks. A newcomer that knows no other node gets
-//!   all entries at once, in one round trip. Any other node gets a summary first, if the digests
+//! - *Initial sync.* When a session opens, each side sends its own entry. The dialer also sends its
+//!   digest, and the reply gives it everything that it lacks. A joining node that knows no other
+//!   node gets all entries in one round trip. Any other node first gets a summary, if the digests
 //!   differ.
-//! - *Change.* A node that makes a change tells all its peers. So does the first node that a
-//!   newcomer meets. A node that hears something new tells only a few random peers. It does not
-//!   pass on what it knew already, so news causes no flood of messages. When a newcomer then
-//!   connects to the other members, each of them tells only a few peers.
-//! - *Correction.* A node that is told less than it knows answers with what it knows.
+//! - *Updates.* The node that originates a change sends it to all its peers. So does the first
+//!   contact of a joining node. A node that receives a new update forwards it to only a few random
+//!   peers, and never forwards what it already knew, so an update causes no message storm. When the
+//!   joining node then connects to the other members, each of them notifies only a few peers.
+//! - *Repair.* A node that receives a stale entry replies with its own newer entry.
 //!
-//! What a node at rest sends per round, compared with its whole state sent to every member:
+//! The bytes that one node sends per round in a stable cluster, compared with sending the whole
+//! state to every member:
 //!
 //! | members | digests | whole state to all |
 //! |---|---|---|
@@ -23,15 +25,15 @@
 //! | 100 | 54 B | 604 KB |
 //! | 200 | 54 B | 2.4 MB |
 //!
-//! When a member moves, each message about that carries only its entry, which takes less than 80 B.
+//! When a member's address changes, each update carries only that entry, in less than 80 B.
 
-mod absence;
+mod downtime;
 mod exchange;
 mod forgetting;
 mod forgotten;
-mod news;
+mod updates;
 
-pub(crate) use exchange::pieces;
+pub(crate) use exchange::split_into_deltas;
 pub(crate) use forgetting::{empty_entry, is_empty_entry};
 
 use alloc::boxed::Box;
@@ -50,54 +52,56 @@ use crate::types::{
     Refusal, Seed, Tag,
 };
 use crate::wire::{ControlMessage, Entry, Gossip, Presence, StableHasher};
-use absence::Absence;
+use downtime::Downtime;
 use forgotten::Forgotten;
-use news::News;
+use updates::Updates;
 
 /// The full-mesh strategy.
 #[derive(Debug)]
 pub struct Full {
     me: NodeId,
     set: MemberSet,
-    /// The incarnation in which this node's stay began; 0 before the start.
+    /// The incarnation in which this node joined the cluster, or 0 before its first start.
     joined: Incarnation,
     fanout: usize,
-    /// The most entries that the set can have.
+    /// The maximum number of entries in the set, counting both members and tombstones.
     capacity: usize,
     random: Random,
     sessions: OrderedMap<NodeId, Session>,
-    news: News,
+    updates: Updates,
+    /// The entries of the snapshot, until `start` restores them.
     saved: Vec<Entry>,
-    absence: Absence,
+    downtime: Downtime,
     forgotten: Forgotten,
-    /// How long a member may be down; zero means for ever.
+    /// How long a member may be down before it is forgotten. Zero means forever.
     forget_after: Duration,
-    /// How long removals are remembered.
+    /// How long tombstones are kept.
     memory: Duration,
-    /// The most forgotten members that are remembered.
+    /// The maximum number of forgotten members to keep dialing.
     max_removals: usize,
-    period: Duration,
-    /// How long a member must be down before it can make room for another one.
-    grace: Duration,
-    /// The time when this strategy last saw the clock.
+    gossip_interval: Duration,
+    /// How long a member must be down before a new member can evict it.
+    grace_period: Duration,
+    /// The time of the last `update_clock` or eviction check.
     clock: Instant,
-    /// Whether only other nodes can say which members are up, because this node is not connected to
-    /// all.
-    follows: bool,
+    /// Whether this node relies on other nodes to report which members are up, because it is not
+    /// connected to all of them. Clients of the client-server manager are followers.
+    is_follower: bool,
     /// Only forgotten members with this tag are dialed. `None` means all.
-    sought: Option<Tag>,
+    dial_tag: Option<Tag>,
 }
 
-/// The progress of the exchange with a connected peer.
+/// The progress of the initial sync with a connected peer.
 #[derive(Clone, Debug, Default)]
 struct Session {
     /// Whether this node dialed, and so sent the first digest.
-    dialled: bool,
-    /// Whether the first digest was answered: by the peer if this node dialed, else by this node.
-    greeted: bool,
-    /// Whether the peer's summary has arrived to its end.
-    covered: bool,
-    /// The nodes that the peer was asked for and has not sent yet.
+    is_dialer: bool,
+    /// Whether the initial sync is complete: the first digest has been answered, by the peer if
+    /// this node dialed, and otherwise by this node.
+    is_initial_sync_done: bool,
+    /// Whether the last chunk of the peer's summary has arrived.
+    has_whole_summary: bool,
+    /// The nodes whose entries were requested from the peer and have not arrived yet.
     requested: OrderedSet<NodeId>,
     since: Instant,
 }
@@ -120,30 +124,30 @@ impl Full {
             capacity: config.max_members.saturating_add(config.max_removals),
             random: Random::fork(seed, "full membership strategy"),
             sessions: OrderedMap::new(),
-            news: News::default(),
+            updates: Updates::default(),
             saved: saved.entries,
-            absence: Absence::default(),
+            downtime: Downtime::default(),
             forgotten: Forgotten::default(),
             forget_after: config.forget_after,
             memory: config.removal_memory,
             max_removals: config.max_removals,
-            period: config.gossip_interval,
-            grace: Duration::MAX,
+            gossip_interval: config.gossip_interval,
+            grace_period: Duration::MAX,
             clock: Instant::ZERO,
-            follows: false,
-            sought: None,
+            is_follower: false,
+            dial_tag: None,
         }
     }
 
-    /// Makes this the strategy of a node that learns from others which members are up.
-    pub(crate) fn following(mut self) -> Self {
-        self.follows = true;
+    /// Makes this node a follower, which learns from other nodes which members are up.
+    pub(crate) fn into_follower(mut self) -> Self {
+        self.is_follower = true;
         self
     }
 
     /// Makes this strategy dial only those forgotten members that have this tag.
-    pub(crate) fn seeking(mut self, tag: Tag) -> Self {
-        self.sought = Some(tag);
+    pub(crate) fn with_dial_tag(mut self, tag: Tag) -> Self {
+        self.dial_tag = Some(tag);
         self
     }
 
@@ -153,27 +157,27 @@ impl Full {
         &self.set
     }
 
-    /// Makes the next news tell every peer of a node, not only a few.
-    pub(crate) fn introduce(&mut self, node: NodeId) {
-        self.news.for_all(node);
+    /// Queues the entry of `node` for all peers, rather than for a few random ones.
+    pub(crate) fn announce_to_all(&mut self, node: NodeId) {
+        self.updates.queue_for_all(node);
     }
 
     /// Updates this node's own entry.
-    fn put_self(&mut self, cx: &Context<'_>, removed: Incarnation) {
+    fn update_own_entry(&mut self, cx: &Context<'_>, removed: Incarnation) {
         let presence = Presence {
             incarnation: cx.me.instance.incarnation,
             joined: self.joined,
             spec: cx.me.spec.clone(),
         };
-        // A node is a member of its own cluster even if its last possible incarnation was removed.
+        // Keep this node a member of its own set, even if its maximum incarnation was removed.
         let removed = removed.min(Incarnation(self.joined.0.saturating_sub(1)));
         let entry = Entry { node: self.me, removed, presence: Some(presence) };
-        // Only a limit could reject the entry, and it is the first one in the set.
+        // Only the member limit could reject the entry, and it is the first one in the set.
         let _ = self.set.merge(&entry, cx.now);
     }
 
-    /// Takes in an entry that the peer `from` sent. Returns whether the peer lacks something.
-    pub(crate) fn learn(
+    /// Merges an entry from the peer `from`. Returns whether the peer's entry is stale.
+    pub(crate) fn on_entry(
         &mut self,
         cx: &mut Context<'_>,
         out: &mut Outcomes,
@@ -181,14 +185,14 @@ impl Full {
         entry: &Entry,
     ) -> bool {
         if entry.node == self.me {
-            return self.learn_of_self(cx, out, entry);
+            return self.on_own_entry(cx, out, entry);
         }
         if is_empty_entry(entry) {
             self.on_unknown(cx, out, entry.node);
             return false;
         }
         if from != entry.node && self.forgotten.covers(entry) {
-            self.forgotten.told(entry);
+            self.forgotten.on_reported(entry);
             self.on_forgotten(cx, from, &[entry.node]);
             return false;
         }
@@ -203,25 +207,26 @@ impl Full {
             }
             Err(_) => return false,
         };
-        self.absence.confirm(entry.node);
+        self.downtime.confirm(entry.node);
         match merged.effect {
             Effect::Nothing => return merged.behind,
             Effect::Grew => self.keep(out, entry.node),
-            Effect::Joined { .. } => self.joined(out, entry.node),
-            Effect::Left => self.left(cx, out, from, entry.node),
+            Effect::Joined { .. } => self.on_member_joined(out, entry.node),
+            Effect::Left => self.on_member_left(cx, out, from, entry.node),
         }
-        self.note_presence(cx, entry.node);
+        self.update_downtime(cx, entry.node);
         out.push(Outcome::Changed);
-        self.news.for_some(entry.node, from);
-        if self.news.len() > self.capacity.saturating_mul(2) {
-            // A peer invents removals faster than news is sent. Most of them are forgotten already.
-            self.news.retain(|node| self.set.summary_of(node).is_some());
+        self.updates.queue_for_fanout(entry.node, from);
+        if self.updates.len() > self.capacity.saturating_mul(2) {
+            // A peer is sending bogus removals faster than updates are flushed. The set has already
+            // evicted most of them, so drop their updates too.
+            self.updates.retain(|node| self.set.summary_of(node).is_some());
         }
         merged.behind
     }
 
-    /// Takes in what a peer says of this node.
-    fn learn_of_self(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, entry: &Entry) -> bool {
+    /// Handles a peer's entry for this node itself. Returns whether that entry is stale.
+    fn on_own_entry(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, entry: &Entry) -> bool {
         if entry.removed >= self.joined {
             let upto = entry.removed;
             out.push(Outcome::Removed { upto });
@@ -255,19 +260,19 @@ impl Full {
         }
     }
 
-    /// Notes that there is news of a member.
-    fn note_presence(&mut self, cx: &Context<'_>, node: NodeId) {
+    /// Updates the downtime tracking of a node whose entry has changed.
+    fn update_downtime(&mut self, cx: &Context<'_>, node: NodeId) {
         if self.set.presence(node).is_some() {
-            self.absence.seen(node, cx.now);
+            self.downtime.mark_seen(node, cx.now);
             if self.sessions.contains_key(&node) {
-                self.absence.up(node);
+                self.downtime.mark_up(node);
             }
         } else {
-            self.absence.remove(node);
+            self.downtime.remove(node);
         }
     }
 
-    fn joined(&mut self, out: &mut Outcomes, node: NodeId) {
+    fn on_member_joined(&mut self, out: &mut Outcomes, node: NodeId) {
         if let Some((instance, spec)) = self.known(node) {
             out.push(Outcome::Joined { instance, spec });
         }
@@ -280,11 +285,12 @@ impl Full {
         }
     }
 
-    fn left(&mut self, cx: &Context<'_>, out: &mut Outcomes, from: NodeId, node: NodeId) {
+    fn on_member_left(&mut self, cx: &Context<'_>, out: &mut Outcomes, from: NodeId, node: NodeId) {
         out.push(Outcome::Left { node });
         let peer = cx.routes.peer(node);
         let removed = self.set.removed(node);
-        // The session is with a later incarnation, which is about to say that it has joined again.
+        // The removal raced with a rejoin: the session is with a later incarnation, whose own entry
+        // is about to arrive. Keep the session open.
         if peer.is_some_and(|peer| peer.instance.incarnation > removed) {
             return;
         }
@@ -301,12 +307,12 @@ impl Full {
         Some((Instance { node, incarnation }, presence.spec.clone()))
     }
 
-    fn sync(&mut self, out: &mut Outcomes, node: NodeId) {
+    fn complete_sync(&mut self, out: &mut Outcomes, node: NodeId) {
         let Some(session) = self.sessions.get_mut(&node) else {
             return;
         };
-        if !session.greeted {
-            session.greeted = true;
+        if !session.is_initial_sync_done {
+            session.is_initial_sync_done = true;
             session.requested.clear();
         }
         if self.is_synced(node) {
@@ -320,15 +326,15 @@ impl Strategy for Full {
         self.update_clock(cx);
         let own = self.saved.iter().filter(|entry| entry.node == self.me);
         let removed = own.map(|entry| entry.removed).max().unwrap_or_default();
-        let stays = self.joined > removed && self.joined != Incarnation::NONE;
-        if !stays {
+        let resumes_membership = self.joined > removed && self.joined != Incarnation::NONE;
+        if !resumes_membership {
             self.joined = cx.me.instance.incarnation;
         }
         let removed = match removed < self.joined {
             true => removed,
             false => Incarnation::NONE,
         };
-        self.put_self(cx, removed);
+        self.update_own_entry(cx, removed);
         self.restore(cx, out);
     }
 
@@ -340,7 +346,7 @@ impl Strategy for Full {
         upto: Incarnation,
     ) {
         let entry = Entry { node, removed: upto, presence: None };
-        self.learn(cx, out, node, &entry);
+        self.on_entry(cx, out, node, &entry);
     }
 
     fn admit(
@@ -354,15 +360,17 @@ impl Strategy for Full {
         if incarnation <= removed {
             return Err(Refusal::Removed(removed));
         }
-        // A node that has not heard of the end of this node's stay would bring it back unasked.
-        let over = self.set.removed(self.me);
+        // A peer that missed this node's leave or removal would pull it back into the cluster.
+        let removed_upto = self.set.removed(self.me);
         match self.set.presence(node) {
-            None if known.is_some_and(|known| known <= over) => Err(Refusal::NotMember(over)),
+            None if known.is_some_and(|known| known <= removed_upto) => {
+                Err(Refusal::NotMember(removed_upto))
+            }
             None if self.is_full() => Err(Refusal::ClusterFull),
             None => Ok(()),
             Some(known) if known.spec.name() != spec.name() => Err(Refusal::IdentifierCollision),
-            // A spec does not change within an incarnation. If it differs, the node has run twice
-            // with the same incarnation, because it had forgotten the first run.
+            // A spec never changes within an incarnation. If it differs, the node lost its state
+            // and reused an incarnation.
             Some(known)
                 if incarnation < known.incarnation
                     || (incarnation == known.incarnation && *spec != *known.spec) =>
@@ -382,12 +390,12 @@ impl Strategy for Full {
     ) {
         let node = peer.0.node;
         let membership = cx.routes.membership_connection(node);
-        let dialled = membership.is_some_and(|connection| connection.is_dialled());
-        let session = Session { dialled, since: cx.now, ..Session::default() };
+        let is_dialer = membership.is_some_and(|connection| connection.is_dialled());
+        let session = Session { is_dialer, since: cx.now, ..Session::default() };
         self.sessions.insert(node, session);
-        self.on_session_begun(cx, peer.0);
+        self.on_session_opened(cx, peer.0);
         self.send_entries(cx, node, &[self.me]);
-        if dialled {
+        if is_dialer {
             self.send_digest(cx, node);
         }
     }
@@ -395,7 +403,7 @@ impl Strategy for Full {
     fn peer_down(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, instance: Instance) {
         let node = instance.node;
         self.sessions.remove(&node);
-        self.absence.lost(node, cx.now);
+        self.downtime.mark_down(node, cx.now);
         if self.set.presence(node).is_none() {
             let reason = CloseReason::NotWanted;
             out.push(Outcome::Release { node, reason });
@@ -427,10 +435,10 @@ impl Strategy for Full {
             out.push(Outcome::Changed);
         }
         self.forget_dead(cx, out);
-        // A peer that dialed and has not sent its first digest yet is skipped: that digest will be
-        // answered.
-        let settled = |session: &Session| session.dialled || session.greeted;
-        let peers = self.sessions.iter().filter(|(_, session)| settled(session));
+        // Skip peers that dialed and have not sent their first digest yet. They get a reply to that
+        // digest anyway.
+        let can_send_digest = |session: &Session| session.is_dialer || session.is_initial_sync_done;
+        let peers = self.sessions.iter().filter(|(_, session)| can_send_digest(session));
         let mut peers: Vec<_> = peers.map(|(node, _)| *node).collect();
         self.random.shuffle_front(&mut peers, self.fanout);
         for peer in peers.into_iter().take(self.fanout) {
@@ -451,9 +459,9 @@ impl Strategy for Full {
         }
         self.send_to_all(cx, &removed);
         for node in removed {
-            self.absence.remove(node);
-            self.news.forget(node);
-            self.left(cx, out, self.me, node);
+            self.downtime.remove(node);
+            self.updates.forget(node);
+            self.on_member_left(cx, out, self.me, node);
         }
         out.push(Outcome::Changed);
     }
@@ -471,34 +479,35 @@ impl Strategy for Full {
         }
         self.set.clear();
         self.sessions.clear();
-        self.news.clear();
-        self.absence.clear();
+        self.updates.clear();
+        self.downtime.clear();
         self.forgotten.clear();
         self.joined = cx.me.instance.incarnation;
-        self.put_self(cx, removed);
+        self.update_own_entry(cx, removed);
         out.push(Outcome::Changed);
     }
 
     fn announce(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        // Peers compare the starts of two stays first. The start of the stay that they know with
-        // the later incarnation is unknown here, so this node begins a new one.
+        // Peers order presences by the start of the membership period first. This node does not
+        // know that start for the later incarnation that they list, so it begins a new period.
         self.joined = cx.me.instance.incarnation;
-        self.put_self(cx, Incarnation::NONE);
-        self.news.for_all(self.me);
+        self.update_own_entry(cx, Incarnation::NONE);
+        self.updates.queue_for_all(self.me);
         out.push(Outcome::Changed);
     }
 
     fn has_news(&self) -> bool {
-        !self.news.is_empty()
+        !self.updates.is_empty()
     }
 
     fn send_news(&mut self, cx: &mut Context<'_>) {
-        self.flush_news(cx);
+        self.flush_updates(cx);
     }
 
     fn is_synced(&self, node: NodeId) -> bool {
-        let greeted = |session: &Session| session.greeted;
-        self.sessions.get(&node).is_some_and(greeted) && self.set.presence(node).is_some()
+        let is_initial_sync_done = |session: &Session| session.is_initial_sync_done;
+        self.sessions.get(&node).is_some_and(is_initial_sync_done)
+            && self.set.presence(node).is_some()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -528,11 +537,11 @@ impl Strategy for Full {
     fn fingerprint(&self, hasher: &mut StableHasher) {
         self.set.hash(hasher);
         self.joined.hash(hasher);
-        self.news.hash(hasher);
+        self.updates.hash(hasher);
         self.forgotten.hash(hasher);
         for (node, session) in &self.sessions {
             node.hash(hasher);
-            session.greeted.hash(hasher);
+            session.is_initial_sync_done.hash(hasher);
             hasher.write_usize(session.requested.len());
         }
     }

@@ -1,5 +1,5 @@
-//! The hash of an entry. It is the same on every node and in every version, since nodes compare
-//! digests.
+//! The hash of an entry. It must be the same on every node and in every version, because nodes
+//! compare digests.
 
 use core::hash::Hasher;
 use core::net::IpAddr;

@@ -1,23 +1,24 @@
 //! The set of members: a state-based CRDT, keyed by node.
 //!
-//! A *stay* is the time from joining a cluster until leaving it or being removed. It can span
-//! several incarnations. For each node the set holds a pair, and both halves only grow:
+//! A *membership period* lasts from when a node joins a cluster until it leaves or is removed. It
+//! can span restarts, and so several incarnations, and is identified by the incarnation in which it
+//! began (`joined`). For each node, the set holds two values that only grow:
 //!
-//! - `removed`: stays that began in this incarnation or an earlier one are over;
-//! - `presence`: the newest sign of life. Presences are ordered by the start of the stay, then by
+//! - `removed`: a tombstone for all periods that began in this incarnation or an earlier one.
+//! - `presence`: the node's latest incarnation and spec. Presences are ordered by `joined`, then by
 //!   incarnation, then by spec.
 //!
-//! Merging takes the greater of each half. A node is a member exactly when its stay began after the
-//! newest removal. So news of a removed stay does not bring the node back, however late it arrives.
-//! A node that joins again does so in a later incarnation, and is a member again. A restart within
-//! a stay keeps the start of the stay: there is one entry per name, with the newest address.
+//! A merge takes the maximum of each value. A node is a member if and only if its period began
+//! after its latest removal. A delayed update from a removed period therefore cannot resurrect the
+//! node. A node that rejoins does so in a later incarnation, and so becomes a member again. A
+//! restart does not change `joined`, so each name has one entry, with the latest address.
 //!
-//! A presence that a removal covers has no effect any more, and is dropped. Presences are ordered
-//! by the start of the stay first, so it does not matter when they are dropped: the laws of merging
-//! (commutative, associative, idempotent) hold for what is kept.
+//! A presence that a removal covers has no effect, and is dropped. Because presences are ordered by
+//! `joined` first, it does not matter when that happens: merging remains commutative, associative
+//! and idempotent.
 //!
-//! Removals are kept for a limited time; see [`MemberSet::age`]. That, the limits and
-//! [`MemberSet::forget_member`] are the only ways in which a set forgets.
+//! Tombstones expire; see [`MemberSet::age`]. Apart from that, a set loses information only through
+//! its [`Limits`] and [`MemberSet::forget_member`].
 
 mod hash;
 #[cfg(test)]
@@ -32,51 +33,53 @@ use crate::types::{Duration, Incarnation, Instant, NodeId, NodeSpec};
 use crate::wire::{Digest, Entry, Presence, SummaryEntry};
 use hash::entry_hash;
 
-/// How much a set holds, and how long it remembers removals.
+/// The capacity of a set, and how long it keeps tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most members. News of another one is refused.
+    /// The maximum number of members. An entry for one more is rejected.
     pub members: usize,
-    /// The most removals of nodes that did not return. The one learned first is forgotten first.
+    /// The maximum number of tombstones of nodes that have not rejoined. The oldest is evicted
+    /// first.
     pub removals: usize,
-    /// For this long after it was learned, a removal takes part in digests and summaries.
+    /// How long a tombstone is included in digests and summaries, from when this node learned of
+    /// it.
     pub spread: Duration,
-    /// For this long after it was learned, a removal is remembered at all.
+    /// How long a tombstone is kept, from when this node learned of it.
     pub memory: Duration,
 }
 
 /// What a merge did to a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing: everything was known.
+    /// The entry had no new information.
     Nothing,
-    /// More is known, and no node joined or left: another spec, or a removal of a stay that was
-    /// over.
+    /// The entry changed, but no node joined or left. For example, it has a new spec, or a later
+    /// removal of a node that had already left.
     Grew,
     /// The node became a member, or a member began a later incarnation.
     Joined {
         /// Whether it was a member before.
         again: bool,
     },
-    /// The node is not a member any more.
+    /// The node is no longer a member.
     Left,
 }
 
-/// The outcome of a merge that was not refused.
+/// The result of a successful merge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Merged {
     /// The effect on this set.
     pub effect: Effect,
-    /// Whether the sender lacks something that is known here.
+    /// Whether the sender's entry lacks information that this set has.
     pub behind: bool,
 }
 
 /// Why an entry was not merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejected {
-    /// It contradicts itself.
+    /// The entry is inconsistent; see [`is_sound`].
     Malformed,
-    /// Another name has the same identifier. The known one stays.
+    /// A member with a different name has the same node ID. The set keeps that member.
     Collision,
     /// The set has [`Limits::members`] members already.
     Full,
@@ -87,14 +90,14 @@ pub enum Rejected {
 pub struct MemberSet {
     limits: Limits,
     records: OrderedMap<NodeId, Record>,
-    /// The records without a presence, ordered by when they were learned.
+    /// The tombstones (records without a presence), ordered by when they were learned.
     removals: OrderedSet<(Instant, NodeId)>,
     members: usize,
     digest: Digest,
     counters: MembershipCounters,
 }
 
-/// What is known of one node.
+/// The state of one node.
 #[derive(Clone, Debug)]
 struct Record {
     removed: Incarnation,
@@ -156,8 +159,8 @@ impl MemberSet {
         Ok(Merged { effect, behind })
     }
 
-    /// Ends the current stay of a member: removes it up to its newest known incarnation, which is
-    /// at least `seen`. Returns whether the node was a member.
+    /// Removes a member, up to its latest known incarnation or `seen`, whichever is greater.
+    /// Returns whether the node was a member.
     pub fn remove(&mut self, node: NodeId, seen: Incarnation, now: Instant) -> bool {
         let Some(record) = self.records.get(&node) else {
             return false;
@@ -170,10 +173,10 @@ impl MemberSet {
         true
     }
 
-    /// Ages the removals. Those learned longer ago than [`Limits::spread`] leave the digest and the
-    /// summaries, but still protect against stale news. Those learned longer ago than
-    /// [`Limits::memory`] are forgotten. Ages are measured by this node's own clock, since it
-    /// learned of the removal. Returns how many removals were forgotten.
+    /// Expires tombstones. Those older than [`Limits::spread`] leave the digest and the summaries,
+    /// but still reject stale updates. Those older than [`Limits::memory`] are dropped. Age is
+    /// measured on the local clock, from when this node learned of the removal. Returns the number
+    /// of tombstones dropped.
     pub fn age(&mut self, now: Instant) -> usize {
         let before = self.records.len();
         let aged = |learned: Instant, span| now.since(learned) >= span;
@@ -197,28 +200,28 @@ impl MemberSet {
         before - self.records.len()
     }
 
-    /// Forgets a member, as if nothing had ever been known of it. Returns its entry.
+    /// Drops a member without leaving a tombstone. Returns its entry.
     pub fn forget_member(&mut self, node: NodeId) -> Option<Entry> {
         let entry = self.entry(node).filter(|entry| entry.presence.is_some())?;
         self.take(node);
         Some(entry)
     }
 
-    /// Forgets everything but the counters.
+    /// Clears the set, but keeps the counters.
     pub fn clear(&mut self) {
         let counters = self.counters;
         *self = Self::new(self.limits);
         self.counters = counters;
     }
 
-    /// A digest of the whole set, in 16 bytes. Equal sets have equal digests, and other sets
-    /// practically never do.
+    /// A 16-byte digest of the whole set. Equal sets have equal digests, and different sets almost
+    /// never do.
     #[must_use]
     pub const fn digest(&self) -> Digest {
         self.digest
     }
 
-    /// The digest of a set that contains only what is known here of `node`.
+    /// The digest of a set that contains only the entry of `node`.
     #[must_use]
     pub fn digest_of(&self, node: NodeId) -> Option<Digest> {
         let record = self.records.get(&node)?;
@@ -226,27 +229,28 @@ impl MemberSet {
         Some(Digest { entries: 1, hash })
     }
 
-    /// Everything that is known of a node.
+    /// The entry of a node, whether it is a member or a tombstone.
     #[must_use]
     pub fn entry(&self, node: NodeId) -> Option<Entry> {
         let record = self.records.get(&node)?;
         Some(record.entry(node))
     }
 
-    /// The newest sign of life of a member; `None` for other nodes.
+    /// The latest incarnation and spec of a member, or `None` if the node is not a member.
     #[must_use]
     pub fn presence(&self, node: NodeId) -> Option<&Presence> {
         self.records.get(&node)?.presence.as_ref()
     }
 
-    /// The node's stays that began in this incarnation or an earlier one are over.
+    /// The node's tombstone: membership periods that began in this incarnation or an earlier one
+    /// have ended.
     #[must_use]
     pub fn removed(&self, node: NodeId) -> Incarnation {
         let record = self.records.get(&node);
         record.map_or(Incarnation::NONE, |record| record.removed)
     }
 
-    /// The members, by identifier.
+    /// The members, ordered by node ID.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &Presence)> {
         let present = |(node, record): (&NodeId, _)| Some((*node, Record::presence(record)?));
         self.records.iter().filter_map(present)
@@ -270,26 +274,26 @@ impl MemberSet {
         self.members >= self.limits.members
     }
 
-    /// Every entry, by identifier, with the removals that are too old for digests.
+    /// All entries, ordered by node ID, including tombstones that are too old for digests.
     pub fn entries(&self) -> impl Iterator<Item = Entry> {
         self.records.iter().map(|(node, record)| record.entry(*node))
     }
 
-    /// The summary of the nodes from `first` to `last`: everything that the digest counts.
+    /// Summarizes the entries from `first` to `last` that are included in the digest.
     pub fn summary(&self, first: NodeId, last: NodeId) -> impl Iterator<Item = SummaryEntry> {
         let range = (first <= last).then(|| self.records.range(first..=last));
         let counted = range.into_iter().flatten();
         counted.filter(|(_, record)| record.counted).map(|(node, record)| record.summary(*node))
     }
 
-    /// The summary of one node, whether the digest counts it or not.
+    /// The summary of one node, even if its entry is no longer included in the digest.
     #[must_use]
     pub fn summary_of(&self, node: NodeId) -> Option<SummaryEntry> {
         let record = self.records.get(&node)?;
         Some(record.summary(node))
     }
 
-    /// How often entries were rejected or forgotten.
+    /// How many entries were rejected or evicted.
     #[must_use]
     pub const fn counters(&self) -> MembershipCounters {
         self.counters
@@ -368,7 +372,7 @@ impl MemberSet {
     }
 }
 
-/// Two sets are equal when they hold the same entries, whenever they learned them.
+/// Two sets are equal if they hold the same entries, regardless of when they learned them.
 impl PartialEq for MemberSet {
     fn eq(&self, other: &Self) -> bool {
         self.records.len() == other.records.len() && self.entries().eq(other.entries())
@@ -397,9 +401,10 @@ impl Record {
     }
 }
 
-/// Whether an entry can be true: the spec belongs to the node, and the stay began in a real
-/// incarnation that is not after the current one.
+/// Whether an entry is well formed: its spec belongs to its node, and `joined` is nonzero and not
+/// later than the current incarnation.
 #[must_use]
+#[doc(alias = "is_valid")]
 pub fn is_sound(entry: &Entry) -> bool {
     entry.presence.as_ref().is_none_or(|presence| {
         let joined = presence.joined;
@@ -408,8 +413,8 @@ pub fn is_sound(entry: &Entry) -> bool {
     })
 }
 
-/// The order of presences: by the start of the stay, then by incarnation, then by spec. The last
-/// one makes all nodes agree even if a peer invents presences.
+/// The sort key of a presence: `joined`, then the incarnation, then the spec. The spec breaks ties,
+/// so that all nodes converge even if a peer forges presences.
 pub(super) fn rank(presence: &Presence) -> (Incarnation, Incarnation, &NodeSpec) {
     (presence.joined, presence.incarnation, &presence.spec)
 }

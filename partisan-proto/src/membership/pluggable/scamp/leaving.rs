@@ -9,7 +9,7 @@ use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{CloseReason, Duration, Incarnation, Instance, Instant, NodeId};
 use crate::wire::{Introduction, ScampMessage};
 
-/// The last incarnation of each node that is over, for as long as that is remembered.
+/// Tombstones: the latest removed incarnation of each node, bounded in number and age.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Removals {
     limit: usize,
@@ -28,9 +28,8 @@ impl Removals {
         self.known.get(&node).map_or(Incarnation::NONE, |(upto, _)| *upto)
     }
 
-    /// Records a removal, and returns whether it is new. If there are too many, the one learned
-    /// first is forgotten.
-    pub(super) fn learn(&mut self, node: NodeId, upto: Incarnation, now: Instant) -> bool {
+    /// Records a removal, and returns whether it is new. At the limit, evicts the oldest tombstone.
+    pub(super) fn insert(&mut self, node: NodeId, upto: Incarnation, now: Instant) -> bool {
         if upto <= self.upto(node) {
             return false;
         }
@@ -46,14 +45,14 @@ impl Removals {
         true
     }
 
-    /// Counts the stored removals as learned now.
+    /// Resets the age of the tombstones that were restored from a snapshot.
     pub(super) fn start(&mut self, now: Instant) {
         self.order = self.known.keys().map(|node| (now, *node)).collect();
         self.known.values_mut().for_each(|(_, learned)| *learned = now);
     }
 
-    /// Forgets removals that are too old. Returns whether there were any.
-    pub(super) fn age(&mut self, now: Instant) -> bool {
+    /// Drops expired tombstones. Returns whether there were any.
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
         let before = self.known.len();
         while let Some((learned, node)) = self.order.first().copied()
             && now.since(learned) >= self.memory
@@ -75,9 +74,9 @@ impl Removals {
 }
 
 impl Scamp {
-    /// The stays of a node up to `upto` are over. The node leaves the view, and its session ends
-    /// unless it is with a later incarnation. Returns whether that is new.
-    pub(super) fn end_stays(
+    /// Removes a node up to incarnation `upto`. Unless it is connected with a later incarnation,
+    /// drops it from the view and closes its session. Returns whether the removal is new.
+    pub(super) fn apply_removal(
         &mut self,
         cx: &mut Context<'_>,
         out: &mut Outcomes,
@@ -85,18 +84,18 @@ impl Scamp {
         upto: Incarnation,
         reason: CloseReason,
     ) -> bool {
-        if !self.removals.learn(node, upto, cx.now) {
+        if !self.removals.insert(node, upto, cx.now) {
             return false;
         }
         out.push(Outcome::Changed);
-        self.past.forget(node);
+        self.lost_nodes.forget(node);
         let session = self.sessions.get(&node).map(|session| session.instance.incarnation);
         let ended = session.is_some_and(|incarnation| incarnation <= upto);
         if ended {
             self.sessions.remove(&node);
         }
-        let held = self.view.get(&node).is_some_and(|held| held.incarnation <= upto);
-        if held && (ended || session.is_none()) {
+        let is_in_view = self.view.get(&node).is_some_and(|entry| entry.incarnation <= upto);
+        if is_in_view && (ended || session.is_none()) {
             self.view.remove(&node);
             out.push(Outcome::Left { node });
             out.push(Outcome::Release { node, reason });
@@ -107,7 +106,8 @@ impl Scamp {
         true
     }
 
-    /// A peer reports that a node was removed or has left. The news is passed on once.
+    /// Handles a peer's report that a node has left or was removed. Forwards each removal only
+    /// once.
     pub(super) fn on_remove(
         &mut self,
         cx: &mut Context<'_>,
@@ -130,30 +130,30 @@ impl Scamp {
         }
         self.flood(cx, from, node, upto);
         let reason = if from == node { CloseReason::Left } else { CloseReason::Removed };
-        self.end_stays(cx, out, node, upto, reason);
+        self.apply_removal(cx, out, node, upto, reason);
     }
 
-    /// Tells all connected peers, the node itself included, that a node's stays are over.
+    /// Sends a removal to all connected peers except `from`, including the removed node.
     fn flood(&self, cx: &mut Context<'_>, from: NodeId, node: NodeId, upto: Incarnation) {
         for peer in self.sessions.keys().filter(|peer| **peer != from) {
             Self::send(cx, *peer, ScampMessage::Remove { node, upto });
         }
     }
 
-    /// The application removes another node, if anything is known of it.
+    /// Removes another node at the application's request. Does nothing if the node is unknown.
     pub(super) fn remove_other(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: NodeId) {
-        let held = self.view.get(&node).map(|held| held.incarnation);
+        let in_view = self.view.get(&node).map(|entry| entry.incarnation);
         let session = self.sessions.get(&node).map(|session| session.instance.incarnation);
-        let Some(upto) = held.max(session).max(self.past.incarnation(node)) else {
+        let Some(upto) = in_view.max(session).max(self.lost_nodes.incarnation(node)) else {
             return;
         };
         if upto > self.removals.upto(node) {
             self.flood(cx, self.node(), node, upto);
-            self.end_stays(cx, out, node, upto, CloseReason::Removed);
+            self.apply_removal(cx, out, node, upto, CloseReason::Removed);
         }
     }
 
-    /// Tells other nodes that this node leaves.
+    /// Notifies other nodes that this node is leaving.
     pub(super) fn send_leave(&mut self, cx: &mut Context<'_>) {
         match self.version {
             Version::V1 => self.flood(cx, self.node(), self.node(), self.me.incarnation),
@@ -161,18 +161,18 @@ impl Scamp {
         }
     }
 
-    /// Tells the nodes of the in-view that this node leaves. All but `c + 1` of them get a
-    /// replacement, in turn from the view.
+    /// Notifies the in-view that this node is leaving. All but `c + 1` of those nodes get a
+    /// replacement, chosen round-robin from this node's view.
     fn unsubscribe(&self, cx: &mut Context<'_>) {
-        let holding = self.sessions.iter().filter(|(_, session)| session.holds);
-        let holding: Vec<NodeId> = holding.map(|(node, _)| *node).collect();
-        let others = holding.len().saturating_sub(self.config.copies + 1);
+        let in_view = self.sessions.iter().filter(|(_, session)| session.holds);
+        let in_view: Vec<NodeId> = in_view.map(|(node, _)| *node).collect();
+        let replacement_count = in_view.len().saturating_sub(self.config.copies + 1);
         let mut replacements = self.view.iter().cycle();
-        for (place, peer) in holding.into_iter().enumerate() {
-            // No node takes itself into its view.
+        for (index, peer) in in_view.into_iter().enumerate() {
+            // A peer cannot be its own replacement, so take the next candidate in that case.
             let mut next =
                 replacements.by_ref().take(2).filter(|(replacement, _)| **replacement != peer);
-            match next.next().filter(|_| place < others) {
+            match next.next().filter(|_| index < replacement_count) {
                 Some((_, replacement)) => {
                     let incarnation = replacement.incarnation;
                     let spec = replacement.spec.clone();
@@ -184,7 +184,7 @@ impl Scamp {
         }
     }
 
-    /// A peer leaves, and may name a replacement for itself.
+    /// Handles a peer that is leaving, and adds the replacement that it names, if any.
     pub(super) fn on_gone(
         &mut self,
         cx: &mut Context<'_>,
@@ -192,10 +192,10 @@ impl Scamp {
         from: Instance,
         replacement: Option<&Introduction>,
     ) {
-        let held = self.view.contains_key(&from.node);
-        self.end_stays(cx, out, from.node, from.incarnation, CloseReason::Left);
-        if let Some(replacement) = replacement.filter(|_| held) {
-            self.hold(cx, out, replacement);
+        let was_in_view = self.view.contains_key(&from.node);
+        self.apply_removal(cx, out, from.node, from.incarnation, CloseReason::Left);
+        if let Some(replacement) = replacement.filter(|_| was_in_view) {
+            self.add_to_view(cx, out, replacement);
         }
     }
 }

@@ -1,33 +1,36 @@
 //! The SCAMP strategies (`partisan_scamp_v1_membership_strategy` and `_v2_`), after Ganesh,
 //! Kermarrec and Massoulié: *Peer-to-Peer Membership Management for Gossip-Based Protocols*.
 //!
-//! A node knows a part of the cluster, its *view*. Views settle at a size of about `(c + 1) ln n`,
-//! though no node knows `n`. The nodes that have a node in their views are that node's *in-view*.
-//! Connections follow views: a node keeps one to each node of its view.
+//! Each node knows a subset of the cluster, its *view*. Views converge to a size of about
+//! `(c + 1) ln n`, although no node knows the cluster size `n`. A node's *in-view* is the set of
+//! nodes that have it in their views. A node keeps a session with each node in its view.
 //!
-//! - *Subscription.* A newcomer's view is its contact. The contact sends a copy of the subscription
-//!   to each node of its view, and `c` more copies to random ones. A node that gets a copy keeps it
-//!   with probability `1 / (1 + size of its view)`, and otherwise passes it on to a random node of
-//!   its view. After `hop_limit` hops the next node must keep it, so that none is lost.
-//! - *Keep notice.* A node tells each peer whether it has the peer in its view, at the start of a
-//!   session and when that changes. So views and in-views agree, whatever was lost before.
-//! - *Heartbeats.* In each period a node sends a heartbeat to each node of its view. A node that
-//!   has heard none for `window` periods is in no view. It subscribes again, through a node of its
-//!   own view.
-//! - *Lease.* If a lease is set, views drop a subscription when it runs out. A node subscribes
-//!   again before its own subscription does.
-//! - *Leaving.* In version 1 the removal is flooded, and each node passes it on once. In version 2,
-//!   as in the paper, the leaving node names a replacement to all but `c + 1` nodes of its in-view.
-//!   It takes the replacements from its own view, in turn. The other `c + 1` nodes get none, so
-//!   that views keep their size.
+//! - *Subscription.* A joining node starts with only its contact in its view. The contact forwards
+//!   a copy of the subscription to each node in its own view, and `c` more copies to random ones. A
+//!   node that receives a copy keeps it with probability `1 / (1 + size of its view)`, and
+//!   otherwise forwards it to a random node in its view. After `hop_limit` hops the next node must
+//!   keep it, so that the copy is not lost.
+//! - *`Holds` messages.* A node notifies each peer whether that peer is in its view, when a session
+//!   opens and whenever that changes. Views and in-views therefore agree, even after message loss.
+//! - *Heartbeats.* In each period, a node sends a heartbeat to each node in its view. A node that
+//!   receives none for `window` periods concludes that it is isolated, and resubscribes through a
+//!   node in its own view.
+//! - *Lease.* If a lease is configured, views drop a subscription when it expires. Each node
+//!   resubscribes before its own subscription expires.
+//! - *Leaving.* Version 1 floods the removal, and each node forwards it once. In version 2, as in
+//!   the paper, the leaving node sends a replacement to all but `c + 1` nodes of its in-view,
+//!   chosen round-robin from its own view. The other `c + 1` nodes get none, so that view sizes
+//!   keep tracking the cluster size.
 //! - *Removal* of another node is flooded in both versions, so that it reaches that node too.
-//! - *Failures.* A node that cannot be reached for `dead_after` leaves the view. It is dialed now
-//!   and then for some time, so that the parts of a partitioned cluster find each other.
+//! - *Failures.* A node that is unreachable for `dead_after` is dropped from the view. It is still
+//!   dialed occasionally, so that the overlay heals after a network partition.
 //!
-//! Neighbors in the overlay are both views together: broadcasts and relayed messages need links in
-//! both directions. Partisan in Erlang departs from the paper: it keeps copies with probability
-//! 0.4, the newcomer runs its own subscription, and a node is in its own view. This module follows
-//! the paper. Version 2 also sends `c` extra copies, not `c - 1`.
+//! A node's overlay neighbors are the union of its view and its in-view, because broadcasts and
+//! relayed messages need bidirectional links.
+//!
+//! This module follows the paper where Erlang's Partisan does not. In Erlang, a node keeps copies
+//! with a fixed probability of 0.4, the joining node distributes its own subscription, a node is in
+//! its own view, and version 2 sends `c - 1` extra copies instead of `c`.
 
 mod leaving;
 mod rounds;
@@ -51,14 +54,14 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, Entry, Introduction, Presence, ScampMessage, StableHasher};
 use leaving::Removals;
-use rounds::Past;
+use rounds::LostNodes;
 
 /// The version of a SCAMP strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Version {
-    /// A leave is flooded.
+    /// A leaving node floods its removal.
     V1,
-    /// A leaving node names replacements to the nodes that have it in their views.
+    /// A leaving node sends replacements to the nodes that have it in their views.
     V2,
 }
 
@@ -69,31 +72,31 @@ pub struct Scamp {
     config: ScampConfig,
     period: Duration,
     me: Member,
-    /// The incarnation in which the current stay in the cluster began.
+    /// The incarnation in which this node joined its current cluster.
     joined: Incarnation,
-    /// Stays of this node up to this incarnation are over.
+    /// This node's own tombstone: it has left or was removed up to this incarnation.
     ended: Incarnation,
     random: Random,
     view: OrderedMap<NodeId, ViewEntry>,
     sessions: OrderedMap<NodeId, Session>,
     removals: Removals,
-    past: Past,
-    /// When the last heartbeat came, or when this node last subscribed again for want of one.
-    heard: Instant,
+    lost_nodes: LostNodes,
+    /// When the last heartbeat arrived, or when this node last resubscribed.
+    last_heartbeat: Instant,
     /// When this node last subscribed.
-    subscribed: Instant,
+    last_subscribed: Instant,
     counters: MembershipCounters,
 }
 
-/// A node of the view.
+/// A node in the view.
 #[derive(Clone, Debug)]
 struct ViewEntry {
     incarnation: Incarnation,
     spec: Arc<NodeSpec>,
-    /// When its subscription was kept.
+    /// When it was added to the view. Its lease counts from this time.
     since: Instant,
-    /// When it was last connected, or when its subscription was kept.
-    seen: Instant,
+    /// When it was last connected, or else when it was added to the view.
+    last_seen: Instant,
 }
 
 /// A connected peer.
@@ -129,9 +132,9 @@ impl Scamp {
             view: OrderedMap::new(),
             sessions: OrderedMap::new(),
             removals: Removals::new(shared.max_removals, shared.removal_memory),
-            past: Past::default(),
-            heard: Instant::ZERO,
-            subscribed: Instant::ZERO,
+            lost_nodes: LostNodes::default(),
+            last_heartbeat: Instant::ZERO,
+            last_subscribed: Instant::ZERO,
             counters: MembershipCounters::default(),
         };
         for Entry { node: other, removed, presence } in saved.entries {
@@ -139,15 +142,15 @@ impl Scamp {
                 scamp.ended = scamp.ended.max(removed);
                 continue;
             }
-            scamp.removals.learn(other, removed, Instant::ZERO);
-            let sound = presence.filter(|presence| presence.spec.id() == other);
-            if let Some(Presence { incarnation, spec, .. }) = sound
+            scamp.removals.insert(other, removed, Instant::ZERO);
+            let valid = presence.filter(|presence| presence.spec.id() == other);
+            if let Some(Presence { incarnation, spec, .. }) = valid
                 && incarnation > removed
                 && scamp.view.len() < config.max_view
             {
                 let since = Instant::ZERO;
-                let seen = Instant::ZERO;
-                scamp.view.insert(other, ViewEntry { incarnation, spec, since, seen });
+                let last_seen = Instant::ZERO;
+                scamp.view.insert(other, ViewEntry { incarnation, spec, since, last_seen });
             }
         }
         scamp
@@ -165,19 +168,24 @@ impl Scamp {
         cx.send(peer, ControlMessage::Scamp(message));
     }
 
-    fn holds_me(&self, node: NodeId) -> bool {
+    fn has_me_in_view(&self, node: NodeId) -> bool {
         self.sessions.get(&node).is_some_and(|session| session.holds)
     }
 
-    /// The connected nodes of the view.
+    /// The nodes in the view that are connected.
     fn reachable(&self) -> Vec<NodeId> {
         let connected = |node: &&NodeId| self.sessions.contains_key(*node);
         self.view.keys().filter(connected).copied().collect()
     }
 
-    /// Takes a node into the view. Returns whether it is there now, with this incarnation or a
-    /// later one.
-    fn hold(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, node: &Introduction) -> bool {
+    /// Adds a node to the view. Returns whether the view now contains it, with this incarnation or
+    /// a later one.
+    fn add_to_view(
+        &mut self,
+        cx: &mut Context<'_>,
+        out: &mut Outcomes,
+        node: &Introduction,
+    ) -> bool {
         let instance = node.instance();
         let id = instance.node;
         let incarnation = node.incarnation;
@@ -190,14 +198,16 @@ impl Scamp {
             return false;
         }
         let full = self.view.len() >= self.config.max_view;
-        let fresh = match self.view.get_mut(&id) {
-            Some(held) if *held.spec.name() != *spec.name() => {
+        let is_new = match self.view.get_mut(&id) {
+            Some(entry) if *entry.spec.name() != *spec.name() => {
                 self.counters.collisions += 1;
                 return false;
             }
-            Some(held) if held.incarnation >= incarnation => return true,
-            Some(held) => {
-                (held.incarnation, held.spec, held.seen) = (incarnation, spec.clone(), cx.now);
+            Some(entry) if entry.incarnation >= incarnation => return true,
+            Some(entry) => {
+                entry.incarnation = incarnation;
+                entry.spec = spec.clone();
+                entry.last_seen = cx.now;
                 false
             }
             None if full => {
@@ -206,39 +216,40 @@ impl Scamp {
             }
             None => {
                 let since = cx.now;
-                let seen = cx.now;
+                let last_seen = cx.now;
                 let spec = spec.clone();
-                self.view.insert(id, ViewEntry { incarnation, spec, since, seen });
+                self.view.insert(id, ViewEntry { incarnation, spec, since, last_seen });
                 true
             }
         };
-        self.past.forget(id);
+        self.lost_nodes.forget(id);
         out.push(Outcome::Joined { instance, spec: spec.clone() });
         out.push(Outcome::Keep { instance, spec });
         out.push(Outcome::Changed);
-        if fresh {
+        if is_new {
             Self::send(cx, id, ScampMessage::Holds(true));
         }
         true
     }
 
-    /// Drops a node from the view. Ends the session too, unless the peer has this node in its view.
-    fn drop_held(
+    /// Drops a node from the view. Also closes the session, unless the peer has this node in its
+    /// view and `reason` is `NotWanted`.
+    fn remove_from_view(
         &mut self,
         cx: &mut Context<'_>,
         out: &mut Outcomes,
         node: NodeId,
         reason: CloseReason,
     ) -> Option<ViewEntry> {
-        let held = self.view.remove(&node)?;
+        let entry = self.view.remove(&node)?;
         out.push(Outcome::Left { node });
         out.push(Outcome::Changed);
-        if !self.holds_me(node) || reason != CloseReason::NotWanted {
+        if !self.has_me_in_view(node) || reason != CloseReason::NotWanted {
             out.push(Outcome::Release { node, reason });
         } else {
             Self::send(cx, node, ScampMessage::Holds(false));
         }
-        Some(held)
+        Some(entry)
     }
 
     fn on_holds(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, from: NodeId, holds: bool) {
@@ -249,7 +260,7 @@ impl Scamp {
         session.holds = holds;
         let instance = session.instance;
         if holds {
-            self.heard = now;
+            self.last_heartbeat = now;
             cx.neighbor_up(instance);
         } else if !self.view.contains_key(&from) {
             cx.neighbor_down(from);
@@ -265,12 +276,14 @@ impl Strategy for Scamp {
             self.joined = cx.me.instance.incarnation;
         }
         self.ended = self.ended.min(Incarnation(self.joined.0.saturating_sub(1)));
-        (self.heard, self.subscribed) = (cx.now, cx.now);
+        self.last_heartbeat = cx.now;
+        self.last_subscribed = cx.now;
         self.removals.start(cx.now);
-        for (node, held) in self.view.iter_mut() {
-            (held.since, held.seen) = (cx.now, cx.now);
-            let instance = Instance { node: *node, incarnation: held.incarnation };
-            out.push(Outcome::Keep { instance, spec: held.spec.clone() });
+        for (node, entry) in self.view.iter_mut() {
+            entry.since = cx.now;
+            entry.last_seen = cx.now;
+            let instance = Instance { node: *node, incarnation: entry.incarnation };
+            out.push(Outcome::Keep { instance, spec: entry.spec.clone() });
         }
     }
 
@@ -290,14 +303,14 @@ impl Strategy for Scamp {
                 Err(Refusal::NotMember(self.ended))
             }
             None => Ok(()),
-            Some(held) if held.spec.name() != spec.name() => Err(Refusal::IdentifierCollision),
-            // A spec does not change within an incarnation. If it differs, the node has run twice
-            // with the same incarnation, because it had forgotten the first run.
-            Some(held)
-                if incarnation < held.incarnation
-                    || (incarnation == held.incarnation && *spec != *held.spec) =>
+            Some(entry) if entry.spec.name() != spec.name() => Err(Refusal::IdentifierCollision),
+            // A spec never changes within an incarnation. If it differs, the node lost its state
+            // and reused an incarnation.
+            Some(entry)
+                if incarnation < entry.incarnation
+                    || (incarnation == entry.incarnation && *spec != *entry.spec) =>
             {
-                Err(Refusal::StaleIncarnation(held.incarnation))
+                Err(Refusal::StaleIncarnation(entry.incarnation))
             }
             Some(_) => Ok(()),
         }
@@ -310,7 +323,7 @@ impl Strategy for Scamp {
         node: NodeId,
         upto: Incarnation,
     ) {
-        self.end_stays(cx, out, node, upto, CloseReason::NotWanted);
+        self.apply_removal(cx, out, node, upto, CloseReason::NotWanted);
     }
 
     fn peer_up(
@@ -323,36 +336,37 @@ impl Strategy for Scamp {
         let Instance { node, incarnation } = instance;
         let upto = self.removals.upto(node);
         if incarnation <= upto {
-            // The peer has not heard that its stay is over.
+            // The peer has missed its own removal, so send it again.
             return Self::send(cx, node, ScampMessage::Remove { node, upto });
         }
         let peer = Introduction { incarnation, spec: spec.clone() };
         let holds = false;
         let synced = false;
         self.sessions.insert(node, Session { instance, spec: spec.clone(), holds, synced });
-        // This node has reached a lost node again. The lost node may be in another part of the
-        // cluster by now, so this node joins through it.
-        let again = self.past.forget(node)
+        // If this node has redialed a lost node, that node may have been on the other side of a
+        // partition. Subscribe through it to merge the two sides.
+        let is_redialed_lost_node = self.lost_nodes.forget(node)
             && cx
                 .routes
                 .membership_connection(node)
                 .is_some_and(|connection| connection.is_dialled());
-        let held = self.view.contains_key(&node);
-        if held {
+        let is_in_view = self.view.contains_key(&node);
+        if is_in_view {
             Self::send(cx, node, ScampMessage::Holds(true));
-        } else if !(joining || again) {
+        } else if !(joining || is_redialed_lost_node) {
             return Self::send(cx, node, ScampMessage::Holds(false));
         }
-        if let Some(held) = self.view.get_mut(&node) {
-            held.seen = cx.now;
+        if let Some(entry) = self.view.get_mut(&node) {
+            entry.last_seen = cx.now;
         }
-        let held = self.hold(cx, out, &peer);
-        if !held {
+        let is_added = self.add_to_view(cx, out, &peer);
+        if !is_added {
             out.push(Outcome::Unwanted { node });
             return out.push(Outcome::Release { node, reason: CloseReason::NotWanted });
         }
-        if joining || again {
-            self.subscribe(cx, node, false);
+        if joining || is_redialed_lost_node {
+            let is_renewal = false;
+            self.subscribe(cx, node, is_renewal);
         }
     }
 
@@ -362,30 +376,32 @@ impl Strategy for Scamp {
         };
         let peer =
             Introduction { incarnation: session.instance.incarnation, spec: session.spec.clone() };
-        if self.hold(cx, out, &peer) {
-            self.subscribe(cx, node, false);
+        if self.add_to_view(cx, out, &peer) {
+            let is_renewal = false;
+            self.subscribe(cx, node, is_renewal);
         } else {
             out.push(Outcome::Unwanted { node });
         }
     }
 
-    /// When all nodes have moved, the view may contain none of those that are at its addresses now.
-    /// So the stranger counts as a lost node, through which this node subscribes. It is dialed as
-    /// the first possible incarnation, so that a node that has left a cluster refuses.
+    /// If all nodes have changed addresses, the nodes that now listen at the view's addresses may
+    /// all be unknown. An unknown node is therefore treated as a lost node, through which this node
+    /// subscribes. It is dialed with the lowest possible incarnation, so that it refuses if it has
+    /// left a cluster.
     fn stranger(&mut self, spec: Arc<NodeSpec>) -> Option<Member> {
         let node = spec.id();
         let first = Incarnation::NONE.next();
-        let incarnation = self.past.incarnation(node).unwrap_or(first);
+        let incarnation = self.lost_nodes.incarnation(node).unwrap_or(first);
         let member = Member { incarnation, spec };
         let is_removed = self.removals.upto(node) >= incarnation;
-        (!is_removed && self.past.remember(node, member.clone())).then_some(member)
+        (!is_removed && self.lost_nodes.remember(node, member.clone())).then_some(member)
     }
 
     fn peer_down(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, instance: Instance) {
         let node = instance.node;
         self.sessions.remove(&node);
         match self.view.get_mut(&node) {
-            Some(held) => held.seen = cx.now,
+            Some(entry) => entry.last_seen = cx.now,
             None => out.push(Outcome::Release { node, reason: CloseReason::NotWanted }),
         }
     }
@@ -413,13 +429,13 @@ impl Strategy for Scamp {
             ScampMessage::Remove { node, upto } => self.on_remove(cx, out, from.node, node, upto),
             ScampMessage::Replace { by } => self.on_gone(cx, out, from, Some(&by)),
             ScampMessage::Gone => self.on_gone(cx, out, from, None),
-            ScampMessage::Heartbeat => self.heard = cx.now,
+            ScampMessage::Heartbeat => self.last_heartbeat = cx.now,
         }
         Ok(())
     }
 
     fn round(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        self.period_passed(cx, out);
+        self.on_period(cx, out);
     }
 
     fn remove(&mut self, cx: &mut Context<'_>, out: &mut Outcomes, nodes: &[NodeId]) {
@@ -438,11 +454,12 @@ impl Strategy for Scamp {
         out.extend(all.into_keys().map(|node| Outcome::Left { node }));
         self.sessions.clear();
         self.removals.clear();
-        self.past = Past::default();
+        self.lost_nodes = LostNodes::default();
         self.me.incarnation = cx.me.instance.incarnation;
         self.joined = cx.me.instance.incarnation;
         self.ended = removed.min(Incarnation(self.joined.0.saturating_sub(1)));
-        (self.heard, self.subscribed) = (cx.now, cx.now);
+        self.last_heartbeat = cx.now;
+        self.last_subscribed = cx.now;
         out.push(Outcome::Changed);
     }
 
@@ -463,22 +480,22 @@ impl Strategy for Scamp {
     }
 
     fn members(&self) -> Vec<Member> {
-        let held = self.view.values();
-        let held =
-            held.map(|held| Member { incarnation: held.incarnation, spec: held.spec.clone() });
-        core::iter::once(self.me.clone()).chain(held).collect()
+        let view = self.view.values();
+        let view =
+            view.map(|entry| Member { incarnation: entry.incarnation, spec: entry.spec.clone() });
+        core::iter::once(self.me.clone()).chain(view).collect()
     }
 
     fn member(&self, node: NodeId) -> Option<Member> {
         if node == self.node() {
             return Some(self.me.clone());
         }
-        let held = self.view.get(&node)?;
-        Some(Member { incarnation: held.incarnation, spec: held.spec.clone() })
+        let entry = self.view.get(&node)?;
+        Some(Member { incarnation: entry.incarnation, spec: entry.spec.clone() })
     }
 
     fn is_neighbor(&self, node: NodeId) -> bool {
-        self.view.contains_key(&node) || self.holds_me(node)
+        self.view.contains_key(&node) || self.has_me_in_view(node)
     }
 
     fn is_mutual(&self) -> bool {
@@ -490,8 +507,8 @@ impl Strategy for Scamp {
     }
 
     fn views(&self) -> Views {
-        let holding = self.sessions.iter().filter(|(_, session)| session.holds);
-        let passive = holding.map(|(node, _)| *node).collect();
+        let in_view = self.sessions.iter().filter(|(_, session)| session.holds);
+        let passive = in_view.map(|(node, _)| *node).collect();
         Views { active: self.view.keys().copied().collect(), passive }
     }
 
@@ -505,30 +522,30 @@ impl Strategy for Scamp {
             removed: self.ended,
             presence: None,
         });
-        let held = self.view.iter().map(|(node, held)| Entry {
+        let view = self.view.iter().map(|(node, entry)| Entry {
             node: *node,
             removed: Incarnation::NONE,
             presence: Some(Presence {
-                incarnation: held.incarnation,
-                joined: held.incarnation,
-                spec: held.spec.clone(),
+                incarnation: entry.incarnation,
+                joined: entry.incarnation,
+                spec: entry.spec.clone(),
             }),
         });
         let removed =
             self.removals.iter().map(|(node, removed)| Entry { node, removed, presence: None });
-        let entries = own.into_iter().chain(held).chain(removed).collect();
+        let entries = own.into_iter().chain(view).chain(removed).collect();
         Saved { joined: self.joined, entries }
     }
 
     fn fingerprint(&self, hasher: &mut StableHasher) {
-        for (node, held) in &self.view {
-            (node, held.incarnation, held.since, held.seen).hash(hasher);
+        for (node, entry) in &self.view {
+            (node, entry.incarnation, entry.since, entry.last_seen).hash(hasher);
         }
         for (node, session) in &self.sessions {
             (node, session.holds, session.synced).hash(hasher);
         }
         self.removals.hash(hasher);
-        self.past.hash(hasher);
-        (self.joined, self.ended, self.heard, self.subscribed).hash(hasher);
+        self.lost_nodes.hash(hasher);
+        (self.joined, self.ended, self.last_heartbeat, self.last_subscribed).hash(hasher);
     }
 }

@@ -10,34 +10,34 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Incarnation, Instance, Member, NodeId, NodeSpec};
 use crate::wire::ScampMessage;
 
-/// The most lost nodes that are remembered and dialed now and then.
-const MAX_PAST: usize = 32;
-/// After this many dials a lost node is forgotten.
-const MAX_TRIES: u32 = 30;
-/// This many lost nodes are never forgotten, since they may be the only way to the other part of a
-/// cluster.
-const MIN_PAST: usize = 8;
-/// The chance, in each period, that a lost node that was dialed so often is dialed again.
-const LATE: f64 = 0.05;
+/// The maximum number of lost nodes that are remembered and occasionally redialed.
+const MAX_LOST_NODES: usize = 32;
+/// The number of dials after which a lost node is forgotten.
+const MAX_DIAL_ATTEMPTS: u32 = 30;
+/// This many lost nodes are never forgotten, because they may be the only route to the other side
+/// of a network partition.
+const MIN_LOST_NODES: usize = 8;
+/// The probability, per period, of redialing a lost node that has used up its dial attempts.
+const LATE_DIAL_PROBABILITY: f64 = 0.05;
 
-/// Lost nodes that were in the view.
+/// Nodes that were dropped from the view because they were unreachable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Past(OrderedMap<NodeId, Lost>);
+pub(super) struct LostNodes(OrderedMap<NodeId, Lost>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Lost {
     incarnation: Incarnation,
     spec: Arc<NodeSpec>,
-    tries: u32,
+    dial_attempts: u32,
 }
 
-impl Past {
-    /// Returns whether there is room for the node.
+impl LostNodes {
+    /// Adds a lost node. Returns false if the table is at capacity.
     pub(super) fn remember(&mut self, node: NodeId, member: Member) -> bool {
         let Member { incarnation, spec } = member;
-        let has_room = self.0.len() < MAX_PAST || self.0.contains_key(&node);
+        let has_room = self.0.len() < MAX_LOST_NODES || self.0.contains_key(&node);
         if has_room {
-            self.0.insert(node, Lost { incarnation, spec, tries: 0 });
+            self.0.insert(node, Lost { incarnation, spec, dial_attempts: 0 });
         }
         has_room
     }
@@ -53,8 +53,8 @@ impl Past {
 }
 
 impl Scamp {
-    pub(super) fn period_passed(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
-        if self.removals.age(cx.now) {
+    pub(super) fn on_period(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
+        if self.removals.expire(cx.now) {
             out.push(super::Outcome::Changed);
         }
         self.drop_dead(cx, out);
@@ -63,78 +63,81 @@ impl Scamp {
         for peer in &reachable {
             Self::send(cx, *peer, ScampMessage::Heartbeat);
         }
-        self.look_for_lost(cx);
-        let silence = self.period.saturating_mul(self.config.window);
-        let isolated = cx.now.since(self.heard) >= silence;
+        self.dial_lost_node(cx);
+        let isolation_timeout = self.period.saturating_mul(self.config.window);
+        let isolated = cx.now.since(self.last_heartbeat) >= isolation_timeout;
         let lease = self.config.lease;
-        let expiring = !lease.is_zero() && cx.now.since(self.subscribed) + self.period >= lease;
+        let expiring =
+            !lease.is_zero() && cx.now.since(self.last_subscribed) + self.period >= lease;
         if isolated || expiring {
-            // If that does not help, this node tries again after the same time.
-            self.heard = cx.now;
+            // Restart the isolation timeout, so that a failed attempt is retried after that long.
+            self.last_heartbeat = cx.now;
             let others: Vec<NodeId> = match reachable.is_empty() {
                 true => self.sessions.keys().copied().collect(),
                 false => reachable,
             };
             if !others.is_empty() {
                 let contact = others[self.random.below(others.len())];
-                self.subscribe(cx, contact, !isolated);
+                let is_renewal = !isolated;
+                self.subscribe(cx, contact, is_renewal);
             }
         }
     }
 
-    /// Drops the nodes of the view that cannot be reached.
+    /// Drops nodes that have been unreachable for `dead_after` from the view.
     fn drop_dead(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
         let now = cx.now;
-        for (node, held) in self.view.iter_mut() {
+        for (node, entry) in self.view.iter_mut() {
             if self.sessions.contains_key(node) {
-                held.seen = now;
+                entry.last_seen = now;
             }
         }
         let dead = self.view.iter();
-        let dead = dead.filter(|(_, held)| now.since(held.seen) >= self.config.dead_after);
+        let dead = dead.filter(|(_, entry)| now.since(entry.last_seen) >= self.config.dead_after);
         let dead: Vec<NodeId> = dead.map(|(node, _)| *node).collect();
         for node in dead {
-            if let Some(held) = self.drop_held(cx, out, node, CloseReason::NotWanted) {
-                self.past.remember(node, Member { incarnation: held.incarnation, spec: held.spec });
+            if let Some(entry) = self.remove_from_view(cx, out, node, CloseReason::NotWanted) {
+                self.lost_nodes
+                    .remember(node, Member { incarnation: entry.incarnation, spec: entry.spec });
             }
         }
     }
 
-    /// Drops subscriptions whose lease has ended, but never the last one.
+    /// Drops subscriptions whose lease has expired, but never empties the view.
     fn drop_expired(&mut self, cx: &mut Context<'_>, out: &mut Outcomes) {
         let lease = self.config.lease;
         if lease.is_zero() {
             return;
         }
-        let expired = self.view.iter().filter(|(_, held)| cx.now.since(held.since) >= lease);
+        let expired = self.view.iter().filter(|(_, entry)| cx.now.since(entry.since) >= lease);
         let expired: Vec<NodeId> = expired.map(|(node, _)| *node).collect();
         for node in expired {
             if self.view.len() > 1 {
-                self.drop_held(cx, out, node, CloseReason::NotWanted);
+                self.remove_from_view(cx, out, node, CloseReason::NotWanted);
             }
         }
     }
 
-    /// Dials one of the lost nodes.
-    fn look_for_lost(&mut self, cx: &mut Context<'_>) {
-        if self.past.0.is_empty() {
+    /// Dials one lost node, chosen at random.
+    fn dial_lost_node(&mut self, cx: &mut Context<'_>) {
+        if self.lost_nodes.0.is_empty() {
             return;
         }
-        let count = self.past.0.len();
-        let place = self.random.below(count);
-        let late = self.random.chance(LATE);
-        let Some((node, lost)) = self.past.0.iter_mut().nth(place) else {
+        let count = self.lost_nodes.0.len();
+        let index = self.random.below(count);
+        let late = self.random.chance(LATE_DIAL_PROBABILITY);
+        let Some((node, lost)) = self.lost_nodes.0.iter_mut().nth(index) else {
             return;
         };
-        if lost.tries >= MAX_TRIES && !late {
+        if lost.dial_attempts >= MAX_DIAL_ATTEMPTS && !late {
             return;
         }
         let node = *node;
         let spec = lost.spec.clone();
         let instance = Instance { node, incarnation: lost.incarnation };
-        lost.tries = lost.tries.saturating_add(1);
-        if lost.tries >= MAX_TRIES && count > MIN_PAST {
-            self.past.0.remove(&node);
+        lost.dial_attempts = lost.dial_attempts.saturating_add(1);
+        if lost.dial_attempts >= MAX_DIAL_ATTEMPTS && count > MIN_LOST_NODES {
+            self.lost_nodes.0.remove(&node);
         }
         cx.change(Change::Probe { instance, spec });
     }

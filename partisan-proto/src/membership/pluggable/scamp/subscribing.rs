@@ -1,4 +1,4 @@
-//! Subscriptions: distributing them, keeping copies, and passing copies on.
+//! Subscriptions: how a contact distributes them, and how other nodes keep or forward the copies.
 
 use alloc::vec::Vec;
 
@@ -8,13 +8,13 @@ use crate::membership::pluggable::strategy::{Outcome, Outcomes};
 use crate::types::NodeId;
 use crate::wire::{Introduction, ScampMessage};
 
-/// How many hops beyond the limit a copy can make among nodes that cannot keep it.
-const GRACE: u16 = 16;
+/// How many hops beyond `hop_limit` a copy may travel among nodes that cannot keep it.
+const MAX_EXTRA_HOPS: u16 = 16;
 
 impl Scamp {
     /// Asks a connected peer to distribute this node's subscription.
     pub(super) fn subscribe(&mut self, cx: &mut Context<'_>, contact: NodeId, renewed: bool) {
-        self.subscribed = cx.now;
+        self.last_subscribed = cx.now;
         let node = self.own();
         let hops = self.config.indirection;
         Self::send(cx, contact, ScampMessage::Subscribe { node, hops, renewed });
@@ -27,7 +27,8 @@ impl Scamp {
         }
     }
 
-    /// A node subscribes through this one, either directly or through a node that passed it on.
+    /// Handles a subscription, which comes either from the subscriber or from a random walk (the
+    /// paper's indirection).
     pub(super) fn on_subscribe(
         &mut self,
         cx: &mut Context<'_>,
@@ -38,15 +39,15 @@ impl Scamp {
     ) {
         let subscriber = node.spec.id();
         if from == subscriber {
-            // The subscription is accepted now, whatever happens to its copies.
+            // Acknowledge the subscription now, regardless of what happens to its copies.
             Self::send(cx, from, ScampMessage::Subscribed);
         }
         if subscriber == self.node() || self.is_outdated(&node) {
             return;
         }
         if from == subscriber && node.spec.addresses().is_empty() {
-            // No other node could connect to the subscriber.
-            self.hold(cx, out, &node);
+            // The subscriber has no address, so no other node could dial it. Keep it here.
+            self.add_to_view(cx, out, &node);
             return;
         }
         let mut others = self.reachable();
@@ -59,7 +60,7 @@ impl Scamp {
             return Self::send(cx, next, ScampMessage::Subscribe { node, hops, renewed });
         }
         if others.is_empty() {
-            self.hold(cx, out, &node);
+            self.add_to_view(cx, out, &node);
             return;
         }
         let copies = if renewed { 0 } else { self.config.copies };
@@ -71,12 +72,12 @@ impl Scamp {
         }
     }
 
-    /// Whether a subscription is from an incarnation that is known to be over.
+    /// Whether a subscription is from an incarnation that has been removed.
     fn is_outdated(&self, node: &Introduction) -> bool {
         node.incarnation <= self.removals.upto(node.spec.id())
     }
 
-    /// A copy of a subscription arrives: keeps it, or passes it on.
+    /// Handles a copy of a subscription: adds the subscriber to the view, or forwards the copy.
     pub(super) fn on_forward(
         &mut self,
         cx: &mut Context<'_>,
@@ -89,43 +90,44 @@ impl Scamp {
         }
         let subscriber = node.spec.id();
         let own = subscriber == self.node();
-        let held = self.view.get(&subscriber).map(|held| held.incarnation);
-        if held.is_some_and(|held| held < node.incarnation) {
+        let known = self.view.get(&subscriber).map(|entry| entry.incarnation);
+        if known.is_some_and(|known| known < node.incarnation) {
             // The later incarnation replaces the earlier one.
-            self.hold(cx, out, &node);
+            self.add_to_view(cx, out, &node);
             return;
         }
-        let findable = !node.spec.addresses().is_empty() || self.sessions.contains_key(&subscriber);
-        let free = held.is_none() && self.view.len() < self.config.max_view;
-        let room = !own && findable && free;
+        let is_reachable =
+            !node.spec.addresses().is_empty() || self.sessions.contains_key(&subscriber);
+        let has_free_slot = known.is_none() && self.view.len() < self.config.max_view;
+        let can_keep = !own && is_reachable && has_free_slot;
         let probability = 1.0 / (1.0 + self.view.len() as f64);
         let forced = hops >= self.config.hop_limit;
-        if room && (forced || self.random.chance(probability)) {
-            self.hold(cx, out, &node);
+        if can_keep && (forced || self.random.chance(probability)) {
+            self.add_to_view(cx, out, &node);
             return;
         }
-        let next = self.next_of(subscriber);
+        let next = self.pick_next_hop(subscriber);
         match next {
-            Some(next) if hops < self.config.hop_limit.saturating_add(GRACE) => {
+            Some(next) if hops < self.config.hop_limit.saturating_add(MAX_EXTRA_HOPS) => {
                 let hops = hops.saturating_add(1);
                 Self::send(cx, next, ScampMessage::Forward { node, hops });
             }
-            // No other node can keep it.
-            _ if room => {
-                self.hold(cx, out, &node);
+            // The copy cannot be forwarded any further, so keep it here.
+            _ if can_keep => {
+                self.add_to_view(cx, out, &node);
             }
-            // No node on the way could keep the copy, so it is dropped.
+            // No node on the path could keep the copy, so it is dropped.
             _ => {}
         }
     }
 
-    /// A random connected peer to pass a copy on to: from the view, or else from the in-view.
-    fn next_of(&mut self, subscriber: NodeId) -> Option<NodeId> {
+    /// Picks a random connected peer to forward a copy to, from the view or else from the in-view.
+    fn pick_next_hop(&mut self, subscriber: NodeId) -> Option<NodeId> {
         let mut peers = self.reachable();
         peers.retain(|peer| *peer != subscriber);
         if peers.is_empty() {
-            let holding = self.sessions.iter().filter(|(_, session)| session.holds);
-            peers = holding.map(|(peer, _)| *peer).filter(|peer| *peer != subscriber).collect();
+            let in_view = self.sessions.iter().filter(|(_, session)| session.holds);
+            peers = in_view.map(|(peer, _)| *peer).filter(|peer| *peer != subscriber).collect();
         }
         match peers.len() {
             0 => None,

@@ -1,4 +1,4 @@
-//! The rules of SCAMP, checked with one node and connected peers that the test plays.
+//! Tests of SCAMP on one node, whose peers are scripted by the test.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -21,14 +21,14 @@ fn machine(strategy: StrategyConfig, snapshot: Option<Snapshot>) -> Machine<Plug
 }
 
 fn v1() -> Machine<Pluggable> {
-    machine(StrategyConfig::ScampV1(plain()), None)
+    machine(StrategyConfig::ScampV1(no_indirection()), None)
 }
 
 fn v2() -> Machine<Pluggable> {
-    machine(StrategyConfig::ScampV2(plain()), None)
+    machine(StrategyConfig::ScampV2(no_indirection()), None)
 }
 
-fn plain() -> ScampConfig {
+fn no_indirection() -> ScampConfig {
     ScampConfig { indirection: 0, ..ScampConfig::default() }
 }
 
@@ -44,8 +44,8 @@ fn membership(port: u16) -> ConnectionId {
     ConnectionId::accepted(u64::from(port))
 }
 
-/// A connected peer that is in the view, because the node had to keep a copy of its subscription.
-fn viewed(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSpec> {
+/// Connects a peer, and forces it into the view with a copy that is beyond the hop limit.
+fn add_view_peer(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSpec> {
     let spec = spec_at(name, port);
     machine.up(&spec, 1, membership(port), None);
     let node = introduce(&spec, 1);
@@ -54,8 +54,8 @@ fn viewed(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSp
     spec
 }
 
-/// A connected peer that has the machine in its view.
-fn holding(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSpec> {
+/// Connects a peer that has the node under test in its view.
+fn add_in_view_peer(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSpec> {
     let spec = spec_at(name, port);
     machine.up(&spec, 1, membership(port), None);
     machine.receive(instance(&spec, 1), scamp(ScampMessage::Holds(true)));
@@ -76,7 +76,7 @@ fn names(machine: &Machine<Pluggable>) -> Vec<alloc::string::String> {
 }
 
 #[test]
-fn a_newcomer_subscribes_through_its_contact_and_takes_it_into_its_view() {
+fn a_joining_node_subscribes_through_its_contact_and_adds_it_to_its_view() {
     let mut machine = v2();
     let contact = spec_at("k", 2);
     machine.command(1, Command::Join(Contact::at(contact.addresses()[0].clone())));
@@ -92,16 +92,16 @@ fn a_newcomer_subscribes_through_its_contact_and_takes_it_into_its_view() {
 }
 
 #[test]
-fn a_contact_sends_a_copy_to_each_of_its_view_and_c_more() {
+fn a_contact_forwards_one_copy_per_view_entry_plus_c_extra() {
     let mut machine = v1();
     for port in 2..6 {
-        viewed(&mut machine, &alloc::format!("p{port}"), port);
+        add_view_peer(&mut machine, &alloc::format!("p{port}"), port);
     }
-    let newcomer = spec_at("n", 9);
-    machine.up(&newcomer, 1, membership(9), None);
-    let node = introduce(&newcomer, 1);
+    let joiner = spec_at("n", 9);
+    machine.up(&joiner, 1, membership(9), None);
+    let node = introduce(&joiner, 1);
     let subscribe = ScampMessage::Subscribe { node: node.clone(), hops: 0, renewed: false };
-    let output = machine.receive(instance(&newcomer, 1), scamp(subscribe));
+    let output = machine.receive(instance(&joiner, 1), scamp(subscribe));
     let copy = ScampMessage::Forward { node, hops: 0 };
     let copies = sent(&output).into_iter().filter(|(_, message)| *message == copy);
     let copies: Vec<_> = copies.map(|(to, _)| to).collect();
@@ -116,19 +116,19 @@ fn a_copy_is_kept_with_the_probability_of_the_paper() {
     let rounds: u16 = 600;
     let mut machine = v1();
     for port in 2..5 {
-        viewed(&mut machine, &alloc::format!("p{port}"), port);
+        add_view_peer(&mut machine, &alloc::format!("p{port}"), port);
     }
     let from = instance(&spec_at("p2", 2), 1);
     for round in 0..rounds {
-        let stranger = spec_at(&alloc::format!("s{round}"), 100 + round);
-        let node = introduce(&stranger, 1);
+        let subscriber = spec_at(&alloc::format!("s{round}"), 100 + round);
+        let node = introduce(&subscriber, 1);
         let output = machine.receive(from, scamp(ScampMessage::Forward { node, hops: 0 }));
-        if machine.manager.member(stranger.id()).is_some() {
+        if machine.manager.member(subscriber.id()).is_some() {
             kept += 1;
-            // The view has three nodes again.
-            machine.command(1, Command::Remove(stranger.id()));
+            // Shrink the view back to three nodes.
+            machine.command(1, Command::Remove(subscriber.id()));
         } else {
-            assert_eq!(sent(&output).len(), 1, "it is passed on to one peer");
+            assert_eq!(sent(&output).len(), 1, "the copy is forwarded to one peer");
         }
     }
     // A quarter of 600 is expected, with a tolerance of four standard deviations.
@@ -136,9 +136,9 @@ fn a_copy_is_kept_with_the_probability_of_the_paper() {
 }
 
 #[test]
-fn a_node_keeps_neither_itself_nor_a_node_twice() {
+fn the_view_contains_neither_the_local_node_nor_duplicates() {
     let mut machine = v2();
-    let peer = viewed(&mut machine, "p", 2);
+    let peer = add_view_peer(&mut machine, "p", 2);
     let own = introduce(&machine.me.spec.clone(), 10);
     for node in [own, introduce(&peer, 1)] {
         machine.receive(instance(&peer, 1), scamp(ScampMessage::Forward { node, hops: 9_999 }));
@@ -149,7 +149,7 @@ fn a_node_keeps_neither_itself_nor_a_node_twice() {
 #[test]
 fn a_node_of_the_in_view_is_a_neighbor_and_not_a_member() {
     let mut machine = v2();
-    let holder = holding(&mut machine, "h", 2);
+    let holder = add_in_view_peer(&mut machine, "h", 2);
     assert_eq!(names(&machine), ["m"]);
     assert_eq!(machine.manager.views().passive, [holder.id()]);
     assert!(machine.neighbors.contains(holder.id()));
@@ -163,16 +163,16 @@ fn a_leaving_node_names_replacements_to_all_but_c_plus_one_of_its_in_view() {
         for replacements in [0_u16, 1, 7, 20] {
             let mut machine = v2();
             for replacement in 0..replacements {
-                viewed(&mut machine, &alloc::format!("v{replacement}"), 100 + replacement);
+                add_view_peer(&mut machine, &alloc::format!("v{replacement}"), 100 + replacement);
             }
             for holder in 0..holders {
-                holding(&mut machine, &alloc::format!("h{holder}"), 200 + holder);
+                add_in_view_peer(&mut machine, &alloc::format!("h{holder}"), 200 + holder);
             }
             let output = machine.command(1, Command::Leave);
-            let said = sent(&output);
+            let messages = sent(&output);
             let replaced = |m: &&(_, ScampMessage)| matches!(m.1, ScampMessage::Replace { .. });
-            let replaced = said.iter().filter(replaced).count();
-            let gone = said.iter().filter(|(_, m)| *m == ScampMessage::Gone).count();
+            let replaced = messages.iter().filter(replaced).count();
+            let gone = messages.iter().filter(|(_, m)| *m == ScampMessage::Gone).count();
             let expected =
                 if replacements == 0 { 0 } else { usize::from(holders).saturating_sub(6) };
             assert_eq!((replaced, gone), (expected, usize::from(holders) - expected));
@@ -183,34 +183,34 @@ fn a_leaving_node_names_replacements_to_all_but_c_plus_one_of_its_in_view() {
 #[test]
 fn the_replacement_of_a_leaving_node_enters_the_view() {
     let mut machine = v2();
-    let leaver = viewed(&mut machine, "l", 2);
+    let leaver = add_view_peer(&mut machine, "l", 2);
     let by = introduce(&spec_at("heir", 3), 4);
     machine.receive(instance(&leaver, 1), scamp(ScampMessage::Replace { by }));
     assert_eq!(names(&machine), ["heir", "m"]);
 }
 
 #[test]
-fn a_removal_is_passed_on_once_and_the_removed_stay_does_not_return() {
+fn a_removal_is_forwarded_once_and_blocks_the_removed_incarnation() {
     let mut machine = v1();
-    let a = viewed(&mut machine, "a", 2);
-    let b = viewed(&mut machine, "b", 3);
+    let a = add_view_peer(&mut machine, "a", 2);
+    let b = add_view_peer(&mut machine, "b", 3);
     let gone = spec_at("g", 9);
     let remove = ScampMessage::Remove { node: gone.id(), upto: Incarnation(5) };
     let first = machine.receive(instance(&a, 1), scamp(remove.clone()));
     assert_eq!(sent(&first), [(membership(3), remove.clone())]);
     let second = machine.receive(instance(&b, 1), scamp(remove));
     assert!(sent(&second).is_empty());
-    for (incarnation, there) in [(5, false), (6, true)] {
+    for (incarnation, is_member) in [(5, false), (6, true)] {
         let node = introduce(&gone, incarnation);
         machine.receive(instance(&a, 1), scamp(ScampMessage::Forward { node, hops: 9_999 }));
-        assert_eq!(machine.manager.member(gone.id()).is_some(), there, "{incarnation}");
+        assert_eq!(machine.manager.member(gone.id()).is_some(), is_member, "{incarnation}");
     }
 }
 
 #[test]
-fn a_removed_node_goes_on_alone_as_a_new_incarnation() {
+fn a_removed_node_continues_alone_with_a_new_incarnation() {
     let mut machine = v2();
-    let peer = viewed(&mut machine, "p", 2);
+    let peer = add_view_peer(&mut machine, "p", 2);
     let node = machine.me.instance.node;
     let remove = ScampMessage::Remove { node, upto: Incarnation(10) };
     machine.receive(instance(&peer, 1), scamp(remove));
@@ -218,7 +218,7 @@ fn a_removed_node_goes_on_alone_as_a_new_incarnation() {
     assert_eq!(machine.me.instance.incarnation, Incarnation(11));
 }
 
-/// The time, in seconds, at which the node subscribes again.
+/// The time, in seconds, at which the node resubscribes, if it does within 300 s.
 fn subscribes_at(machine: &mut Machine<Pluggable>, heartbeats: bool) -> Option<u64> {
     let peer = instance(&spec_at("p", 2), 1);
     for second in 1..=300 {
@@ -237,7 +237,7 @@ fn subscribes_at(machine: &mut Machine<Pluggable>, heartbeats: bool) -> Option<u
 #[test]
 fn a_node_without_heartbeats_subscribes_again_after_the_window() {
     let mut machine = v1();
-    viewed(&mut machine, "p", 2);
+    add_view_peer(&mut machine, "p", 2);
     let at = subscribes_at(&mut machine, false).unwrap();
     assert!(
         (100..=110).contains(&at),
@@ -248,17 +248,17 @@ fn a_node_without_heartbeats_subscribes_again_after_the_window() {
 #[test]
 fn a_node_with_heartbeats_does_not_subscribe_again() {
     let mut machine = v1();
-    viewed(&mut machine, "p", 2);
+    add_view_peer(&mut machine, "p", 2);
     assert_eq!(subscribes_at(&mut machine, true), None);
 }
 
 #[test]
 fn a_subscription_is_renewed_before_its_lease_ends_and_dropped_after_it() {
     let lease = Duration::from_secs(60);
-    let config = ScampConfig { lease, ..plain() };
+    let config = ScampConfig { lease, ..no_indirection() };
     let mut machine = machine(StrategyConfig::ScampV2(config), None);
-    viewed(&mut machine, "p", 2);
-    viewed(&mut machine, "q", 3);
+    add_view_peer(&mut machine, "p", 2);
+    add_view_peer(&mut machine, "q", 3);
     let at = subscribes_at(&mut machine, true).unwrap();
     assert!((50..=60).contains(&at), "{at}");
     machine.pass(Duration::from_secs(20));
@@ -268,7 +268,7 @@ fn a_subscription_is_renewed_before_its_lease_ends_and_dropped_after_it() {
 #[test]
 fn an_unreachable_node_leaves_the_view_and_is_dialed_later() {
     let mut machine = v2();
-    let peer = viewed(&mut machine, "p", 2);
+    let peer = add_view_peer(&mut machine, "p", 2);
     machine.down(instance(&peer, 1));
     machine.pass(Duration::from_secs(60));
     assert_eq!(names(&machine), ["m", "p"]);
@@ -279,10 +279,10 @@ fn an_unreachable_node_leaves_the_view_and_is_dialed_later() {
 
 #[test]
 fn the_size_of_the_view_is_limited_and_refusals_are_counted() {
-    let config = ScampConfig { max_view: 2, ..plain() };
+    let config = ScampConfig { max_view: 2, ..no_indirection() };
     let mut machine = machine(StrategyConfig::ScampV2(config), None);
     for port in 2..4 {
-        viewed(&mut machine, &alloc::format!("p{port}"), port);
+        add_view_peer(&mut machine, &alloc::format!("p{port}"), port);
     }
     let third = spec_at("t", 9);
     machine.command(1, Command::Join(Contact::at(third.addresses()[0].clone())));
@@ -294,13 +294,13 @@ fn the_size_of_the_view_is_limited_and_refusals_are_counted() {
 #[test]
 fn a_restart_restores_the_view_and_the_removals() {
     let mut first = v2();
-    viewed(&mut first, "p", 2);
+    add_view_peer(&mut first, "p", 2);
     first.fire(Timer::News);
-    let gone = viewed(&mut first, "g", 3);
+    let gone = add_view_peer(&mut first, "g", 3);
     first.command(1, Command::Remove(gone.id()));
     let output = first.fire(Timer::News);
     let stored = Snapshot::decode(output.persisted()[0]).unwrap();
-    let mut second = machine(StrategyConfig::ScampV2(plain()), Some(stored));
+    let mut second = machine(StrategyConfig::ScampV2(no_indirection()), Some(stored));
     assert_eq!(names(&second), ["m", "p"]);
     let knock = Change::Knock {
         connection: membership(3),
@@ -319,7 +319,7 @@ fn update_members_joins_only_if_no_member_is_known() {
     let specs = |name| alloc::vec![(*spec_at(name, 5)).clone()];
     let output = machine.command(1, Command::UpdateMembers(specs("c")));
     assert!(output.changes.iter().any(|change| matches!(change, Change::DialContact { .. })));
-    viewed(&mut machine, "p", 2);
+    add_view_peer(&mut machine, "p", 2);
     let output = machine.command(2, Command::UpdateMembers(specs("d")));
     assert!(output.changes.is_empty());
     assert_eq!(output.replies(), [(Ticket(2), Ok(crate::Answer::Done))]);
@@ -327,10 +327,10 @@ fn update_members_joins_only_if_no_member_is_known() {
 }
 
 #[test]
-fn only_a_node_without_stored_state_outlasts_the_removal_of_a_later_incarnation() {
-    let stays = |snapshot, upto| {
-        let mut machine = machine(StrategyConfig::ScampV1(plain()), snapshot);
-        viewed(&mut machine, "a", 2);
+fn only_a_node_without_a_snapshot_survives_the_removal_of_a_later_incarnation() {
+    let keeps_members = |snapshot, upto| {
+        let mut machine = machine(StrategyConfig::ScampV1(no_indirection()), snapshot);
+        add_view_peer(&mut machine, "a", 2);
         machine.change(Change::Outdated { refusal: Refusal::Removed(Incarnation(upto)) });
         assert!(machine.me.instance.incarnation > Incarnation(upto));
         names(&machine).len() > 1
@@ -338,7 +338,7 @@ fn only_a_node_without_stored_state_outlasts_the_removal_of_a_later_incarnation(
     let name = spec_at("m", 1).name().clone();
     let incarnation = Incarnation(9);
     let old_copy = Snapshot { name, incarnation, joined: incarnation, entries: Vec::new() };
-    assert!(stays(None, 30));
-    assert!(!stays(None, 10), "this incarnation was removed");
-    assert!(!stays(Some(old_copy), 30));
+    assert!(keeps_members(None, 30));
+    assert!(!keeps_members(None, 10), "this incarnation was removed");
+    assert!(!keeps_members(Some(old_copy), 30));
 }

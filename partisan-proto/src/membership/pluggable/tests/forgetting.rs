@@ -1,4 +1,4 @@
-//! Which members are forgotten, what peers are told of them, and what is stored.
+//! Tests of forgotten and unconfirmed members: when they are dropped, gossiped and persisted.
 
 use super::*;
 use crate::interface::PeerRoutes;
@@ -8,7 +8,7 @@ use crate::wire::{Request, Summary, SummaryEntry};
 const A: ConnectionId = ConnectionId::accepted(2);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A machine that is connected to `a` and has forgotten `x`, which it knew only from `a`.
+/// A node that is connected to `a` and has forgotten `x`, which it knew only through `a`.
 fn with_forgotten() -> (Machine<Pluggable>, Arc<NodeSpec>, Entry) {
     let config = PluggableConfig { forget_after: HOUR, ..config() };
     let mut machine = machine("m", 1, 10, config, None);
@@ -18,8 +18,8 @@ fn with_forgotten() -> (Machine<Pluggable>, Arc<NodeSpec>, Entry) {
     machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
     assert_eq!(machine.names(), ["a", "m", "x"]);
     let output = machine.pass(HOUR + Duration::from_secs(11));
-    let told = Notification::MemberForgotten { node: x.node };
-    assert_eq!(output.notifications().iter().filter(|note| ***note == told).count(), 1);
+    let notification = Notification::MemberForgotten { node: x.node };
+    assert_eq!(output.notifications().iter().filter(|note| ***note == notification).count(), 1);
     assert_eq!(machine.names(), ["a", "m"]);
     (machine, a, x)
 }
@@ -32,49 +32,52 @@ fn probes(output: &Output) -> Vec<NodeId> {
     probed.collect()
 }
 
-fn nothing(node: NodeId) -> Entry {
+fn unknown_entry(node: NodeId) -> Entry {
     removal(node, 0)
 }
 
 #[test]
-fn a_forgotten_member_named_by_a_peer_is_dialed_and_not_restored() {
+fn a_forgotten_member_listed_by_a_peer_is_dialed_but_not_restored() {
     let (mut machine, a, x) = with_forgotten();
     machine.now += Duration::from_secs(61);
     let output = machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
     assert_eq!(probes(&output), [x.node]);
-    assert_eq!(told(&output, A), [nothing(x.node)]);
+    assert_eq!(sent_entries(&output, A), [unknown_entry(x.node)]);
     assert!(output.notifications().is_empty());
     let again = machine.receive(instance(&a, 1), delta(&[x]));
     assert_eq!(probes(&again), [], "it was dialed a moment ago");
     assert_eq!(machine.names(), ["a", "m"]);
-    // A later incarnation is a sign of life.
+    // A later incarnation shows that the member is alive.
     machine.receive(instance(&a, 1), delta(&[entry_of(&spec_at("x", 3), 6, 4)]));
     assert_eq!(machine.names(), ["a", "m", "x"]);
 }
 
-/// The clock of the member may have gone back, so that its present incarnation is the earlier one.
+/// The member's clock may have gone backward, so the lower incarnation may be the current one.
 #[test]
-fn a_forgotten_member_is_dialed_in_turn_where_it_was_and_where_a_peer_says() {
+fn dials_of_a_forgotten_member_alternate_between_known_and_reported_address() {
     let (mut machine, a, x) = with_forgotten();
     let earlier = entry_of(&spec_at("x", 9), 3, 3);
     let mut dialed = Vec::new();
     for _ in 0..4 {
         let now = machine.pass(Duration::from_secs(60));
-        let told = machine.receive(instance(&a, 1), delta(core::slice::from_ref(&earlier)));
-        for change in now.changes.into_iter().chain(told.changes) {
+        let reply = machine.receive(instance(&a, 1), delta(core::slice::from_ref(&earlier)));
+        for change in now.changes.into_iter().chain(reply.changes) {
             if let Change::Probe { instance, spec } = change {
                 dialed.push((instance.incarnation.0, spec.addresses()[0].port));
             }
         }
     }
-    let (known, said) = ((5, 3), (3, 9));
-    let said_at = dialed.iter().position(|dial| *dial == said).expect("it was dialed there");
-    assert!(dialed[said_at..].starts_with(&[said, known, said]), "{dialed:?}");
+    // Each is an incarnation and a port.
+    let known = (5, 3);
+    let reported = (3, 9);
+    let reported_at =
+        dialed.iter().position(|dial| *dial == reported).expect("it was dialed there");
+    assert!(dialed[reported_at..].starts_with(&[reported, known, reported]), "{dialed:?}");
     assert_eq!(machine.names(), ["a", "m"], "{x:?} is still forgotten");
 }
 
 #[test]
-fn a_peer_of_the_first_release_gets_no_answer_about_forgotten_members() {
+fn a_v0_1_0_peer_gets_no_reply_about_forgotten_members() {
     let (mut machine, a, x) = with_forgotten();
     let channels = vec![vec![Some(A)], vec![None]].into();
     let instance = instance(&a, 1);
@@ -89,7 +92,7 @@ fn a_peer_of_the_first_release_gets_no_answer_about_forgotten_members() {
 }
 
 #[test]
-fn a_forgotten_member_is_restored_when_it_introduces_itself() {
+fn a_forgotten_member_is_restored_when_it_sends_its_own_entry() {
     let (mut machine, _, x) = with_forgotten();
     let spec = spec_at("x", 3);
     machine.up(&spec, 5, ConnectionId::dialled(3), None);
@@ -103,19 +106,19 @@ fn a_forgotten_member_is_restored_when_it_introduces_itself() {
 fn a_removal_applies_to_forgotten_members_too() {
     let (mut machine, a, x) = with_forgotten();
     machine.receive(instance(&a, 1), delta(&[removal(x.node, 5)]));
-    let knock = Change::Knock {
+    let request_session = Change::Knock {
         connection: ConnectionId::accepted(9),
         instance: instance(&spec_at("x", 3), 5),
         spec: spec_at("x", 3),
         known: None,
     };
-    let refused = machine.change(knock).changes;
-    let over = Refusal::Removed(Incarnation(5));
-    assert!(matches!(refused[..], [Change::TurnAway { refusal, .. }] if refusal == over));
+    let refused = machine.change(request_session).changes;
+    let removed = Refusal::Removed(Incarnation(5));
+    assert!(matches!(refused[..], [Change::TurnAway { refusal, .. }] if refusal == removed));
 }
 
 #[test]
-fn stored_forgotten_members_are_read_as_members_by_the_first_release() {
+fn v0_1_0_reads_stored_forgotten_members_as_members() {
     let (mut machine, _, x) = with_forgotten();
     let output = machine.change(Change::Stopping);
     let stored = output.persisted().last().map(|bytes| Snapshot::decode(bytes).unwrap());
@@ -127,8 +130,8 @@ fn stored_forgotten_members_are_read_as_members_by_the_first_release() {
     let output = again.start();
     assert_eq!(again.names(), ["a", "m"]);
     assert!(output.notifications().is_empty());
-    let spans = Duration::from_secs(60);
-    let limits = Limits { members: 100, removals: 100, spread: spans, memory: spans };
+    let lifetime = Duration::from_secs(60);
+    let limits = Limits { members: 100, removals: 100, spread: lifetime, memory: lifetime };
     let mut released = MemberSet::new(limits);
     for entry in &stored.entries {
         released.merge(entry, Instant::ZERO).unwrap();
@@ -143,7 +146,7 @@ fn a_member_that_a_peer_does_not_know_is_forgotten_if_it_has_been_down_for_a_whi
     let b = member(&mut machine, "b", 4);
     let x = entry_of(&spec_at("x", 3), 5, 4);
     machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
-    let unknown = delta(&[nothing(x.node), nothing(b.id())]);
+    let unknown = delta(&[unknown_entry(x.node), unknown_entry(b.id())]);
     machine.receive(instance(&a, 1), unknown.clone());
     assert_eq!(machine.names(), ["a", "b", "m", "x"], "it may be about to connect");
     machine.pass(Duration::from_secs(61));
@@ -152,8 +155,8 @@ fn a_member_that_a_peer_does_not_know_is_forgotten_if_it_has_been_down_for_a_whi
     assert!(output.sent().is_empty());
 }
 
-/// A machine that is connected to `a` and knows `x` from stored state.
-fn returned(x: &Entry) -> (Machine<Pluggable>, Arc<NodeSpec>) {
+/// A restarted node that is connected to `a` and knows `x` only from its snapshot.
+fn restarted_with(x: &Entry) -> (Machine<Pluggable>, Arc<NodeSpec>) {
     let entries = vec![x.clone(), entry_of(&spec_at("a", 2), 1, 1)];
     let name = spec_at("m", 1).name().clone();
     let incarnation = Incarnation(10);
@@ -172,57 +175,57 @@ fn summary(entries: &[SummaryEntry]) -> ControlMessage {
     ControlMessage::Gossip(Gossip::Summary(Summary { first, last, entries }))
 }
 
-fn asks_for(output: &Output, node: NodeId) -> bool {
+fn has_request_for(output: &Output, node: NodeId) -> bool {
     let request =
         ControlMessage::Gossip(Gossip::Request(Request { nodes: Bounded::from_first([node]) }));
     output.sent().iter().any(|(_, message)| **message == request)
 }
 
 #[test]
-fn stored_members_are_not_told_to_peers_until_confirmed() {
+fn stored_members_are_not_gossiped_until_confirmed() {
     let x = entry_of(&spec_at("x", 3), 5, 4);
-    let (mut machine, a) = returned(&x);
+    let (mut machine, a) = restarted_with(&x);
     let output = machine.receive(instance(&a, 1), summary(&[]));
-    assert!(!told(&output, A).iter().any(|entry| entry.node == x.node));
-    assert!(asks_for(&output, x.node));
-    // The peer answers.
+    assert!(!sent_entries(&output, A).iter().any(|entry| entry.node == x.node));
+    assert!(has_request_for(&output, x.node));
+    // The peer confirms the member.
     machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
     let output = machine.receive(instance(&a, 1), summary(&[]));
-    assert!(told(&output, A).contains(&x));
+    assert!(sent_entries(&output, A).contains(&x));
 }
 
 #[test]
-fn peers_hear_only_the_present_incarnation_of_a_stored_member_that_returns() {
+fn only_the_current_incarnation_of_a_returning_stored_member_is_gossiped() {
     let x = entry_of(&spec_at("x", 3), 5, 4);
-    let (mut machine, a) = returned(&x);
-    // It may have left and joined again.
+    let (mut machine, a) = restarted_with(&x);
+    // `x` connects with a later incarnation, so it may have left and rejoined.
     machine.up(&spec_at("x", 3), 7, ConnectionId::dialled(3), None);
     let output = machine.receive(instance(&a, 1), summary(&[]));
-    assert!(!told(&output, A).iter().any(|entry| entry.node == x.node));
+    assert!(!sent_entries(&output, A).iter().any(|entry| entry.node == x.node));
     let present = entry_of(&spec_at("x", 3), 7, 7);
     machine.receive(instance(&spec_at("x", 3), 7), delta(core::slice::from_ref(&present)));
     let output = machine.receive(instance(&a, 1), summary(&[]));
-    assert!(told(&output, A).contains(&present));
+    assert!(sent_entries(&output, A).contains(&present));
 }
 
 #[test]
-fn an_earlier_incarnation_told_by_a_peer_replaces_a_stored_one() {
-    let (mut machine, a) = returned(&entry_of(&spec_at("x", 3), 5, 4));
-    // The node left, its clock went back, and it joined again.
+fn an_earlier_incarnation_from_a_peer_replaces_an_unconfirmed_one() {
+    let (mut machine, a) = restarted_with(&entry_of(&spec_at("x", 3), 5, 4));
+    // `x` left, its clock went backward, and it rejoined with a lower incarnation.
     let x = entry_of(&spec_at("x", 3), 3, 3);
     let node = x.node;
     let removed = Incarnation::NONE;
     let present = Incarnation(3);
     let known = SummaryEntry { node, hash: 7, removed, present };
     let output = machine.receive(instance(&a, 1), summary(&[known]));
-    assert!(asks_for(&output, x.node));
-    assert!(!told(&output, A).iter().any(|entry| entry.node == x.node));
+    assert!(has_request_for(&output, x.node));
+    assert!(!sent_entries(&output, A).iter().any(|entry| entry.node == x.node));
     let output = machine.receive(instance(&a, 1), delta(core::slice::from_ref(&x)));
-    assert!(told(&output, A).is_empty(), "this node knows nothing newer");
+    assert!(sent_entries(&output, A).is_empty(), "this node knows nothing newer");
     let output = machine.receive(instance(&a, 1), summary(&[]));
-    assert!(told(&output, A).contains(&x));
+    assert!(sent_entries(&output, A).contains(&x));
     // A confirmed member is not replaced by an earlier incarnation.
     machine.receive(instance(&a, 1), delta(&[entry_of(&spec_at("x", 3), 2, 2)]));
     let output = machine.receive(instance(&a, 1), summary(&[]));
-    assert!(told(&output, A).contains(&x));
+    assert!(sent_entries(&output, A).contains(&x));
 }

@@ -8,7 +8,7 @@ use crate::types::{Duration, OpenError};
 const DEADLINE: Duration = Duration::from_secs(5);
 const MEMBERSHIP: ConnectionId = ConnectionId::dialled(2);
 
-fn dialled(output: &Output) -> Vec<ContactId> {
+fn dialed_contacts(output: &Output) -> Vec<ContactId> {
     let dial = |change: &Change| match change {
         Change::DialContact { contact, .. } => Some(*contact),
         _ => None,
@@ -37,7 +37,7 @@ fn fail(machine: &mut Machine<Pluggable>, contact: ContactId, refusal: Refusal) 
     machine.change(Change::ContactFailed { contact, error })
 }
 
-/// The contact, called `a`, answers with itself and its digest.
+/// Completes the initial sync: the contact sends its own entry and its digest.
 fn exchange(machine: &mut Machine<Pluggable>, spec: &Arc<NodeSpec>) -> Output {
     let mut output = machine.receive(instance(spec, 1), delta(&[entry_of(spec, 1, 1)]));
     let answer = digest(Digest { entries: 7, hash: 7 });
@@ -48,12 +48,12 @@ fn exchange(machine: &mut Machine<Pluggable>, spec: &Arc<NodeSpec>) -> Output {
 }
 
 #[test]
-fn a_join_is_answered_at_once_and_ends_when_the_state_is_merged() {
+fn a_join_replies_immediately_and_completes_when_the_state_is_merged() {
     let mut machine = started();
     let a = spec_at("a", 2);
     let output = machine.command(1, Join(contact(&a)));
     assert_eq!(output.replies(), [done(1)]);
-    let id = dialled(&output)[0];
+    let id = dialed_contacts(&output)[0];
     let up = machine.up(&a, 1, MEMBERSHIP, Some(id));
     assert!(up.notifications().is_empty());
     let end = exchange(&mut machine, &a);
@@ -63,8 +63,7 @@ fn a_join_is_answered_at_once_and_ends_when_the_state_is_merged() {
     assert_eq!(machine.names(), ["a", "m"]);
 }
 
-/// A contact that admits every node and sends nothing must not be dialed as fast as the network
-/// allows.
+/// A contact that accepts each session and then drops it must not be redialed in a tight loop.
 #[test]
 fn a_contact_that_is_lost_repeatedly_is_dialed_with_backoff() {
     let mut machine = started();
@@ -86,23 +85,23 @@ fn a_contact_that_is_lost_repeatedly_is_dialed_with_backoff() {
 fn a_contact_with_another_manager_is_dialed_again() {
     let mut machine = started();
     let a = spec_at("a", 2);
-    let contact = dialled(&machine.command(1, sync(&a)))[0];
+    let contact = dialed_contacts(&machine.command(1, sync(&a)))[0];
     machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let end = machine.down_for(instance(&a, 1), CloseReason::OTHER_MANAGER);
     assert!(end.replies().is_empty());
-    assert_eq!(dialled(&end).len(), 1);
+    assert_eq!(dialed_contacts(&end).len(), 1);
     let last = Some(JoinError::Closed(CloseReason::OTHER_MANAGER));
     assert_eq!(machine.manager.joins()[0].last_failure, last);
 }
 
 #[test]
-fn a_join_is_stored_before_it_is_notified() {
+fn a_join_is_persisted_before_it_is_reported() {
     let mut machine = started();
     let a = spec_at("a", 2);
-    // State was stored a moment ago, so other changes wait.
+    // Trigger a write now, so that the next one would normally be delayed.
     member(&mut machine, "b", 3);
     machine.receive(instance(&spec_at("b", 3), 1), delta(&[entry_of(&spec_at("c", 4), 1, 1)]));
-    let contact = dialled(&machine.command(1, Join(contact(&a))))[0];
+    let contact = dialed_contacts(&machine.command(1, Join(contact(&a))))[0];
     machine.up(&a, 1, MEMBERSHIP, Some(contact));
     let end = exchange(&mut machine, &a);
     let stored = end.actions.iter().position(|action| match action {
@@ -112,18 +111,18 @@ fn a_join_is_stored_before_it_is_notified() {
         }
         _ => false,
     });
-    let told = end.actions.iter().position(|action| {
+    let notified = end.actions.iter().position(|action| {
         matches!(action, Action::Notify(Notification::JoinEnded { result: Ok(_) }))
     });
-    assert!(stored.unwrap() < told.unwrap());
+    assert!(stored.unwrap() < notified.unwrap());
 }
 
 #[test]
-fn the_side_that_dialed_sends_itself_and_its_digest() {
+fn the_dialer_sends_its_own_entry_and_its_digest() {
     let mut machine = started();
     let a = spec_at("a", 2);
     let output = machine.up(&a, 1, MEMBERSHIP, None);
-    assert_eq!(told(&output, MEMBERSHIP), [entry_of(&machine.me.spec, 10, 10)]);
+    assert_eq!(sent_entries(&output, MEMBERSHIP), [entry_of(&machine.me.spec, 10, 10)]);
     assert_eq!(digests(&output), 1);
     let output = machine.up(&spec_at("b", 3), 1, ConnectionId::accepted(3), None);
     assert_eq!(digests(&output), 0);
@@ -163,7 +162,7 @@ fn too_many_joins_are_refused_and_the_same_target_counts_once() {
     let limit = 2;
     let refused = failed(9, CommandError::TooManyJoins { limit });
     assert_eq!(output.replies()[0], refused);
-    // The number of waiting commands is limited too.
+    // The limit also applies to pending `SyncJoin` commands.
     machine.command(3, sync(&spec_at("a", 2)));
     machine.command(4, sync(&spec_at("a", 2)));
     let output = machine.command(9, sync(&spec_at("a", 2)));
@@ -182,10 +181,10 @@ fn joining_a_member_again_changes_nothing() {
 }
 
 #[test]
-fn failures_leave_a_join_under_way() {
+fn refusals_do_not_cancel_a_join() {
     let mut machine = started();
     let output = machine.command(1, Join(contact(&spec_at("a", 2))));
-    let id = dialled(&output)[0];
+    let id = dialed_contacts(&output)[0];
     for refusal in [
         Refusal::Cluster,
         Refusal::Secret,
@@ -211,7 +210,7 @@ fn a_sync_join_is_answered_when_merged_and_fully_connected() {
     let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
     assert!(output.replies().is_empty());
-    let contact = Some(dialled(&output)[0]);
+    let contact = Some(dialed_contacts(&output)[0]);
     machine.route(instance(&a, 1), MEMBERSHIP, false);
     machine.change(Change::PeerUp {
         instance: instance(&a, 1),
@@ -230,7 +229,7 @@ fn a_sync_join_fully_connected_before_it_is_merged_waits_for_the_merge() {
     let mut machine = started();
     let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
-    machine.up(&a, 1, MEMBERSHIP, Some(dialled(&output)[0]));
+    machine.up(&a, 1, MEMBERSHIP, Some(dialed_contacts(&output)[0]));
     let output = machine.change(Change::FullyConnected { node: a.id() });
     assert!(output.replies().is_empty());
     assert_eq!(exchange(&mut machine, &a).replies(), [joined(1, &a)]);
@@ -252,19 +251,19 @@ fn all_sync_joins_of_one_contact_are_answered() {
     let output = machine.command(1, sync(&a));
     for ticket in [2, 3] {
         let output = machine.command(ticket, sync(&a));
-        assert!(dialled(&output).is_empty());
+        assert!(dialed_contacts(&output).is_empty());
     }
-    machine.up(&a, 1, MEMBERSHIP, Some(dialled(&output)[0]));
+    machine.up(&a, 1, MEMBERSHIP, Some(dialed_contacts(&output)[0]));
     let replies = exchange(&mut machine, &a).replies();
     assert_eq!(replies, [joined(1, &a), joined(2, &a), joined(3, &a)]);
 }
 
 #[test]
-fn a_sync_join_times_out_with_the_last_failure_and_the_join_goes_on() {
+fn a_sync_join_times_out_with_the_last_failure_and_the_join_continues() {
     let mut machine = started();
     let a = spec_at("a", 2);
     let output = machine.command(1, sync(&a));
-    let contact = dialled(&output)[0];
+    let contact = dialed_contacts(&output)[0];
     let error = DialError::Open(OpenError::Refused);
     machine.change(Change::ContactFailed { contact, error });
     let output = machine.pass(DEADLINE);
@@ -284,19 +283,19 @@ fn a_contact_lost_before_the_merge_is_dialed_again() {
     let mut machine = started();
     let a = spec_at("a", 2);
     let output = machine.command(1, Join(contact(&a)));
-    let first = dialled(&output)[0];
+    let first = dialed_contacts(&output)[0];
     machine.up(&a, 1, MEMBERSHIP, Some(first));
-    let second = dialled(&machine.down(instance(&a, 1)));
+    let second = dialed_contacts(&machine.down(instance(&a, 1)));
     assert_eq!(second.len(), 1);
     assert_ne!(second[0], first);
     machine.up(&a, 1, MEMBERSHIP, Some(second[0]));
     exchange(&mut machine, &a);
     assert_eq!(machine.names(), ["a", "m"]);
-    assert!(dialled(&machine.down(instance(&a, 1))).is_empty());
+    assert!(dialed_contacts(&machine.down(instance(&a, 1))).is_empty());
 }
 
 #[test]
-fn a_join_ends_when_the_contact_is_a_connected_member() {
+fn a_join_completes_when_the_contact_is_a_connected_member() {
     let mut machine = started();
     let mut other = Contact::at("127.0.0.1:9".parse().unwrap());
     let a = spec_at("a", 2);
@@ -304,7 +303,7 @@ fn a_join_ends_when_the_contact_is_a_connected_member() {
     machine.up(&a, 1, MEMBERSHIP, None);
     exchange(&mut machine, &a);
     let output = machine.command(1, Join(other));
-    let contact = dialled(&output)[0];
+    let contact = dialed_contacts(&output)[0];
     let node = a.id();
     let output = machine.change(Change::ContactReached { contact, node });
     let result = Ok(node);
@@ -312,11 +311,11 @@ fn a_join_ends_when_the_contact_is_a_connected_member() {
 }
 
 #[test]
-fn removing_a_node_that_is_no_member_cancels_the_joins_to_it() {
+fn removing_a_non_member_cancels_the_joins_to_it() {
     let mut machine = started();
     let a = spec_at("a", 2);
     let b = spec_at("b", 3);
-    let to_a = dialled(&machine.command(1, sync(&a)))[0];
+    let to_a = dialed_contacts(&machine.command(1, sync(&a)))[0];
     machine.command(2, sync(&b));
     let output = machine.command(3, Remove(a.id()));
     let contact = to_a;
@@ -327,9 +326,9 @@ fn removing_a_node_that_is_no_member_cancels_the_joins_to_it() {
 }
 
 #[test]
-fn stopping_answers_waiting_commands_and_ends_the_joins() {
+fn shutdown_fails_pending_commands_and_cancels_joins() {
     let mut machine = started();
-    let contact = dialled(&machine.command(1, sync(&spec_at("a", 2))))[0];
+    let contact = dialed_contacts(&machine.command(1, sync(&spec_at("a", 2))))[0];
     machine.me.stopping = true;
     let output = machine.change(Change::Stopping);
     assert_eq!(output.replies(), [failed(1, CommandError::Stopping)]);

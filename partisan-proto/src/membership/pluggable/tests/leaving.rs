@@ -1,4 +1,4 @@
-//! Leaving, removing other nodes, being removed, and updates of the members.
+//! Tests of leaving, removing other nodes, being removed, and `UpdateMembers`.
 
 use super::*;
 use crate::interface::Answer;
@@ -21,14 +21,14 @@ fn release(node: NodeId, reason: CloseReason) -> Change {
 }
 
 #[test]
-fn a_leaving_node_tells_all_peers_and_goes_on_alone() {
+fn a_leaving_node_notifies_all_peers_and_continues_alone() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let b = member(&mut machine, "b", 3);
     let own = machine.me.instance.node;
     let output = machine.command(1, Leave);
-    assert_eq!(told(&output, A), [removal(own, 10)]);
-    assert_eq!(told(&output, B), [removal(own, 10)]);
+    assert_eq!(sent_entries(&output, A), [removal(own, 10)]);
+    assert_eq!(sent_entries(&output, B), [removal(own, 10)]);
     let reason = CloseReason::Left;
     assert_eq!(output.changes[0], Change::Reborn { reason });
     for node in [a.id(), b.id()] {
@@ -44,9 +44,9 @@ fn a_leaving_node_tells_all_peers_and_goes_on_alone() {
     assert_eq!(stored.entries, [removal(own, 10)]);
 }
 
-/// Otherwise the members would bring the node back, in an incarnation that it does not know.
+/// Otherwise the members would resurrect the node, under an incarnation that it does not know.
 #[test]
-fn a_node_that_has_left_ends_later_incarnations_that_peers_know() {
+fn a_node_that_left_extends_its_tombstone_to_later_incarnations_that_peers_know() {
     let mut machine = started();
     member(&mut machine, "a", 2);
     machine.command(1, Leave);
@@ -58,7 +58,7 @@ fn a_node_that_has_left_ends_later_incarnations_that_peers_know() {
 }
 
 #[test]
-fn leaving_alone_changes_nothing_but_cancels_joins() {
+fn leaving_a_single_node_cluster_only_cancels_joins() {
     let mut machine = started();
     let output = machine.command(1, Leave);
     assert_eq!(output.replies(), done());
@@ -74,13 +74,13 @@ fn leaving_alone_changes_nothing_but_cancels_joins() {
 }
 
 #[test]
-fn removing_a_member_tells_all_peers_and_ends_its_session() {
+fn removing_a_member_notifies_all_peers_and_closes_its_session() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     member(&mut machine, "b", 3);
     let output = machine.command(1, Remove(a.id()));
-    assert_eq!(told(&output, A), [removal(a.id(), 1)]);
-    assert_eq!(told(&output, B), [removal(a.id(), 1)]);
+    assert_eq!(sent_entries(&output, A), [removal(a.id(), 1)]);
+    assert_eq!(sent_entries(&output, B), [removal(a.id(), 1)]);
     let gone = release(a.id(), CloseReason::Removed);
     assert_eq!(output.changes, [gone, Change::MembersChanged]);
     assert_eq!(output.overlay, [Change::NeighborDown { node: a.id() }]);
@@ -111,7 +111,7 @@ fn removing_oneself_is_leaving() {
 }
 
 #[test]
-fn a_removed_node_goes_on_alone_and_notifies_the_application() {
+fn a_removed_node_continues_alone_and_notifies_the_application() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     machine.command(1, Join(contact(&spec_at("x", 9))));
@@ -126,26 +126,26 @@ fn a_removed_node_goes_on_alone_and_notifies_the_application() {
     let removed = Notification::Removed { incarnation };
     assert!(output.notifications().contains(&&removed));
     assert!(output.notifications().contains(&&left(a.id())));
-    // The join goes on, because the application has not ended it.
+    // The join continues, because the application has not canceled it.
     assert_eq!(machine.manager.joining.len(), 1);
     let stored = Snapshot::decode(output.persisted().last().unwrap()).unwrap();
     assert_eq!(stored.joined, incarnation);
-    // The same news again changes nothing.
+    // A duplicate of the removal changes nothing.
     let again = machine.receive(instance(&a, 1), delta(&[removal(own, 12)]));
     assert!(again.notifications().is_empty());
 }
 
 #[test]
-fn the_removal_of_an_earlier_stay_is_ignored() {
+fn a_removal_from_before_the_node_joined_is_ignored() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let own = machine.me.instance.node;
     let output = machine.receive(instance(&a, 1), delta(&[removal(own, 9)]));
     assert!(output.notifications().is_empty());
     assert_eq!(machine.names(), ["a", "m"]);
-    // The peer is told that this node is a member.
+    // The node replies with its current entry, which shows that it is a member.
     let own = Entry { removed: Incarnation(9), ..entry_of(&machine.me.spec, 10, 10) };
-    assert_eq!(told(&output, A), [own]);
+    assert_eq!(sent_entries(&output, A), [own]);
 }
 
 #[test]
@@ -165,13 +165,13 @@ fn a_node_refused_as_removed_takes_a_new_incarnation_and_repeats_its_joins() {
     assert_eq!(output.changes.iter().filter(dials).count(), 1);
     let removed = Notification::Removed { incarnation };
     assert_eq!(output.notifications(), [&removed]);
-    // The refusal of an earlier incarnation changes nothing.
+    // A repeated refusal is about the earlier incarnation, so it changes nothing.
     let output = machine.change(Change::Outdated { refusal });
     assert!(output.changes.is_empty());
 }
 
 #[test]
-fn the_close_reason_tells_a_leave_from_a_removal() {
+fn the_close_reason_distinguishes_a_leave_from_a_removal() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let b = member(&mut machine, "b", 3);
@@ -186,14 +186,14 @@ fn the_close_reason_tells_a_leave_from_a_removal() {
 }
 
 #[test]
-fn late_news_of_a_removed_stay_is_ignored_and_corrected() {
+fn a_stale_entry_of_a_removed_member_is_ignored_and_corrected() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let b = member(&mut machine, "b", 3);
     machine.command(1, Remove(a.id()));
     let stale = delta(&[entry_of(&a, 1, 1)]);
     let output = machine.receive(instance(&b, 1), stale);
-    assert_eq!(told(&output, B), [removal(a.id(), 1)]);
+    assert_eq!(sent_entries(&output, B), [removal(a.id(), 1)]);
     assert_eq!(machine.names(), ["b", "m"]);
     let again = delta(&[entry_of(&a, 2, 2)]);
     machine.receive(instance(&b, 1), again);
@@ -201,7 +201,7 @@ fn late_news_of_a_removed_stay_is_ignored_and_corrected() {
 }
 
 #[test]
-fn a_session_of_a_later_incarnation_survives_late_news_of_a_removal() {
+fn a_session_of_a_later_incarnation_survives_a_delayed_removal() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let b = member(&mut machine, "b", 3);
@@ -277,7 +277,7 @@ fn a_node_that_left_is_gone_everywhere_and_can_join_again() {
 }
 
 #[test]
-fn a_removed_node_is_told_is_gone_everywhere_and_can_join_again() {
+fn a_removed_node_is_notified_and_dropped_everywhere_and_can_rejoin() {
     let mut mesh = cluster(5);
     let node = mesh.machines[4].me.instance.node;
     mesh.command(1, Remove(node));
@@ -313,11 +313,11 @@ fn a_node_removed_while_unreachable_learns_of_it_on_return() {
 }
 
 #[test]
-fn the_end_of_a_stay_covers_all_its_incarnations() {
+fn a_removal_covers_all_incarnations_since_the_node_joined() {
     let mut machine = machine("m", 1, 10, config(), None);
     machine.start();
     let other = member(&mut machine, "other", 2);
-    // The node that made the removal knew only an earlier incarnation of the same stay.
+    // The remover knew only an earlier incarnation of the same membership period.
     let mut removal = entry_of(&spec_at("m", 1), 1, 1);
     removal.removed = Incarnation(10);
     machine.me.instance.incarnation = Incarnation(12);

@@ -1,12 +1,11 @@
-//! The pluggable manager with the full strategy: a node alone, and several nodes against each
-//! other.
+//! Tests of the pluggable manager with the full-mesh strategy, on one node and in small clusters.
 
-mod alone;
+mod faulty_peer;
 mod forgetting;
+mod gossip;
 mod joining;
 mod leaving;
-mod lies;
-mod spreading;
+mod single_node;
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -25,7 +24,7 @@ pub(super) fn config() -> PluggableConfig {
     PluggableConfig::default()
 }
 
-/// The machine of a node called `name`, not started.
+/// A test node called `name`, not yet started.
 fn machine(
     name: &str,
     port: u16,
@@ -44,7 +43,7 @@ fn machine(
 fn started() -> Machine<Pluggable> {
     let mut machine = machine("m", 1, 10, config(), None);
     machine.start();
-    // Without this timer, the next news is sent at once.
+    // Fire the batching timer, so that the next update is sent immediately.
     machine.fire(Timer::News);
     machine
 }
@@ -72,8 +71,8 @@ fn delta(entries: &[Entry]) -> ControlMessage {
 
 /// The digest of a node that knows these entries.
 fn digest_of(entries: &[Entry]) -> ControlMessage {
-    let spans = Duration::from_secs(60);
-    let limits = Limits { members: 100, removals: 100, spread: spans, memory: spans };
+    let lifetime = Duration::from_secs(60);
+    let limits = Limits { members: 100, removals: 100, spread: lifetime, memory: lifetime };
     let mut set = MemberSet::new(limits);
     for entry in entries {
         set.merge(entry, Instant::ZERO).unwrap();
@@ -85,7 +84,7 @@ fn digest(digest: Digest) -> ControlMessage {
     ControlMessage::Gossip(Gossip::Digest(digest))
 }
 
-/// Connects a member to `machine`, by a connection with the member's port as its number.
+/// Connects a new member to `machine`. The member's port doubles as the connection ID.
 fn member(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSpec> {
     let spec = spec_at(name, port);
     machine.up(&spec, 1, ConnectionId::accepted(u64::from(port)), None);
@@ -95,7 +94,7 @@ fn member(machine: &mut Machine<Pluggable>, name: &str, port: u16) -> Arc<NodeSp
 }
 
 /// The entries that were sent over this connection.
-fn told(output: &Output, connection: ConnectionId) -> Vec<Entry> {
+fn sent_entries(output: &Output, connection: ConnectionId) -> Vec<Entry> {
     let sent = output.sent().into_iter();
     let entries = sent.filter_map(|(to, message)| match message {
         ControlMessage::Gossip(Gossip::Delta(delta)) if to == connection => {

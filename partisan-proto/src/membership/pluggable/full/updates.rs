@@ -1,5 +1,5 @@
-//! News: the nodes of which something changed here that peers were not told yet. Each node is
-//! listed once, however often it changed.
+//! Batches membership updates: the nodes whose entries have changed and have not been sent to peers
+//! yet. A node is queued once, however often its entry changes.
 
 use alloc::vec::Vec;
 
@@ -9,22 +9,22 @@ use crate::types::NodeId;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::planted::Bug;
 
-/// Nodes of which there is news. At most twice the number of entries that the set can have.
+/// The nodes whose entries are queued for sending. Bounded by twice the capacity of the set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct News {
-    /// News for every connected peer.
+pub(super) struct Updates {
+    /// Updates for every connected peer.
     all: OrderedSet<NodeId>,
-    /// News for a few random peers, with the peer that it came from. That peer is not told.
+    /// Updates for a few random peers, each with the peer that it came from, which is skipped.
     some: OrderedMap<NodeId, NodeId>,
 }
 
-impl News {
-    pub(super) fn for_all(&mut self, node: NodeId) {
+impl Updates {
+    pub(super) fn queue_for_all(&mut self, node: NodeId) {
         self.some.remove(&node);
         self.all.insert(node);
     }
 
-    pub(super) fn for_some(&mut self, node: NodeId, from: NodeId) {
+    pub(super) fn queue_for_fanout(&mut self, node: NodeId, from: NodeId) {
         if !self.all.contains(&node) {
             self.some.insert(node, from);
         }
@@ -56,15 +56,15 @@ impl News {
 }
 
 impl Full {
-    /// Sends the news collected so far, and forgets it.
-    pub(super) fn flush_news(&mut self, cx: &mut Context<'_>) {
-        let News { all, some } = core::mem::take(&mut self.news);
+    /// Sends the queued updates, and clears the queue.
+    pub(super) fn flush_updates(&mut self, cx: &mut Context<'_>) {
+        let Updates { all, some } = core::mem::take(&mut self.updates);
         let mut peers: Vec<NodeId> = self.sessions.keys().copied().collect();
         Bug::HashOrder.reorder(&mut peers);
         let all: Vec<NodeId> = all.into_iter().collect();
         if !all.is_empty() {
             for peer in &peers {
-                // A node needs no news of itself.
+                // A peer does not need its own entry.
                 let nodes: Vec<_> = all.iter().copied().filter(|node| node != peer).collect();
                 self.send_entries(cx, *peer, &nodes);
             }
@@ -72,7 +72,7 @@ impl Full {
         if some.is_empty() {
             return;
         }
-        let mut peers = useful(peers, &some);
+        let mut peers = without_sole_source(peers, &some);
         self.random.shuffle_front(&mut peers, self.fanout);
         for peer in peers.into_iter().take(self.fanout) {
             let fresh = some.iter().filter(|(node, from)| **from != peer && **node != peer);
@@ -82,8 +82,8 @@ impl Full {
     }
 }
 
-/// The peers for which `some` may contain something new.
-fn useful(peers: Vec<NodeId>, some: &OrderedMap<NodeId, NodeId>) -> Vec<NodeId> {
+/// Filters out the peer that all updates in `some` came from, if there is one.
+fn without_sole_source(peers: Vec<NodeId>, some: &OrderedMap<NodeId, NodeId>) -> Vec<NodeId> {
     let first = some.values().next().copied();
     let one_source = some.values().all(|from| Some(*from) == first);
     let source = first.filter(|_| one_source);

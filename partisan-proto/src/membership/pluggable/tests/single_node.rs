@@ -1,4 +1,4 @@
-//! Start, stop, requests for sessions, names and storage.
+//! Tests of a single node: startup, shutdown, admission, duplicate names and persistence.
 
 use super::*;
 use crate::config::PluggableConfig;
@@ -17,11 +17,15 @@ fn snapshot_with(entries: Vec<Entry>) -> Snapshot {
     }
 }
 
-fn knock(machine: &mut Machine<Pluggable>, spec: &Arc<NodeSpec>, incarnation: u64) -> Change {
-    knock_as(machine, spec, incarnation, Some(Incarnation(10)))
+fn request_session(
+    machine: &mut Machine<Pluggable>,
+    spec: &Arc<NodeSpec>,
+    incarnation: u64,
+) -> Change {
+    request_session_knowing(machine, spec, incarnation, Some(Incarnation(10)))
 }
 
-fn knock_as(
+fn request_session_knowing(
     machine: &mut Machine<Pluggable>,
     spec: &Arc<NodeSpec>,
     incarnation: u64,
@@ -61,7 +65,7 @@ fn a_new_node_starts_as_the_only_member_and_stores_that() {
 }
 
 #[test]
-fn the_first_round_comes_within_the_interval_and_then_each_interval() {
+fn the_first_gossip_round_is_within_one_interval_and_later_ones_are_periodic() {
     let mut machine = machine("m", 1, 10, config(), None);
     machine.start();
     let verified = |output: Output| {
@@ -73,7 +77,7 @@ fn the_first_round_comes_within_the_interval_and_then_each_interval() {
 }
 
 #[test]
-fn a_restarted_node_keeps_its_stay_and_dials_the_members_it_knew() {
+fn a_restarted_node_resumes_its_membership_and_dials_stored_members() {
     let other = spec_at("other", 2);
     let snapshot = snapshot_with(vec![entry_of(&other, 3, 3)]);
     let mut machine = machine("m", 1, 10, config(), Some(snapshot));
@@ -99,7 +103,7 @@ fn an_incarnation_that_is_not_later_than_the_stored_one_is_raised_above_it() {
 }
 
 #[test]
-fn a_stay_that_was_removed_is_not_resumed() {
+fn a_removed_node_does_not_resume_its_membership_after_a_restart() {
     let own = spec_at("m", 1).id();
     let snapshot = snapshot_with(vec![removal(own, 6)]);
     let mut machine = machine("m", 1, 10, config(), Some(snapshot));
@@ -129,7 +133,7 @@ fn stored_members_are_restored_after_a_restart() {
 }
 
 #[test]
-fn changes_in_a_row_are_stored_together() {
+fn consecutive_changes_are_batched_into_one_write() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let mut writes = 0;
@@ -140,7 +144,7 @@ fn changes_in_a_row_are_stored_together() {
     }
     assert_eq!(writes, 1);
     let later = machine.pass(Duration::from_millis(100));
-    assert_eq!(stored(&later).entries.len(), 52, "the members, and the own addresses");
+    assert_eq!(stored(&later).entries.len(), 52, "51 members, and this node's addresses");
     assert_eq!(later.persisted().len(), 1);
     let rest = machine.pass(Duration::from_secs(60));
     assert_eq!(rest.persisted().len(), 0);
@@ -149,7 +153,7 @@ fn changes_in_a_row_are_stored_together() {
 #[test]
 fn an_unknown_node_is_admitted() {
     let mut machine = started();
-    assert_eq!(knock(&mut machine, &spec_at("a", 2), 1), admitted());
+    assert_eq!(request_session(&mut machine, &spec_at("a", 2), 1), admitted());
 }
 
 #[test]
@@ -157,37 +161,41 @@ fn a_removed_or_outdated_incarnation_is_refused_and_a_later_one_admitted() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let b = member(&mut machine, "b", 3);
-    let news = [removal(a.id(), 4), entry_of(&b, 7, 7)];
-    machine.receive(instance(&b, 1), delta(&news));
+    let update = [removal(a.id(), 4), entry_of(&b, 7, 7)];
+    machine.receive(instance(&b, 1), delta(&update));
     let removed = refused(Refusal::Removed(Incarnation(4)));
-    assert_eq!(knock(&mut machine, &a, 4), removed);
-    assert_eq!(knock(&mut machine, &a, 5), admitted());
+    assert_eq!(request_session(&mut machine, &a, 4), removed);
+    assert_eq!(request_session(&mut machine, &a, 5), admitted());
     let stale = refused(Refusal::StaleIncarnation(Incarnation(7)));
-    assert_eq!(knock(&mut machine, &b, 6), stale);
-    assert_eq!(knock(&mut machine, &b, 7), admitted());
+    assert_eq!(request_session(&mut machine, &b, 6), stale);
+    assert_eq!(request_session(&mut machine, &b, 7), admitted());
     let elsewhere = spec_at("b", 30);
-    assert_eq!(knock(&mut machine, &elsewhere, 7), stale, "another spec with the same incarnation");
-    assert_eq!(knock(&mut machine, &elsewhere, 8), admitted());
+    assert_eq!(
+        request_session(&mut machine, &elsewhere, 7),
+        stale,
+        "another spec with the same incarnation"
+    );
+    assert_eq!(request_session(&mut machine, &elsewhere, 8), admitted());
 }
 
 #[test]
 fn a_node_with_the_same_name_is_refused() {
     let mut machine = started();
-    let double = spec_at("m", 99);
+    let duplicate_spec = spec_at("m", 99);
     let duplicate = refused(Refusal::DuplicateName);
-    assert_eq!(knock(&mut machine, &double, 50), duplicate);
+    assert_eq!(request_session(&mut machine, &duplicate_spec, 50), duplicate);
 }
 
 #[test]
-fn a_full_node_refuses_unknown_nodes_and_admits_members() {
+fn a_node_at_max_members_refuses_unknown_nodes_and_admits_members() {
     let config = PluggableConfig { max_members: 2, ..config() };
     let mut machine = machine("m", 1, 10, config, None);
     machine.start();
     let a = member(&mut machine, "a", 2);
     let b = spec_at("b", 3);
-    assert_eq!(knock(&mut machine, &b, 1), refused(Refusal::ClusterFull));
-    assert_eq!(knock(&mut machine, &a, 1), admitted());
-    // A node that was admitted earlier is released when it introduces itself.
+    assert_eq!(request_session(&mut machine, &b, 1), refused(Refusal::ClusterFull));
+    assert_eq!(request_session(&mut machine, &a, 1), admitted());
+    // A node that was admitted before the limit was reached is released when its entry arrives.
     machine.up(&b, 1, ConnectionId::accepted(3), None);
     let output = machine.receive(instance(&b, 1), delta(&[entry_of(&b, 1, 1)]));
     let node = b.id();
@@ -204,45 +212,46 @@ fn a_stopping_node_refuses_every_node_and_cancels_its_timers() {
     machine.change(Change::Stopping);
     assert_eq!(machine.timers.iter().count(), 0);
     let stopping = refused(Refusal::Stopping);
-    assert_eq!(knock(&mut machine, &spec_at("b", 3), 1), stopping);
+    assert_eq!(request_session(&mut machine, &spec_at("b", 3), 1), stopping);
 }
 
 #[test]
-fn a_live_duplicate_name_is_notified_once_and_not_outbid() {
+fn a_live_duplicate_name_is_reported_once_and_does_not_raise_the_incarnation() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
-    let double = spec_at("m", 99);
-    let news = delta(&[entry_of(&double, 50, 50)]);
-    let output = machine.receive(instance(&a, 1), news.clone());
-    let at = Some(Box::new((*double).clone()));
+    let duplicate_spec = spec_at("m", 99);
+    let update = delta(&[entry_of(&duplicate_spec, 50, 50)]);
+    let output = machine.receive(instance(&a, 1), update.clone());
+    let at = Some(Box::new((*duplicate_spec).clone()));
     assert_eq!(output.notifications(), [&Notification::DuplicateName { at }]);
-    assert!(machine.receive(instance(&a, 1), news).actions.is_empty());
-    // A peer refuses this node, because it is connected to the other one.
+    assert!(machine.receive(instance(&a, 1), update).actions.is_empty());
+    // A peer refuses this node, because it is connected to the duplicate.
     machine.change(Change::Outdated { refusal: Refusal::DuplicateName });
     let refusal = Refusal::StaleIncarnation(Incarnation(50));
     assert!(machine.change(Change::Outdated { refusal }).actions.is_empty());
     assert_eq!(machine.me.instance.incarnation, Incarnation(10));
     let own = machine.manager.member(machine.me.instance.node).unwrap();
     assert_eq!(own.spec, machine.me.spec);
-    // After ten seconds without such a refusal, the name is this node's again.
+    // After ten seconds without such a refusal, this node reclaims the name.
     machine.pass(Duration::from_secs(10));
     machine.change(Change::Outdated { refusal });
     assert!(machine.me.instance.incarnation > Incarnation(50));
 }
 
 #[test]
-fn gossip_of_a_greater_incarnation_is_outbid_unless_that_node_lives() {
-    for lives in [false, true] {
+fn gossip_of_a_higher_incarnation_raises_the_local_one_unless_the_duplicate_is_alive() {
+    for is_duplicate_alive in [false, true] {
         let mut machine = started();
         let a = instance(&member(&mut machine, "a", 2), 1);
         for second in 0..100 {
             machine.receive(a, delta(&[entry_of(&spec_at("m", 99), 50, 50)]));
-            if lives && second % 30 == 5 {
+            if is_duplicate_alive && second % 30 == 5 {
                 machine.change(Change::Outdated { refusal: Refusal::DuplicateName });
             }
-            let has_outbid = machine.me.instance.incarnation > Incarnation(50);
+            let has_raised_incarnation = machine.me.instance.incarnation > Incarnation(50);
             assert!(
-                has_outbid != (lives || second < 10) || (!lives && (10..=20).contains(&second))
+                has_raised_incarnation != (is_duplicate_alive || second < 10)
+                    || (!is_duplicate_alive && (10..=20).contains(&second))
             );
             machine.pass(Duration::from_secs(1));
         }
@@ -254,25 +263,25 @@ fn a_duplicate_name_found_in_a_handshake_is_notified_once() {
     let mut machine = started();
     let refusal = Refusal::DuplicateName;
     let output = machine.change(Change::Outdated { refusal });
-    let told = Notification::DuplicateName { at: None };
-    assert_eq!(output.notifications(), [&told]);
+    let notification = Notification::DuplicateName { at: None };
+    assert_eq!(output.notifications(), [&notification]);
     let again = machine.change(Change::Outdated { refusal });
     assert!(again.notifications().is_empty());
 }
 
 #[test]
-fn an_outdated_node_takes_a_later_incarnation_and_tells_its_peers() {
+fn a_node_refused_as_stale_raises_its_incarnation_and_notifies_its_peers() {
     let mut machine = started();
     member(&mut machine, "a", 2);
     let refusal = Refusal::StaleIncarnation(Incarnation(40));
     let output = machine.change(Change::Outdated { refusal });
     let later = machine.me.instance.incarnation;
     assert!(later > Incarnation(40), "later than what the peer knows");
-    let told = told(&output, ConnectionId::accepted(2));
-    assert_eq!(told, [entry_of(&machine.me.spec, later.0, later.0)]);
+    let entries = sent_entries(&output, ConnectionId::accepted(2));
+    assert_eq!(entries, [entry_of(&machine.me.spec, later.0, later.0)]);
     assert_eq!(stored(&output).incarnation, later);
     assert_eq!(machine.names(), ["a", "m"]);
-    // The refusal of the earlier incarnation changes nothing.
+    // A repeated refusal is about the earlier incarnation, so it changes nothing.
     machine.change(Change::Outdated { refusal });
     assert_eq!(machine.me.instance.incarnation, later);
 }
@@ -299,19 +308,19 @@ fn equal_states_have_equal_fingerprints_and_different_states_do_not() {
 }
 
 #[test]
-fn a_node_that_left_refuses_peers_that_have_not_heard_of_it() {
+fn a_node_that_left_refuses_peers_that_missed_the_leave() {
     let mut machine = machine("m", 1, 10, config(), None);
     machine.start();
     let other = spec_at("other", 2);
-    assert_eq!(knock(&mut machine, &other, 1), admitted());
+    assert_eq!(request_session(&mut machine, &other, 1), admitted());
     member(&mut machine, "third", 3);
     machine.command(1, Command::Leave);
     let refusal = Refusal::NotMember(Incarnation(10));
-    assert_eq!(knock(&mut machine, &other, 1), refused(refusal));
-    assert_eq!(knock_as(&mut machine, &other, 1, None), admitted());
-    // A node that knows the current stay is a member like this node.
+    assert_eq!(request_session(&mut machine, &other, 1), refused(refusal));
+    assert_eq!(request_session_knowing(&mut machine, &other, 1, None), admitted());
+    // A peer that knows the incarnation after the leave is admitted.
     let present = Some(Incarnation(11));
-    assert_eq!(knock_as(&mut machine, &other, 1, present), admitted());
+    assert_eq!(request_session_knowing(&mut machine, &other, 1, present), admitted());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! How news spreads, and what it costs.
+//! Tests of gossip: how updates spread, and how much traffic they cost.
 
 use super::*;
 use crate::types::Duration;
@@ -30,20 +30,20 @@ fn requests(output: &Output) -> Vec<NodeId> {
     nodes.flatten().collect()
 }
 
-/// A machine that is connected to `a` and knows `count` members from it.
-fn informed(count: u16) -> (Machine<Pluggable>, Arc<NodeSpec>) {
+/// A node that is connected to `a` and has learned `count` more members from it.
+fn with_members(count: u16) -> (Machine<Pluggable>, Arc<NodeSpec>) {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     let specs = (0..count).map(|i| spec_at(&alloc::format!("x{i}"), 100 + i));
     let entries: Vec<_> = specs.map(|spec| entry_of(&spec, 1, 1)).collect();
-    for piece in entries.chunks(MAX_DELTA) {
-        machine.receive(instance(&a, 1), delta(piece));
+    for chunk in entries.chunks(MAX_DELTA) {
+        machine.receive(instance(&a, 1), delta(chunk));
     }
     machine.pass(Duration::from_millis(200));
     (machine, a)
 }
 
-/// The digest of everything that `machine` knows, which it sends when it dials.
+/// The digest of the node's member set, captured from the message that it sends when it dials.
 fn own_digest(machine: &mut Machine<Pluggable>) -> ControlMessage {
     let probe = spec_at("probe", 9_999);
     let output = machine.up(&probe, 1, ConnectionId::dialled(9_999), None);
@@ -55,9 +55,9 @@ fn own_digest(machine: &mut Machine<Pluggable>) -> ControlMessage {
 
 #[test]
 fn an_equal_digest_is_answered_only_the_first_time() {
-    let (mut machine, a) = informed(5);
+    let (mut machine, a) = with_members(5);
     let same = own_digest(&mut machine);
-    // The first digest of a session is a question of the peer that dialed.
+    // The dialer waits for a reply to the first digest of a session.
     let first = machine.receive(instance(&a, 1), same.clone());
     assert_eq!(first.sent(), [(A, &same)]);
     let second = machine.receive(instance(&a, 1), same);
@@ -65,40 +65,40 @@ fn an_equal_digest_is_answered_only_the_first_time() {
 }
 
 #[test]
-fn a_newcomer_without_members_is_told_everything_at_once() {
-    let (mut machine, _) = informed(5);
+fn a_joining_node_without_members_gets_all_entries_without_a_summary() {
+    let (mut machine, _) = with_members(5);
     let joiner = spec_at("j", 50);
     let mut alone = Machine::new(me(&joiner, 1), {
         Pluggable::new(&me(&joiner, 1), config(), &SEED, None).unwrap()
     });
     alone.start();
-    let question = own_digest(&mut alone);
+    let first_digest = own_digest(&mut alone);
     let membership = ConnectionId::accepted(50);
     machine.up(&joiner, 1, membership, None);
     machine.receive(instance(&joiner, 1), delta(&[entry_of(&joiner, 1, 1)]));
-    let output = machine.receive(instance(&joiner, 1), question);
-    assert_eq!(told(&output, membership).len(), 7);
+    let output = machine.receive(instance(&joiner, 1), first_digest);
+    assert_eq!(sent_entries(&output, membership).len(), 7);
     assert!(summaries(&output).is_empty());
     assert_eq!(digests(&output), 1);
 }
 
 #[test]
 fn a_different_digest_is_answered_with_a_summary_of_everything() {
-    let (mut machine, a) = informed(2_000);
+    let (mut machine, a) = with_members(2_000);
     let other = digest(Digest { entries: 3, hash: 3 });
     let output = machine.receive(instance(&a, 1), other);
-    let pieces = summaries(&output);
-    assert_eq!(pieces.len(), 2);
-    assert_eq!(pieces[0].first.as_u64(), 0);
-    assert_eq!(pieces[0].last.as_u64() + 1, pieces[1].first.as_u64());
-    assert_eq!(pieces[1].last.as_u64(), u64::MAX);
-    let told: usize = pieces.iter().map(|piece| piece.entries.len()).sum();
-    assert_eq!(told, 2_002);
+    let chunks = summaries(&output);
+    assert_eq!(chunks.len(), 2);
+    assert_eq!(chunks[0].first.as_u64(), 0);
+    assert_eq!(chunks[0].last.as_u64() + 1, chunks[1].first.as_u64());
+    assert_eq!(chunks[1].last.as_u64(), u64::MAX);
+    let entry_count: usize = chunks.iter().map(|chunk| chunk.entries.len()).sum();
+    assert_eq!(entry_count, 2_002);
 }
 
 #[test]
 fn a_summary_is_answered_with_newer_entries_and_a_request_for_missing_ones() {
-    let (mut machine, a) = informed(3);
+    let (mut machine, a) = with_members(3);
     let mut other = started();
     other.me = machine.me.clone();
     let newer = spec_at("x0", 100);
@@ -114,7 +114,7 @@ fn a_summary_is_answered_with_newer_entries_and_a_request_for_missing_ones() {
     let mut expected = vec![newer.id(), new.id()];
     expected.sort_unstable();
     assert_eq!(wanted, expected);
-    let mut sent: Vec<_> = told(&answer, A).iter().map(|entry| entry.node).collect();
+    let mut sent: Vec<_> = sent_entries(&answer, A).iter().map(|entry| entry.node).collect();
     sent.sort_unstable();
     let mut expected: Vec<_> = ["x1", "x2"].map(|name| spec_at(name, 1).id()).into();
     expected.sort_unstable();
@@ -123,7 +123,7 @@ fn a_summary_is_answered_with_newer_entries_and_a_request_for_missing_ones() {
 
 #[test]
 fn a_summary_out_of_order_or_range_is_ignored() {
-    let (mut machine, a) = informed(3);
+    let (mut machine, a) = with_members(3);
     let output = machine.receive(instance(&a, 1), digest(Digest::default()));
     let good = summaries(&output)[0].clone();
     let reversed = good.entries.iter().rev().copied();
@@ -142,50 +142,51 @@ fn a_summary_out_of_order_or_range_is_ignored() {
 
 #[test]
 fn a_request_is_answered_even_for_what_is_unknown() {
-    let (mut machine, a) = informed(1);
-    let (known, unknown) = (spec_at("x0", 100), spec_at("unknown", 1));
+    let (mut machine, a) = with_members(1);
+    let known = spec_at("x0", 100);
+    let unknown = spec_at("unknown", 1);
     let nodes = Bounded::from_first([known.id(), unknown.id()]);
     let request = ControlMessage::Gossip(Gossip::Request(Request { nodes }));
     let output = machine.receive(instance(&a, 1), request);
-    assert_eq!(told(&output, A), [entry_of(&known, 1, 1), removal(unknown.id(), 0)]);
+    assert_eq!(sent_entries(&output, A), [entry_of(&known, 1, 1), removal(unknown.id(), 0)]);
 }
 
 #[test]
-fn the_first_contact_of_a_newcomer_tells_all_peers_and_other_news_reaches_a_few() {
+fn the_first_contact_announces_a_join_to_all_peers_and_other_updates_use_the_fanout() {
     let mut machine = started();
     for port in 2..12 {
         member(&mut machine, &alloc::format!("p{port}"), port);
     }
-    let told_to = |output: &Output, node: NodeId| {
+    let recipients_of = |output: &Output, node: NodeId| {
         let peers = 2..30;
         let has = |port: &u64| {
-            let told = told(output, ConnectionId::accepted(*port));
-            told.iter().any(|entry| entry.node == node)
+            let entries = sent_entries(output, ConnectionId::accepted(*port));
+            entries.iter().any(|entry| entry.node == node)
         };
         peers.filter(has).count()
     };
     let p2 = spec_at("p2", 2);
-    let hearsay = spec_at("h", 20);
-    let output = machine.receive(instance(&p2, 1), delta(&[entry_of(&hearsay, 1, 1)]));
-    assert_eq!(told_to(&output, hearsay.id()), 3);
-    assert!(told(&output, ConnectionId::accepted(2)).is_empty());
+    let indirect = spec_at("h", 20);
+    let output = machine.receive(instance(&p2, 1), delta(&[entry_of(&indirect, 1, 1)]));
+    assert_eq!(recipients_of(&output, indirect.id()), 3);
+    assert!(sent_entries(&output, ConnectionId::accepted(2)).is_empty());
     machine.pass(Duration::from_secs(1));
     let direct = spec_at("d", 21);
     machine.up(&direct, 1, ConnectionId::accepted(21), None);
     let output = machine.receive(instance(&direct, 1), delta(&[entry_of(&direct, 1, 1)]));
-    assert_eq!(told_to(&output, direct.id()), 3, "it may have met other nodes before");
-    // The newcomer knows no node but itself.
+    assert_eq!(recipients_of(&output, direct.id()), 3, "it may have met other nodes before");
+    // Its digest shows that the joining node knows only itself.
     machine.receive(instance(&direct, 1), digest_of(&[entry_of(&direct, 1, 1)]));
     let output = machine.pass(Duration::from_millis(200));
-    assert_eq!(told_to(&output, direct.id()), 10);
-    // What is known already is not passed on.
+    assert_eq!(recipients_of(&output, direct.id()), 10);
+    // An entry that is already known is not forwarded.
     machine.pass(Duration::from_secs(1));
     let output = machine.receive(instance(&p2, 1), delta(&[entry_of(&direct, 1, 1)]));
     assert!(output.actions.is_empty());
 }
 
 #[test]
-fn news_is_sent_together_with_each_node_once() {
+fn updates_are_batched_and_deduplicated_by_node() {
     let mut machine = started();
     let a = member(&mut machine, "a", 2);
     member(&mut machine, "b", 3);
@@ -194,14 +195,14 @@ fn news_is_sent_together_with_each_node_once() {
         let entry = entry_of(&spec_at(name, 20), incarnation, 1);
         machine.receive(instance(&a, 1), delta(&[entry]))
     };
-    assert_eq!(told(&hear(&mut machine, "x", 1), b).len(), 1);
+    assert_eq!(sent_entries(&hear(&mut machine, "x", 1), b).len(), 1);
     for incarnation in 2..10 {
         assert!(hear(&mut machine, "x", incarnation).sent().is_empty());
         assert!(hear(&mut machine, "y", incarnation).sent().is_empty());
     }
     let later = machine.pass(Duration::from_millis(100));
     assert_eq!(later.sent().len(), 1);
-    assert_eq!(told(&later, b).len(), 2);
+    assert_eq!(sent_entries(&later, b).len(), 2);
 }
 
 #[test]
@@ -220,8 +221,8 @@ fn a_member_that_restarts_replaces_its_spec() {
 }
 
 #[test]
-fn the_member_with_the_smaller_identifier_dials_at_once() {
-    let (machine, _) = informed(20);
+fn the_member_with_the_lower_id_dials_first() {
+    let (machine, _) = with_members(20);
     let mut again = started();
     let a = member(&mut again, "a", 2);
     let specs = (0..20).map(|i| spec_at(&alloc::format!("x{i}"), 100 + i));
@@ -253,7 +254,7 @@ fn large_entries_are_split_into_deltas_that_fit_a_frame() {
     let nodes = Bounded::from_first(nodes);
     let request = ControlMessage::Gossip(Gossip::Request(Request { nodes }));
     let output = machine.receive(instance(&a, 1), request);
-    assert_eq!(told(&output, A).len(), 200);
+    assert_eq!(sent_entries(&output, A).len(), 200);
     assert!(output.sent().len() > 1);
     for (_, message) in output.sent() {
         assert!(bytes(message) <= (48 << 10) + 64);
@@ -261,7 +262,7 @@ fn large_entries_are_split_into_deltas_that_fit_a_frame() {
 }
 
 #[test]
-fn the_oldest_removal_is_forgotten_beyond_the_limit() {
+fn tombstones_beyond_the_limit_are_evicted() {
     let config = PluggableConfig { max_removals: 3, ..config() };
     let mut machine = machine("m", 1, 10, config, None);
     let mut stored = machine.start();
@@ -281,9 +282,9 @@ fn the_oldest_removal_is_forgotten_beyond_the_limit() {
 #[test]
 fn a_join_is_merged_within_one_round_trip() {
     let mut mesh = cluster(8);
-    let newcomer = nodes(9).machines.pop().unwrap();
+    let joiner = nodes(9).machines.pop().unwrap();
     let mut machines = core::mem::take(&mut mesh.machines);
-    machines.push(newcomer);
+    machines.push(joiner);
     mesh.machines = machines;
     mesh.persisted.push(0);
     mesh.join(8, 0);
@@ -328,7 +329,7 @@ fn nodes_that_all_join_at_once_converge() {
     }
 }
 
-/// The bytes and the messages that all nodes at rest send in one round.
+/// The total bytes and messages that a stable cluster sends in one round.
 fn round_cost(count: usize) -> (usize, usize) {
     let mut mesh = cluster(count);
     mesh.pass(Duration::from_secs(11));
@@ -339,16 +340,16 @@ fn round_cost(count: usize) -> (usize, usize) {
     (mesh.bytes, mesh.messages)
 }
 
-/// The greatest length of a digest's frame: prefix, two tags, a count and a hash as varints.
-const DIGEST_FRAME: usize = 5 + 2 + 5 + 10;
+/// The maximum size of a digest frame: the prefix, two tags, and a count and a hash as varints.
+const MAX_DIGEST_FRAME: usize = 5 + 2 + 5 + 10;
 
 #[test]
 #[ignore = "long tier"]
-fn a_round_at_rest_costs_one_digest_per_contacted_peer_at_any_size() {
+fn a_steady_state_round_costs_one_digest_per_contacted_peer_at_any_size() {
     for count in [10, 100] {
         let (bytes, messages) = round_cost(count);
         assert_eq!(messages, 3 * count);
-        assert!(bytes <= messages * DIGEST_FRAME, "{bytes} for {messages}");
+        assert!(bytes <= messages * MAX_DIGEST_FRAME, "{bytes} for {messages}");
     }
 }
 
@@ -364,12 +365,12 @@ fn a_round_of_one_node_among_a_thousand_costs_three_digests() {
     let output = machine.fire(Timer::Gossip);
     let sent = output.sent();
     assert_eq!(sent.len(), 3);
-    assert!(sent.iter().all(|(_, message)| bytes(message) <= DIGEST_FRAME));
+    assert!(sent.iter().all(|(_, message)| bytes(message) <= MAX_DIGEST_FRAME));
 }
 
 #[test]
 fn a_change_costs_only_the_changed_entry() {
-    let (mut machine, a) = informed(1_000);
+    let (mut machine, a) = with_members(1_000);
     member(&mut machine, "b", 3);
     let moved = spec_at("x7", 7);
     let output = machine.receive(instance(&a, 1), delta(&[entry_of(&moved, 2, 1)]));
@@ -378,8 +379,7 @@ fn a_change_costs_only_the_changed_entry() {
     assert!(bytes(sent[0].1) < 80, "{}", bytes(sent[0].1));
 }
 
-/// Prints the table in the documentation of [`full`](crate::membership::pluggable::full). To see
-/// it:
+/// Prints the table in the documentation of [`full`](crate::membership::pluggable::full):
 /// `cargo test -p partisan-proto the_cost_of_a_round -- --ignored --nocapture`.
 #[test]
 #[ignore = "long tier"]
@@ -393,7 +393,7 @@ fn the_cost_of_a_round_does_not_grow_with_the_cluster() {
         std::println!("{count:>5} nodes: {:>3} B per node and round; {whole:>9} B", bytes / count);
         per_node.push(bytes / count);
     }
-    let least = per_node.iter().min().unwrap();
-    let most = per_node.iter().max().unwrap();
-    assert!(most - least <= 12, "{per_node:?}");
+    let min = per_node.iter().min().unwrap();
+    let max = per_node.iter().max().unwrap();
+    assert!(max - min <= 12, "{per_node:?}");
 }
