@@ -1,20 +1,26 @@
-//! Dialing: which nodes and contacts this node dials, when, and when it tries again.
+//! Dialing: which peers and contacts this node dials, and when it retries.
 //!
-//! Repeated short sessions back off. Some peers accept a connection and close it at once, for
-//! example because they run another manager. Each such close counts as a failed dial. The handshake
-//! does not compare managers, since applications bring their own.
+//! The manager requests one of three kinds of dial:
 //!
-//! A *probe* is a session that is not meant to last: the membership channel alone, not dialed
-//! again. With probes, a partial view finds candidates and measures links without opening every
-//! lane.
+//! - A *persistent* peer ([`Change::Keep`]) gets all lanes, and is redialed whenever a dial fails
+//!   or the session closes.
+//! - A *probe* ([`Change::Probe`]) opens only the membership connection, and is not retried. A
+//!   partial view uses probes to find candidates and measure latency without opening every lane.
+//! - A *contact* ([`Change::DialContact`]) is a node to join, of which only addresses may be known.
+//!   It is redialed until it is reached or the manager drops it.
+//!
+//! Retries use exponential backoff with jitter. A short-lived session counts as a failed dial,
+//! because some peers accept a connection and close it immediately, for example if they run a
+//! different manager. The handshake cannot compare managers, because applications may supply their
+//! own.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::handshake_steps::claims::is_claim;
+use super::handshake_steps::claims::is_claim_timer;
 use super::session::{LaneState, Session};
-use super::{Connection, Connections, Origin, Peer, Slot, Standing};
+use super::{Connection, Connections, Origin, OverlayState, Peer, Slot};
 use crate::interface::{
     Action, Change, Contact, ContactId, Context, DialError, Notification, Timer,
 };
@@ -25,27 +31,28 @@ use crate::types::{
     Refusal,
 };
 
-/// How long a session of an earlier incarnation stays open after its end is decided: the
-/// acknowledgements for that incarnation may be on their way.
-const LAST_ACKNOWLEDGEMENTS: Duration = Duration::from_secs(1);
+/// How long a session of an earlier local incarnation stays open before it is closed, because
+/// acknowledgments for that incarnation may still be in flight.
+const FINAL_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The dialing of a contact: a node of which only addresses are known.
+/// The dial state of a contact: a node to join, of which only addresses may be known.
 #[derive(Debug)]
 pub(super) struct ContactDial {
     pub(super) target: Contact,
-    pub(super) dialling: Option<ConnectionId>,
-    /// The node that answered the present dial, once its hello has arrived.
+    pub(super) dialing: Option<ConnectionId>,
+    /// The node that the current dial has reached, once its hello has arrived.
     pub(super) reached: Option<NodeId>,
-    /// The last epoch of the node that answered. Set when the node offered a new session with that
-    /// same epoch.
+    /// The epoch to send in the next hello. Set when the contact has offered a new session that
+    /// reuses this epoch.
     pub(super) last_epoch: Epoch,
     pub(super) failures: u32,
-    /// Whether all lanes are wanted at once.
-    lanes: bool,
+    /// Whether to open all lanes, and not only the membership connection.
+    wants_lanes: bool,
 }
 
 impl Connections {
-    /// The manager wants a lasting session with this peer.
+    /// Handles [`Change::Keep`]: maintains a persistent session with this peer. With `patient`, the
+    /// first dial is delayed so that the peer can dial first.
     pub(super) fn keep(
         &mut self,
         cx: &mut Context<'_>,
@@ -67,12 +74,17 @@ impl Connections {
             peer.failures = 0;
         }
         let outdated = newer && peer.session.is_some();
-        let known = peer.kept && !newer;
-        (peer.kept, peer.probed, peer.lanes) = (true, false, true);
+        let was_persistent = peer.is_persistent && !newer;
+        peer.is_persistent = true;
+        peer.is_probed = false;
+        peer.wants_lanes = true;
         cx.routes.await_peer(node);
-        let is_unknown = peer.session.as_ref().is_none_or(|it| it.standing != Standing::Inside);
-        let idle = is_unknown && peer.dialling.is_none();
-        if idle && !(known && cx.timers.due(Slot::membership(node).timer()).is_some()) {
+        let needs_session =
+            peer.session.as_ref().is_none_or(|it| it.overlay_state != OverlayState::Inside);
+        let needs_dial = needs_session && peer.dialing.is_none();
+        if needs_dial
+            && !(was_persistent && cx.timers.due(Slot::membership(node).timer()).is_some())
+        {
             let config = &cx.config.connections;
             let wait = match patient {
                 true => config.dial_grace.saturating_add(self.random.up_to(config.retry_least)),
@@ -87,7 +99,7 @@ impl Connections {
         self.dial_missing_lanes(cx, node);
     }
 
-    /// The manager wants one short session with this peer.
+    /// Handles [`Change::Probe`]: dials the peer once, for the membership connection only.
     pub(super) fn probe(&mut self, cx: &mut Context<'_>, instance: Instance, spec: &Arc<NodeSpec>) {
         let node = instance.node;
         if node == cx.me.instance.node || cx.me.stopping {
@@ -95,7 +107,8 @@ impl Connections {
         }
         let fresh = || Box::new(Peer::new(spec.clone(), instance));
         let peer = self.peers.get_or_insert_with(node, fresh);
-        let inside = peer.session.as_ref().filter(|session| session.standing == Standing::Inside);
+        let inside =
+            peer.session.as_ref().filter(|session| session.overlay_state == OverlayState::Inside);
         let has_session = inside.is_some();
         if let Some(session) = inside.filter(|session| session.goodbye.is_none()) {
             let instance = session.instance;
@@ -106,13 +119,13 @@ impl Connections {
         if peer.session.is_none() && instance.incarnation >= peer.incarnation {
             (peer.incarnation, peer.spec) = (instance.incarnation, spec.clone());
         }
-        peer.probed = true;
-        if !has_session && peer.dialling.is_none() {
+        peer.is_probed = true;
+        if !has_session && peer.dialing.is_none() {
             cx.set_timer(Slot::membership(node).timer(), Duration::ZERO);
         }
     }
 
-    /// The manager does not need this peer anymore.
+    /// Handles [`Change::Release`]: the manager no longer needs this peer.
     pub(super) fn release(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
         let Some(peer) = self.peers.get(node) else {
             return;
@@ -120,34 +133,34 @@ impl Connections {
         let connected = peer.session.is_some();
         match reason {
             CloseReason::NotWanted if self.release_from_overlay(cx, node) => {}
-            // The peer knows this or will learn it. It sends its last messages and then says
-            // goodbye itself.
+            // The peer knows that it has left or was removed, or will learn it. Wait for its last
+            // messages and its goodbye.
             CloseReason::Left | CloseReason::Removed if connected => {
-                self.stop_dialling(cx, node);
+                self.stop_dialing(cx, node);
                 let wait = cx.config.connections.handshake_timeout;
-                self.await_end(cx, node, reason, wait);
+                self.drain_session(cx, node, reason, wait);
             }
-            _ => self.end_peer(cx, node, reason),
+            _ => self.remove_peer(cx, node, reason),
         }
     }
 
-    /// Ends the session and all dials with a peer, and forgets it.
-    pub(super) fn end_peer(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
-        self.stop_dialling(cx, node);
-        self.say_goodbye(cx, node, reason);
+    /// Closes the session with a peer, cancels all dials to it, and removes its state.
+    pub(super) fn remove_peer(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
+        self.stop_dialing(cx, node);
+        self.close_with_goodbye(cx, node, reason);
         if self.peers.remove(node).is_some() {
             cx.routes.forget(node);
         }
     }
 
-    fn stop_dialling(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    fn stop_dialing(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
-        (peer.kept, peer.probed, peer.lanes) = (false, false, false);
-        let dialling = peer.dialling.take();
+        (peer.is_persistent, peer.is_probed, peer.wants_lanes) = (false, false, false);
+        let dialing = peer.dialing.take();
         cx.timers.cancel(Slot::membership(node).timer());
-        if let Some(connection) = dialling
+        if let Some(connection) = dialing
             && self.remove(cx, connection).is_some()
         {
             let reason = CloseReason::NotWanted;
@@ -155,21 +168,23 @@ impl Connections {
         }
     }
 
-    /// Dials everything that should be connected and is not. Ends the sessions that began in an
-    /// earlier incarnation of this node, since their peers must get to know the new one.
+    /// Handles [`Change::Verify`]: dials every missing session and lane. Also closes the sessions
+    /// of earlier local incarnations, because their peers must learn the new one.
     pub(super) fn verify(&mut self, cx: &mut Context<'_>) {
         let nodes: Vec<_> = self.peers.keys().copied().collect();
         for node in nodes {
             let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
-            let earlier = |session: &Session| session.own < cx.me.instance.incarnation;
+            let earlier =
+                |session: &Session| session.local_incarnation < cx.me.instance.incarnation;
             if session.is_some_and(|session| session.goodbye.is_none() && earlier(session)) {
-                self.await_end(cx, node, CloseReason::Requested, LAST_ACKNOWLEDGEMENTS);
+                self.drain_session(cx, node, CloseReason::Requested, FINAL_ACK_TIMEOUT);
             }
             let Some(peer) = self.peers.get(node) else {
                 continue;
             };
-            let idle = peer.session.is_none() && peer.dialling.is_none();
-            if peer.kept && idle && cx.timers.due(Slot::membership(node).timer()).is_none() {
+            let idle = peer.session.is_none() && peer.dialing.is_none();
+            if peer.is_persistent && idle && cx.timers.due(Slot::membership(node).timer()).is_none()
+            {
                 cx.set_timer(Slot::membership(node).timer(), Duration::ZERO);
             }
             self.dial_missing_lanes(cx, node);
@@ -179,8 +194,8 @@ impl Connections {
     /// Dials every missing lane that is not being dialed yet.
     pub(super) fn dial_missing_lanes(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
-        let wanted = self.peers.get(node).is_some_and(|peer| peer.lanes);
-        let Some(session) = session.filter(|session| session.dialled && wanted) else {
+        let wanted = self.peers.get(node).is_some_and(|peer| peer.wants_lanes);
+        let Some(session) = session.filter(|session| session.is_connector && wanted) else {
             return;
         };
         let missing = session.lanes.iter().filter(|lane| lane.state == LaneState::Missing);
@@ -193,45 +208,50 @@ impl Connections {
         }
     }
 
-    /// The timer of a dial has fired.
+    /// Dials the slot if it still needs a connection. Also handles the timers of name claims, which
+    /// reuse dial timers.
     pub(super) fn dial(&mut self, cx: &mut Context<'_>, slot: Slot) {
-        if is_claim(slot) {
+        if is_claim_timer(slot) {
             return self.on_claim_timer(cx, slot);
         }
-        if slot.is_membership() && self.is_outside(slot.node) {
-            return self.knock(cx, slot.node);
+        if slot.is_membership() && self.is_outside_overlay(slot.node) {
+            return self.request_admission(cx, slot.node);
         }
-        let Some(peer) = self.peers.get(slot.node).filter(|_| !self.is_ending(slot.node)) else {
+        let Some(peer) = self.peers.get(slot.node).filter(|_| !self.is_closing(slot.node)) else {
             return;
         };
-        let free = match &peer.session {
-            None => slot.is_membership() && (peer.kept || peer.probed) && peer.dialling.is_none(),
+        let can_dial = match &peer.session {
+            None => {
+                slot.is_membership()
+                    && (peer.is_persistent || peer.is_probed)
+                    && peer.dialing.is_none()
+            }
             Some(session) => {
                 let lane = session.lane(slot);
                 let missing = lane.is_some_and(|lane| lane.state == LaneState::Missing);
-                let usable = session.dialled && session.goodbye.is_none() && peer.lanes;
+                let usable = session.is_connector && session.goodbye.is_none() && peer.wants_lanes;
                 missing && usable && !slot.is_membership()
             }
         };
-        if !free || cx.me.stopping {
+        if !can_dial || cx.me.stopping {
             return;
         }
         match self.open_to(cx, Origin::For(slot), peer.addresses()) {
-            Ok(id) => self.set_dialling(slot, Some(id)),
-            Err(error) => self.dial_failed(cx, slot, DialError::Open(error)),
+            Ok(id) => self.set_dialing(slot, Some(id)),
+            Err(error) => self.on_dial_failed(cx, slot, DialError::Open(error)),
         }
     }
 
-    pub(super) fn set_dialling(&mut self, slot: Slot, id: Option<ConnectionId>) {
+    pub(super) fn set_dialing(&mut self, slot: Slot, id: Option<ConnectionId>) {
         let Some(peer) = self.peers.get_mut(slot.node) else {
             return;
         };
         peer.moved_to = None;
         if slot.is_membership() {
-            (peer.dialling, peer.dial_kind) = (id, 0);
+            (peer.dialing, peer.dial_kind) = (id, 0);
         } else if let Some(lane) = peer.session.as_mut().and_then(|session| session.lane_mut(slot))
         {
-            lane.state = id.map_or(LaneState::Missing, LaneState::Dialling);
+            lane.state = id.map_or(LaneState::Missing, LaneState::Dialing);
         }
     }
 
@@ -256,18 +276,18 @@ impl Connections {
         Ok(id)
     }
 
-    /// A dial of a peer failed, at any point until the end of the handshake.
-    pub(super) fn dial_failed(&mut self, cx: &mut Context<'_>, slot: Slot, error: DialError) {
+    /// Handles a dial that failed at any point before its handshake completed.
+    pub(super) fn on_dial_failed(&mut self, cx: &mut Context<'_>, slot: Slot, error: DialError) {
         if slot.is_membership() && self.peers.get(slot.node).is_some_and(|it| it.dial_kind != 0) {
-            return self.on_demand_dial_failed(cx, slot.node, error);
+            return self.on_demand_dial_error(cx, slot.node, error);
         }
-        self.set_dialling(slot, None);
+        self.set_dialing(slot, None);
         let Some(peer) = self.peers.get_mut(slot.node) else {
             return;
         };
         peer.last_failure = Some(error);
         if error == DialError::Closed(CloseReason::Refused(Refusal::Secret)) {
-            // It may have the other one.
+            // During a secret rotation the peer may have the other secret, so try that one next.
             peer.secret ^= 1;
         }
         if error == DialError::Closed(CloseReason::Refused(Refusal::UnexpectedPeer))
@@ -281,30 +301,31 @@ impl Connections {
         };
         *failures = failures.saturating_add(1);
         let failures = *failures;
-        let kept = peer.kept;
+        let is_persistent = peer.is_persistent;
         cx.notify(Notification::DialFailed { node: Some(slot.node), error, failures });
         let in_session = peer.session.is_some();
-        if slot.is_membership() && !kept && !in_session {
+        if slot.is_membership() && !is_persistent && !in_session {
             let node = slot.node;
-            if self.peers.remove(node).is_some_and(|peer| peer.probed) {
+            if self.peers.remove(node).is_some_and(|peer| peer.is_probed) {
                 cx.change(Change::ProbeFailed { node, error });
             }
             return cx.routes.forget(node);
         }
-        if (slot.is_membership() && kept && !in_session) || (!slot.is_membership() && in_session) {
+        if (slot.is_membership() && is_persistent && !in_session)
+            || (!slot.is_membership() && in_session)
+        {
             self.dial_later(cx, slot, counted_failures(error, failures));
         }
     }
 
-    /// Sets the timer of the next dial. It fires at once after no failure, and later the more
-    /// failures there were.
+    /// Schedules the next dial: immediately if `failures` is 0, otherwise after a backoff.
     pub(super) fn dial_later(&mut self, cx: &mut Context<'_>, slot: Slot, failures: u32) {
         let wait = self.backoff(cx, failures);
         cx.set_timer(slot.timer(), wait);
     }
 
-    /// Exponential back-off with an upper limit. The wait is random between half of the value and
-    /// all of it, so that the nodes that lost the same peer do not all dial it at the same moment.
+    /// Returns the capped exponential backoff. Jitter scales it to between 50% and 100%, so that
+    /// nodes that lost the same peer do not all redial it at the same moment.
     fn backoff(&mut self, cx: &Context<'_>, failures: u32) -> Duration {
         let Some(doublings) = failures.checked_sub(1) else {
             return Duration::ZERO;
@@ -312,23 +333,24 @@ impl Connections {
         let config = &cx.config.connections;
         let doublings = if Bug::NoBackOff.is_planted() { 0 } else { doublings };
         let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
-        let most = config.retry_least.saturating_mul(factor).min(config.retry_most);
-        most / 2 + self.random.up_to(most / 2)
+        let max_delay = config.retry_least.saturating_mul(factor).min(config.retry_most);
+        max_delay / 2 + self.random.up_to(max_delay / 2)
     }
 
-    /// The manager wants to reach the node at an address.
+    /// Handles [`Change::DialContact`]: starts dialing a contact, with a backoff if it has failed
+    /// before.
     pub(super) fn add_contact(
         &mut self,
         cx: &mut Context<'_>,
         id: ContactId,
         target: &Contact,
-        (lanes, failures): (bool, u32),
+        (wants_lanes, failures): (bool, u32),
     ) {
         let target = target.clone();
-        let dialling = None;
+        let dialing = None;
         let reached = None;
         let last_epoch = Epoch(0);
-        let dial = ContactDial { target, dialling, reached, last_epoch, failures, lanes };
+        let dial = ContactDial { target, dialing, reached, last_epoch, failures, wants_lanes };
         self.contacts.insert(id, dial);
         match failures {
             0 => self.dial_contact(cx, id),
@@ -337,34 +359,40 @@ impl Connections {
     }
 
     pub(super) fn dial_contact(&mut self, cx: &mut Context<'_>, id: ContactId) {
-        let Some(dial) = self.contacts.get(&id).filter(|dial| dial.dialling.is_none()) else {
+        let Some(dial) = self.contacts.get(&id).filter(|dial| dial.dialing.is_none()) else {
             return;
         };
-        // A connected peer may have died, and another node may have its address. Only a dial can
-        // tell. If it fails, perhaps only the peer can dial this node.
-        let is_sure = dial.target.name.is_some() || dial.failures > 0;
-        let connected = self.peers.iter().filter(|_| is_sure).find(|(node, peer)| {
+        // A matching address does not prove that the contact is a connected peer: that peer may
+        // have died, and another node may have its address. So dial once. If that fails, trust the
+        // match, because connections may work only from the peer to this node.
+        let can_trust_match = dial.target.name.is_some() || dial.failures > 0;
+        let connected = self.peers.iter().filter(|_| can_trust_match).find(|(node, peer)| {
             let present = peer.session.as_ref().is_some_and(|session| session.goodbye.is_none());
             present && dial.is_for(&peer.spec) && !self.is_suspected(cx, **node)
         });
         if let Some((node, _)) = connected {
-            return self.on_contact_met(cx, id, *node);
+            return self.on_contact_reached(cx, id, *node);
         }
         let addresses = dial.target.addresses.as_slice().into();
         let opened = self.open_to(cx, Origin::ForContact(id), addresses);
         match (opened, self.contacts.get_mut(&id)) {
-            (Ok(connection), Some(dial)) => dial.dialling = Some(connection),
+            (Ok(connection), Some(dial)) => dial.dialing = Some(connection),
             (Ok(_), None) => {}
-            (Err(error), _) => self.contact_failed(cx, id, DialError::Open(error)),
+            (Err(error), _) => self.on_contact_dial_failed(cx, id, DialError::Open(error)),
         }
     }
 
-    pub(super) fn contact_failed(&mut self, cx: &mut Context<'_>, id: ContactId, error: DialError) {
+    pub(super) fn on_contact_dial_failed(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ContactId,
+        error: DialError,
+    ) {
         let Some(dial) = self.contacts.get_mut(&id) else {
             return;
         };
         let node = dial.reached.take();
-        dial.dialling = None;
+        dial.dialing = None;
         dial.failures = dial.failures.saturating_add(1);
         let failures = dial.failures;
         cx.notify(Notification::DialFailed { node, error, failures });
@@ -379,9 +407,9 @@ impl Connections {
         cx.set_timer(Timer::DialContact(id.0), wait);
     }
 
-    /// Forgets a contact. After the last one it frees the memory of the map, which would be a large
-    /// part of an idle node's memory.
-    pub(super) fn forget_contact(&mut self, id: ContactId) -> Option<ContactDial> {
+    /// Removes a contact. Removing the last one frees the map, whose allocation would otherwise be
+    /// a large share of an idle node's memory.
+    pub(super) fn remove_contact(&mut self, id: ContactId) -> Option<ContactDial> {
         let dial = self.contacts.remove(&id);
         if self.contacts.is_empty() {
             self.contacts = OrderedMap::new();
@@ -390,27 +418,27 @@ impl Connections {
     }
 
     /// A contact turned out to be a node that is already connected.
-    pub(super) fn contact_reached(&mut self, cx: &mut Context<'_>, id: ContactId) {
+    pub(super) fn on_contact_already_connected(&mut self, cx: &mut Context<'_>, id: ContactId) {
         match self.contacts.get(&id).and_then(|dial| dial.reached) {
-            Some(node) => self.on_contact_met(cx, id, node),
-            None => _ = self.forget_contact(id),
+            Some(node) => self.on_contact_reached(cx, id, node),
+            None => _ = self.remove_contact(id),
         }
     }
 
-    fn on_contact_met(&mut self, cx: &mut Context<'_>, contact: ContactId, node: NodeId) {
-        if self.is_outside(node) {
-            return self.knock_for(cx, contact, node);
+    fn on_contact_reached(&mut self, cx: &mut Context<'_>, contact: ContactId, node: NodeId) {
+        if self.is_outside_overlay(node) {
+            return self.request_admission_for(cx, contact, node);
         }
-        self.forget_contact(contact);
+        self.remove_contact(contact);
         cx.change(Change::ContactReached { contact, node });
     }
 
     pub(super) fn drop_contact(&mut self, cx: &mut Context<'_>, id: ContactId) {
-        let Some(dial) = self.forget_contact(id) else {
+        let Some(dial) = self.remove_contact(id) else {
             return;
         };
         cx.timers.cancel(Timer::DialContact(id.0));
-        if let Some(connection) = dial.dialling
+        if let Some(connection) = dial.dialing
             && self.remove(cx, connection).is_some()
         {
             let reason = CloseReason::NotWanted;
@@ -418,8 +446,8 @@ impl Connections {
         }
     }
 
-    /// Where to dial a node whose spec has no address: at the addresses that were dialed for this
-    /// session, or at those known before.
+    /// Returns the addresses to use for a node whose spec has none: those that were dialed for this
+    /// session, or else those known before.
     pub(super) fn fallback_addresses(
         &self,
         spec: &NodeSpec,
@@ -440,28 +468,28 @@ impl Connections {
         }
     }
 
-    /// A session with this node begins on connection `kept`: closes all other dials of the node.
-    /// Returns the contact that `kept` was dialed for, and whether all its lanes are wanted.
-    pub(super) fn settle_dials(
+    /// Cancels all other dials to a node, because its session is starting on the connection
+    /// `winner`. Returns the contact that `winner` was dialed for, and whether to open all lanes.
+    pub(super) fn cancel_other_dials(
         &mut self,
         cx: &mut Context<'_>,
         spec: &NodeSpec,
-        (kept, origin): (ConnectionId, Origin),
-        is_outside: bool,
+        (winner, origin): (ConnectionId, Origin),
+        is_outside_overlay: bool,
     ) -> Option<(ContactId, bool)> {
         let node = spec.id();
         cx.timers.cancel(Slot::membership(node).timer());
-        let of_peer = self.peers.get_mut(node).and_then(|peer| peer.dialling.take());
-        let own = match origin {
+        let peer_dial = self.peers.get_mut(node).and_then(|peer| peer.dialing.take());
+        let reached_contact = match origin {
             Origin::ForContact(contact) => {
-                self.forget_contact(contact).map(|dial| (contact, dial.lanes))
+                self.remove_contact(contact).map(|dial| (contact, dial.wants_lanes))
             }
             Origin::For(_) | Origin::Identify(_) | Origin::Accepted => None,
         };
         let others = self.contacts.iter().filter(|(_, dial)| dial.is_for(spec));
-        let others: Vec<_> = others.map(|(contact, dial)| (*contact, dial.dialling)).collect();
-        let dials = others.iter().filter_map(|(_, dial)| *dial).chain(of_peer);
-        for id in dials.filter(|id| *id != kept) {
+        let others: Vec<_> = others.map(|(contact, dial)| (*contact, dial.dialing)).collect();
+        let dials = others.iter().filter_map(|(_, dial)| *dial).chain(peer_dial);
+        for id in dials.filter(|id| *id != winner) {
             if self.remove(cx, id).is_some() {
                 let reason = CloseReason::Surplus;
                 cx.act(Action::Close { connection: id, reason, flush: false });
@@ -469,12 +497,12 @@ impl Connections {
         }
         for (contact, _) in others {
             cx.timers.cancel(Timer::DialContact(contact.0));
-            match is_outside {
-                true => self.knock_for(cx, contact, node),
-                false => self.on_contact_met(cx, contact, node),
+            match is_outside_overlay {
+                true => self.request_admission_for(cx, contact, node),
+                false => self.on_contact_reached(cx, contact, node),
             }
         }
-        own
+        reached_contact
     }
 }
 
@@ -482,28 +510,28 @@ impl Peer {
     fn addresses(&self) -> Arc<[Address]> {
         match (self.spec.addresses(), &self.fallback_addresses) {
             ([], Some(fallback_addresses)) => fallback_addresses.clone(),
-            (told, _) => told.into(),
+            (advertised, _) => advertised.into(),
         }
     }
 }
 
 impl ContactDial {
-    /// Whether this dial is for the given node, as far as can be known before the node answers. All
-    /// addresses must match, not only one: several nodes may announce the same loopback address.
+    /// Whether this dial targets the given node, as far as is known before its hello arrives. All
+    /// addresses must match, because several nodes may advertise the same loopback address.
     fn is_for(&self, spec: &NodeSpec) -> bool {
         let Contact { name, addresses } = &self.target;
-        let here = || {
-            let told = |address| spec.addresses().contains(address);
-            !addresses.is_empty() && addresses.iter().all(told)
+        let addresses_match = || {
+            let is_advertised = |address| spec.addresses().contains(address);
+            !addresses.is_empty() && addresses.iter().all(is_advertised)
         };
-        let named = name.as_ref().map_or_else(here, |name| name == spec.name());
-        named || self.reached == Some(spec.id())
+        let is_match = name.as_ref().map_or_else(addresses_match, |name| name == spec.name());
+        is_match || self.reached == Some(spec.id())
     }
 }
 
-/// The number of failures that determines the wait before the next dial. A refusal that makes this
-/// node take a later incarnation does not count the first time, since the next dial will probably
-/// succeed. It counts from the second time on, since the new incarnation did not help.
+/// Returns the failure count that determines the backoff. A first refusal for a stale or removed
+/// incarnation causes no backoff, because this node then takes a newer incarnation and the next
+/// dial will probably succeed. Later refusals count, because the new incarnation did not help.
 const fn counted_failures(error: DialError, failures: u32) -> u32 {
     let outdated = matches!(
         error,

@@ -1,8 +1,8 @@
-//! The messages of flow control between two nodes.
+//! Flow control messages between two nodes.
 //!
-//! [`mailbox`](crate::processes::mailbox) decides when a receiver asks a peer to wait. The request
-//! travels on the membership connection, where it never waits behind messages of applications. The
-//! peer notes it in its routes.
+//! [`mailbox`](crate::processes::mailbox) decides when a receiver asks a peer to pause. The request
+//! travels on the membership connection, so it never queues behind application messages. The peer
+//! records it in its routes.
 
 use super::Connections;
 use crate::interface::Context;
@@ -10,8 +10,13 @@ use crate::types::NodeId;
 use crate::wire::{ControlMessage, FlowMessage, Frame};
 
 impl Connections {
-    /// The driver reports that a receiver of this node is full, or has room again: tells the peer.
-    pub(crate) fn tell_flow(&self, cx: &mut Context<'_>, node: NodeId, message: FlowMessage) {
+    /// Sends a flow control message to a peer, if the peer supports flow control.
+    pub(crate) fn send_flow_control(
+        &self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        message: FlowMessage,
+    ) {
         if cx.routes.controls_flow(node)
             && let Some(connection) = cx.routes.control_connection(node)
         {
@@ -19,8 +24,7 @@ impl Connections {
         }
     }
 
-    /// A peer reports that one of its receivers is full, or has room again. Returns whether
-    /// messages that were held back may be sent now.
+    /// Handles a flow control message from a peer. Returns whether paused messages may be sent now.
     pub(crate) fn on_flow(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,5 +1,5 @@
-//! The handshake of one connection: hello, hello, confirm, accept. This module checks what each
-//! step contains.
+//! The handshake of one connection: its states, and the validation of hellos. The *connector* is
+//! the side that dialed, and the *acceptor* is the side that listens.
 //!
 //! ```text
 //! connector                                   acceptor
@@ -12,14 +12,14 @@
 //!   open
 //! ```
 //!
-//! Either side may send `Refuse(reason)` instead of its step. Nothing that a peer says changes the
-//! state of a session before its proof is checked.
+//! Either side may send `Refuse(reason)` instead of its next message. Nothing that a peer sends
+//! affects a session until its proof has been verified.
 //!
 //! The [proofs](super::proof) show that each side knows the shared secret.
 //!
-//! If both hellos offer [`FEATURE_TLS`](crate::wire::FEATURE_TLS), the connection turns to TLS after
-//! them. The acceptor offers it only to a connector that does. Everything else then travels
-//! encrypted, refusals included. The TLS handshake covers both hellos
+//! If both hellos offer [`FEATURE_TLS`](crate::wire::FEATURE_TLS), the connection upgrades to TLS
+//! after the hellos. The acceptor offers TLS only if the connector did. All later frames are
+//! encrypted, including refusals. The TLS handshake authenticates both hellos
 //! ([`tls_protocol`](crate::wire::tls_protocol)).
 
 use alloc::boxed::Box;
@@ -36,39 +36,46 @@ use crate::wire::{
     Hello, Nonce, Proof, Role, VersionRange,
 };
 
-/// The present step of a handshake.
+/// The current state of a handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Connector: has sent its hello.
     ExpectHello(Hello),
     /// Acceptor: has not sent anything yet.
     ExpectFirstHello,
-    /// Acceptor: refuses the connector's hello, which the proof of the refusal needs.
+    /// Acceptor: is refusing this hello, which is stored because the refusal's proof covers it.
     RefusingHello(Hello),
-    /// Acceptor: both hellos are sent, the connector's first.
+    /// Acceptor: waits for `Confirm`. Holds the connector's hello, then the acceptor's.
     ExpectConfirm(Hello, Hello),
-    /// Acceptor: the connector has confirmed, and the manager decides. The connector's hello, this
-    /// node's proof, the connector's spec.
+    /// Acceptor: waits for the manager to admit or refuse the peer. Holds the connector's hello,
+    /// this node's proof and the connector's spec.
     AwaitingManager(Hello, Option<Proof>, Arc<NodeSpec>),
-    /// Connector: has confirmed. Both hellos, the connector's first.
+    /// Connector: has sent `Confirm`. Holds the connector's hello, then the acceptor's.
     ExpectAccept(Hello, Hello),
-    /// The peer has the name of a connected node. That node is pinged to see whether it is alive.
+    /// Paused, because a node with the peer's name is already connected. That node is pinged to
+    /// check whether it is alive.
     Claiming(Box<Claim>),
 }
 
 /// The fields of this node's hello that depend on the connection.
-pub(super) struct Opening {
+pub(super) struct HelloOptions {
     pub(super) channel: ChannelId,
     pub(super) lane: u8,
     pub(super) epoch: Epoch,
     pub(super) expected: Option<NodeId>,
     /// Whether to offer TLS.
     pub(super) tls: bool,
-    /// The bits of a dial on demand.
+    /// The `DIALS_*` flags of an on-demand dial, or 0.
     pub(super) dial_kind: u32,
 }
 
-pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: Nonce) -> Hello {
+pub(super) fn hello(
+    me: &Me,
+    config: &Config,
+    role: Role,
+    of: &HelloOptions,
+    nonce: Nonce,
+) -> Hello {
     // Cannot fail: a channel id always comes from this configuration, and the membership channel
     // always exists.
     let channels = &config.channels;
@@ -102,12 +109,12 @@ pub(super) fn hello(me: &Me, config: &Config, role: Role, of: &Opening, nonce: N
 }
 
 impl Hello {
-    /// Whether the hello of a connector has these bits of a dial on demand.
+    /// Whether a connector's hello has this `DIALS_*` flag.
     pub(super) fn dials(&self, kind: u32) -> bool {
         self.features & u64::from(kind) != 0
     }
 
-    /// The node that sent the hello, in its incarnation.
+    /// The sender's identifier and incarnation.
     pub(super) fn instance(&self) -> Instance {
         Instance { node: self.name.id(), incarnation: self.incarnation }
     }

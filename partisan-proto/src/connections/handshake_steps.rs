@@ -1,4 +1,4 @@
-//! Takes each connection through the steps of its [handshake](super::handshake).
+//! The state machine that drives each connection through its [handshake](super::handshake).
 
 pub(super) mod claims;
 mod evidence;
@@ -6,7 +6,7 @@ mod evidence;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 
-use super::handshake::{Opening, Step, check_hello, check_incarnation, hello, slot_of};
+use super::handshake::{HelloOptions, Step, check_hello, check_incarnation, hello, slot_of};
 use super::{Connection, Connections, Handshaking, Origin, Slot, Stage};
 use crate::interface::{self, Action, Change, Context, Notification, Timer};
 use crate::types::{
@@ -18,7 +18,7 @@ use crate::wire::{
 };
 
 impl Connections {
-    /// A dialed connection is open: sends the hello.
+    /// Sends the hello on a dialed connection that the driver has just opened.
     pub(crate) fn opened(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
         let Some(Stage::Opening(origin)) = self.table.get(&id).map(|found| &found.stage) else {
             return;
@@ -26,16 +26,19 @@ impl Connections {
         let opening = match *origin {
             Origin::For(slot) => {
                 let peer = self.peers.get(slot.node).filter(|_| slot.is_membership());
-                Opening { dial_kind: peer.map_or(0, |peer| peer.dial_kind), ..self.opening(slot) }
+                HelloOptions {
+                    dial_kind: peer.map_or(0, |peer| peer.dial_kind),
+                    ..self.hello_options(slot)
+                }
             }
             Origin::ForContact(contact) => {
                 let dial = self.contacts.get(&contact);
                 let name = dial.and_then(|dial| dial.target.name.as_ref());
                 let last_epoch = dial.map_or(Epoch(0), |dial| dial.last_epoch);
-                let to_address = || self.opening_to_address(last_epoch);
-                name.map_or_else(to_address, |name| self.opening(Slot::membership(name.id())))
+                let to_address = || self.anonymous_hello_options(last_epoch);
+                name.map_or_else(to_address, |name| self.hello_options(Slot::membership(name.id())))
             }
-            Origin::Identify(_) => self.opening_to_address(Epoch(0)),
+            Origin::Identify(_) => self.anonymous_hello_options(Epoch(0)),
             Origin::Accepted => return,
         };
         let ours = hello(cx.me, cx.config, Role::Connector, &opening, self.nonces.draw());
@@ -54,18 +57,18 @@ impl Connections {
     }
 
     /// The fields of this node's hello for this lane.
-    fn opening(&self, slot: Slot) -> Opening {
+    fn hello_options(&self, slot: Slot) -> HelloOptions {
         let epoch = self.peers.get(slot.node).map_or(Epoch(0), |peer| peer.last_epoch);
         let expected = Some(slot.node);
         let tls = self.encryption.is_some();
-        Opening { channel: slot.channel, lane: slot.lane, epoch, expected, tls, dial_kind: 0 }
+        HelloOptions { channel: slot.channel, lane: slot.lane, epoch, expected, tls, dial_kind: 0 }
     }
 
-    /// The hello to a contact of which only the address is known.
-    const fn opening_to_address(&self, epoch: Epoch) -> Opening {
+    /// The fields of this node's hello for a contact whose name is unknown.
+    const fn anonymous_hello_options(&self, epoch: Epoch) -> HelloOptions {
         let channel = ChannelId::MEMBERSHIP;
         let tls = self.encryption.is_some();
-        Opening { channel, lane: 0, epoch, expected: None, tls, dial_kind: 0 }
+        HelloOptions { channel, lane: 0, epoch, expected: None, tls, dial_kind: 0 }
     }
 
     fn set_step(&mut self, id: ConnectionId, step: Step) {
@@ -82,9 +85,8 @@ impl Connections {
         }
     }
 
-    /// Takes the step out of the connection, so that its hellos need not be copied. The caller must
-    /// set the next step, or put the same one back: a refusal takes the name of the refused node
-    /// from it.
+    /// Moves the step out of the connection, to avoid cloning its hellos. The caller must set the
+    /// next step or restore this one, because `refuse` reads the peer's name from it.
     fn take_step(&mut self, id: ConnectionId) -> Option<Step> {
         match &mut self.table.get_mut(&id)?.stage {
             Stage::Handshaking(handshaking) => {
@@ -101,11 +103,11 @@ impl Connections {
         id: ConnectionId,
         frame: Frame,
     ) {
-        let frame = match (frame, self.shown(id)) {
-            (Frame::Control(ControlMessage::ConfirmEither { confirm, previous }), Some(shown))
-                if shown.binding.is_some() =>
+        let frame = match (frame, self.auth(id)) {
+            (Frame::Control(ControlMessage::ConfirmEither { confirm, previous }), Some(auth))
+                if auth.binding.is_some() =>
             {
-                shown.previous = Some(*previous);
+                auth.previous = Some(*previous);
                 Frame::Control(ControlMessage::Confirm(confirm))
             }
             (frame, _) => frame,
@@ -117,130 +119,137 @@ impl Connections {
             return;
         };
         match self.claimed_by(cx, id, &step, &frame) {
-            Some(node) => self.pause(cx, id, node, (step, frame)),
-            None => self.proceed(cx, id, step, frame),
+            Some(node) => self.pause_for_claim(cx, id, node, (step, frame)),
+            None => self.advance_handshake(cx, id, step, frame),
         }
     }
 
-    /// Takes the next step of the handshake, or ends it.
-    fn proceed(&mut self, cx: &mut Context<'_>, id: ConnectionId, step: Step, frame: Frame) {
+    /// Advances the handshake by one frame, or aborts it.
+    fn advance_handshake(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ConnectionId,
+        step: Step,
+        frame: Frame,
+    ) {
         let result = match (step, frame) {
             (Step::ExpectFirstHello, Frame::Hello(theirs)) if theirs.role == Role::Connector => {
-                let (step, result) = match self.first_hello(cx, id, &theirs) {
+                let (step, result) = match self.on_connector_hello(cx, id, &theirs) {
                     Ok(ours) => (Step::ExpectConfirm(*theirs, ours), Ok(())),
-                    Err(stop) => (Step::RefusingHello(*theirs), Err(stop)),
+                    Err(abort) => (Step::RefusingHello(*theirs), Err(abort)),
                 };
                 self.set_step(id, step);
                 result
             }
             (Step::ExpectHello(ours), Frame::Hello(theirs)) if theirs.role == Role::Acceptor => {
-                let result = self.second_hello(cx, id, &ours, &theirs);
+                let result = self.on_acceptor_hello(cx, id, &ours, &theirs);
                 self.set_step(id, Step::ExpectAccept(ours, *theirs));
                 result
             }
             (Step::ExpectConfirm(first, second), Frame::Control(ControlMessage::Confirm(it))) => {
-                match self.confirmed(cx, id, &first, &second, *it) {
+                match self.on_confirm(cx, id, &first, &second, *it) {
                     Ok(Some((proof, spec))) => {
                         self.set_step(id, Step::AwaitingManager(first, proof, spec));
                         Ok(())
                     }
                     Ok(None) => Ok(()),
-                    Err(stop) => {
+                    Err(abort) => {
                         self.set_step(id, Step::ExpectConfirm(first, second));
-                        Err(stop)
+                        Err(abort)
                     }
                 }
             }
             (Step::ExpectAccept(first, second), Frame::Control(ControlMessage::Accept(it))) => {
-                let result = self.accepted_by_peer(cx, id, &first, &second, *it);
+                let result = self.on_accept(cx, id, &first, &second, *it);
                 if result.is_err() {
                     self.set_step(id, Step::ExpectAccept(first, second));
                 }
                 result
             }
-            (step, Frame::Refuse(refuse)) => return self.refused_by_peer(cx, id, &step, refuse),
+            (step, Frame::Refuse(refuse)) => return self.on_refuse(cx, id, &step, refuse),
             (step, _) => {
                 self.set_step(id, step);
-                Err(Stop::Misbehaved(Misbehaviour::OutOfTurn))
+                Err(Abort::Misbehaved(Misbehaviour::OutOfTurn))
             }
         };
         match result {
             Ok(()) => {}
-            Err(Stop::Refuse(refusal)) => self.refuse(cx, id, refusal),
-            Err(Stop::Misbehaved(misbehaviour)) => self.misbehaved(cx, id, misbehaviour),
-            Err(Stop::Surplus) => self.close_surplus(cx, id),
+            Err(Abort::Refuse(refusal)) => self.refuse(cx, id, refusal),
+            Err(Abort::Misbehaved(misbehaviour)) => self.misbehaved(cx, id, misbehaviour),
+            Err(Abort::Surplus) => self.close_redundant_dial(cx, id),
         }
     }
 
-    /// Acceptor, first step: checks the connector's hello. Sends this node's hello, and returns it.
-    fn first_hello(
+    /// Acceptor, step 1: validates the connector's hello. Sends this node's hello, and returns it.
+    fn on_connector_hello(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
         theirs: &Hello,
-    ) -> Result<Hello, Stop> {
-        self.check_theirs(cx, theirs)?;
+    ) -> Result<Hello, Abort> {
+        self.check_peer_hello(cx, theirs)?;
         if theirs.expected.is_some_and(|node| node != cx.me.instance.node) {
-            return Err(Stop::Refuse(Refusal::UnexpectedPeer));
+            return Err(Abort::Refuse(Refusal::UnexpectedPeer));
         }
         if cx.me.stopping {
-            return Err(Stop::Refuse(Refusal::Stopping));
+            return Err(Abort::Refuse(Refusal::Stopping));
         }
         let slot = slot_of(cx.config, theirs)?;
         let tls = self.encryption.is_some() && theirs.features & FEATURE_TLS != 0;
-        if !tls && self.prover(cx, id).is_required() {
-            return Err(Stop::Refuse(Refusal::Unencrypted));
+        if !tls && self.prover(cx, id).is_encryption_required() {
+            return Err(Abort::Refuse(Refusal::Unencrypted));
         }
         match self.check_slot(slot, theirs) {
-            // Go on: a connector that still has this session learns from the epoch in our hello
-            // that the dial is surplus. Any other connector may first prove that it is the node
-            // that it claims to be.
-            Err(Stop::Refuse(Refusal::AlreadyConnected)) => {}
+            // Continue, because this dial may have raced with the current session. A connector that
+            // still has that session sees from the epoch in our hello that its dial is redundant.
+            // Any other connector gets the chance to prove its identity first.
+            Err(Abort::Refuse(Refusal::AlreadyConnected)) => {}
             Err(_) if slot.is_membership() && self.is_claimed(theirs) => {}
-            // The connector must believe this, and the proof may need to know which of two secrets
-            // it has. So it is refused over TLS, after its own proof.
-            Err(Stop::Refuse(Refusal::StaleIncarnation(_))) if tls => {}
+            // Defer this refusal until the connector has sent its proof over TLS. The connector
+            // acts only on an authenticated refusal, and its proof shows which of two secrets to
+            // use for that.
+            Err(Abort::Refuse(Refusal::StaleIncarnation(_))) if tls => {}
             verdict => verdict?,
         }
-        let opening = Opening { tls, ..self.opening(slot) };
+        let opening = HelloOptions { tls, ..self.hello_options(slot) };
         let ours = hello(cx.me, cx.config, Role::Acceptor, &opening, self.nonces.draw());
         self.send_hello(cx, id, ours.clone());
         Ok(ours)
     }
 
-    /// Connector, second step: checks that the dialed node has answered, and confirms.
-    fn second_hello(
+    /// Connector, step 2: checks that the hello comes from the dialed node, and sends `Confirm`.
+    fn on_acceptor_hello(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
         ours: &Hello,
         theirs: &Hello,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Abort> {
         self.check_tls(cx, id, theirs)?;
-        check_ours(cx, ours)?;
-        self.check_theirs(cx, theirs)?;
-        let slot = self.dialled_slot(id, theirs)?;
+        check_local_incarnation(cx, ours)?;
+        self.check_peer_hello(cx, theirs)?;
+        let slot = self.dialed_slot(id, theirs)?;
         if theirs.channel != ours.channel || theirs.lane != ours.lane {
-            return Err(Stop::Misbehaved(Misbehaviour::OutOfTurn));
+            return Err(Abort::Misbehaved(Misbehaviour::OutOfTurn));
         }
         if ours.dials(DIALS_ON_DEMAND) && theirs.features & FEATURE_ON_DEMAND == 0 {
             self.on_not_enabled(slot.node);
-            return Err(Stop::Refuse(Refusal::NotWanted));
+            return Err(Abort::Refuse(Refusal::NotWanted));
         }
         let known = self.peers.get(slot.node);
         if let Some(peer) = known {
             check_incarnation(theirs.incarnation, peer.incarnation)?;
             if *peer.spec.name() != theirs.name {
-                return Err(Stop::Refuse(Refusal::IdentifierCollision));
+                return Err(Abort::Refuse(Refusal::IdentifierCollision));
             }
         }
         let session = known.and_then(|peer| peer.session.as_ref());
-        let present = session.is_some_and(|session| {
-            session.instance == theirs.instance() || is_within(session, theirs)
+        let has_session = session.is_some_and(|session| {
+            session.instance == theirs.instance() || belongs_to_session(session, theirs)
         });
-        match (slot.is_membership(), present) {
-            (true, true) => return Err(Stop::Surplus),
-            (false, false) => return Err(Stop::Refuse(Refusal::NoSession)),
+        match (slot.is_membership(), has_session) {
+            (true, true) => return Err(Abort::Surplus),
+            (false, false) => return Err(Abort::Refuse(Refusal::NoSession)),
             (true, false) | (false, true) => {}
         }
         let spec = slot.is_membership().then(|| cx.me.spec.clone());
@@ -257,10 +266,11 @@ impl Connections {
         };
         let prover = self.prover(cx, id);
         let proof = |number| prover.proof(number, Role::Connector, ours, theirs);
-        let (present, previous) = (proof(0), proof(1));
+        let present = proof(0);
+        let previous = proof(1);
         let confirm = |proof| Box::new(Confirm { proof, spec, known });
         let message = match previous {
-            Some(previous) if prover.shown.binding.is_some() => {
+            Some(previous) if prover.auth.binding.is_some() => {
                 let confirm = confirm(present);
                 let previous = Box::new(previous);
                 ControlMessage::ConfirmEither { confirm, previous }
@@ -272,24 +282,24 @@ impl Connections {
         Ok(())
     }
 
-    /// Acceptor, third step: checks the connector's proof. A lane is open then. For a membership
-    /// connection, asks the manager, and returns this node's proof and the peer's spec.
-    fn confirmed(
+    /// Acceptor, step 3: verifies the connector's proof. A lane opens immediately. For a membership
+    /// connection, requests admission, and returns this node's proof and the peer's spec.
+    fn on_confirm(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
         first: &Hello,
         second: &Hello,
         confirm: Confirm,
-    ) -> Result<Option<Confirmed>, Stop> {
+    ) -> Result<Option<Confirmed>, Abort> {
         self.check_tls(cx, id, second)?;
         self.check_peer(cx, id, confirm.proof, Role::Connector, (first, second))?;
-        check_ours(cx, second)?;
+        check_local_incarnation(cx, second)?;
         let slot = slot_of(cx.config, first)?;
-        // Checked again, since much may have changed since the hello.
+        // Check again, because the session may have changed since the hello arrived.
         self.check_slot(slot, first)?;
         let prover = self.prover(cx, id);
-        let proof = prover.proof(prover.shown.secret, Role::Acceptor, first, second);
+        let proof = prover.proof(prover.auth.secret, Role::Acceptor, first, second);
         if !slot.is_membership() {
             self.send_accept(cx, id, proof, None, first.epoch);
             self.begin_lane(cx, id, slot);
@@ -297,7 +307,7 @@ impl Connections {
         }
         let spec = check_spec(confirm.spec, first)?;
         if self.wins_simultaneous_dial(cx, slot.node) {
-            return Err(Stop::Refuse(Refusal::SimultaneousDial));
+            return Err(Abort::Refuse(Refusal::SimultaneousDial));
         }
         let connection = id;
         let instance = first.instance();
@@ -312,8 +322,8 @@ impl Connections {
         Ok(Some((proof, spec)))
     }
 
-    /// Returns the peer of a handshake that awaits admission, unless a session with that peer or a dial
-    /// of this node has made it obsolete.
+    /// Returns the peer of a handshake that awaits admission, unless a session with that peer or a
+    /// dial of this node has made it obsolete.
     pub(super) fn admissible_peer(&self, cx: &Context<'_>, id: ConnectionId) -> Option<NodeId> {
         let Stage::Handshaking(handshaking) = &self.table.get(&id)?.stage else { return None };
         let Step::AwaitingManager(theirs, ..) = &handshaking.step else { return None };
@@ -324,7 +334,7 @@ impl Connections {
         (!is_obsolete && !cx.me.stopping).then_some(node)
     }
 
-    /// The manager admits the peer.
+    /// Accepts an admitted peer, and starts its session with an epoch above all earlier ones.
     pub(super) fn admit(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
         let (theirs, proof, spec) = match self.take_step(id) {
             Some(Step::AwaitingManager(theirs, proof, spec)) => (theirs, proof, spec),
@@ -353,48 +363,49 @@ impl Connections {
         cx.send_on(id, Frame::Control(ControlMessage::Accept(Box::new(accept))));
     }
 
-    /// Connector, last step: the acceptor has proven its identity and accepts.
-    fn accepted_by_peer(
+    /// Connector, last step: verifies the acceptor's proof, and opens the session or lane.
+    fn on_accept(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
         first: &Hello,
         second: &Hello,
         accept: Accept,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), Abort> {
         self.check_peer(cx, id, accept.proof, Role::Acceptor, (first, second))?;
-        check_ours(cx, first)?;
-        let slot = self.dialled_slot(id, second)?;
+        check_local_incarnation(cx, first)?;
+        let slot = self.dialed_slot(id, second)?;
         let known = self.peers.get(slot.node);
         let session = known.and_then(|peer| peer.session.as_ref());
         if slot.is_membership() {
             let spec = check_spec(accept.spec, second)?;
             if session.is_some_and(|session| session.instance == second.instance()) {
-                return Err(Stop::Surplus);
+                return Err(Abort::Surplus);
             }
             if let Some(peer) = known {
                 check_incarnation(second.incarnation, peer.incarnation)?;
             }
             let last = known.filter(|peer| peer.incarnation == second.incarnation);
-            let again = last.is_some_and(|peer| peer.last_epoch == accept.epoch);
-            if again {
-                self.ask_for_later_epoch(id, accept.epoch);
+            let is_epoch_reused = last.is_some_and(|peer| peer.last_epoch == accept.epoch);
+            if is_epoch_reused {
+                self.request_later_epoch(id, accept.epoch);
             }
-            if again || accept.epoch <= first.epoch {
-                return Err(Stop::Refuse(Refusal::NoSession));
+            if is_epoch_reused || accept.epoch <= first.epoch {
+                return Err(Abort::Refuse(Refusal::NoSession));
             }
             self.begin_session(cx, id, (first, second), spec, accept.epoch);
         } else if session.is_some_and(|session| session.epoch == accept.epoch) {
             self.begin_lane(cx, id, slot);
         } else {
-            return Err(Stop::Refuse(Refusal::NoSession));
+            return Err(Abort::Refuse(Refusal::NoSession));
         }
         Ok(())
     }
 
-    /// The peer has forgotten the last session, and offered a new one with the same epoch. If the
-    /// peer was dialed as a contact, the next hello must contain that epoch.
-    fn ask_for_later_epoch(&mut self, id: ConnectionId, last_epoch: Epoch) {
+    /// Handles a peer that has lost its record of the last session and offered the same epoch
+    /// again. If it was dialed as a contact, the next hello reports that epoch, so that the peer
+    /// picks a later one.
+    fn request_later_epoch(&mut self, id: ConnectionId, last_epoch: Epoch) {
         if let Some(Origin::ForContact(contact)) = self.table.get(&id).and_then(Connection::origin)
             && let Some(dial) = self.contacts.get_mut(&contact)
         {
@@ -402,84 +413,86 @@ impl Connections {
         }
     }
 
-    fn check_theirs(&mut self, cx: &mut Context<'_>, theirs: &Hello) -> Result<(), Stop> {
+    fn check_peer_hello(&mut self, cx: &mut Context<'_>, theirs: &Hello) -> Result<(), Abort> {
         let result = check_hello(cx.me, cx.config, theirs);
         let newer = theirs.incarnation > cx.me.instance.incarnation;
-        // Without a secret and certificates there is no proof to wait for. With them, the manager
-        // learns of this from a proven refusal.
-        let is_open = cx.config.secret.is_none() && self.encryption.is_none();
-        if result == Err(Refusal::DuplicateName) && newer && is_open {
+        // Without a secret or TLS no proof will follow, so report the duplicate name now. Otherwise
+        // the manager learns of it from an authenticated refusal.
+        let is_unauthenticated = cx.config.secret.is_none() && self.encryption.is_none();
+        if result == Err(Refusal::DuplicateName) && newer && is_unauthenticated {
             cx.notify(Notification::DuplicateName { at: None });
         }
-        result.map_err(Stop::Refuse)
+        result.map_err(Abort::Refuse)
     }
 
-    /// The lane that a dialed connection is for, now that the other side has told its name.
-    fn dialled_slot(&mut self, id: ConnectionId, theirs: &Hello) -> Result<Slot, Stop> {
+    /// Returns the slot of a dialed connection, now that the peer's hello has revealed its name.
+    fn dialed_slot(&mut self, id: ConnectionId, theirs: &Hello) -> Result<Slot, Abort> {
         let node = theirs.name.id();
         match self.table.get(&id).and_then(Connection::origin) {
             Some(Origin::For(slot)) if slot.node == node => Ok(slot),
             Some(Origin::ForContact(contact)) => {
                 let Some(dial) = self.contacts.get_mut(&contact) else {
-                    return Err(Stop::Surplus);
+                    return Err(Abort::Surplus);
                 };
                 if dial.target.name.as_ref().is_some_and(|name| *name != theirs.name) {
-                    return Err(Stop::Refuse(Refusal::UnexpectedPeer));
+                    return Err(Abort::Refuse(Refusal::UnexpectedPeer));
                 }
                 dial.reached = Some(node);
                 Ok(Slot::membership(node))
             }
             Some(Origin::For(_) | Origin::Identify(_) | Origin::Accepted) | None => {
-                Err(Stop::Refuse(Refusal::UnexpectedPeer))
+                Err(Abort::Refuse(Refusal::UnexpectedPeer))
             }
         }
     }
 
-    /// Whether the lane that a connector asks for is free, or may be taken from its present
-    /// connection.
-    fn check_slot(&self, slot: Slot, theirs: &Hello) -> Result<(), Stop> {
+    /// Checks that the slot that a connector requests is free, or that its current connection may
+    /// be replaced.
+    fn check_slot(&self, slot: Slot, theirs: &Hello) -> Result<(), Abort> {
         let Some(peer) = self.peers.get(slot.node) else {
             return if slot.is_membership() {
                 Ok(())
             } else {
-                Err(Stop::Refuse(Refusal::NoSession))
+                Err(Abort::Refuse(Refusal::NoSession))
             };
         };
         if *peer.spec.name() != theirs.name {
-            return Err(Stop::Refuse(Refusal::IdentifierCollision));
+            return Err(Abort::Refuse(Refusal::IdentifierCollision));
         }
         let session = peer.session.as_ref();
         if let Err(stale) = check_incarnation(theirs.incarnation, peer.incarnation) {
             let newer_is_alive =
                 session.is_some_and(|session| session.instance.incarnation > theirs.incarnation);
             let refusal = if newer_is_alive { Refusal::DuplicateName } else { stale };
-            return Err(Stop::Refuse(refusal));
+            return Err(Abort::Refuse(refusal));
         }
         if slot.is_membership() {
             let same = session.filter(|session| session.instance == theirs.instance());
             return match same.filter(|it| theirs.epoch < it.epoch || self.is_drained(slot.node)) {
-                Some(_) => Err(Stop::Refuse(Refusal::AlreadyConnected)),
+                Some(_) => Err(Abort::Refuse(Refusal::AlreadyConnected)),
                 None => Ok(()),
             };
         }
         let open_to_lanes = |session: &&super::Session| {
-            is_within(session, theirs) && !session.dialled && session.goodbye.is_none()
+            belongs_to_session(session, theirs)
+                && !session.is_connector
+                && session.goodbye.is_none()
         };
         match session.filter(open_to_lanes) {
-            None => Err(Stop::Refuse(Refusal::NoSession)),
+            None => Err(Abort::Refuse(Refusal::NoSession)),
             Some(session) if session.lane(slot).is_none() => {
-                Err(Stop::Refuse(Refusal::UnknownChannel))
+                Err(Abort::Refuse(Refusal::UnknownChannel))
             }
             Some(_) => Ok(()),
         }
     }
 
-    /// Whether a dial of this node to the given node is in its handshake, and takes precedence over
-    /// that node's dial.
+    /// Breaks the tie when both nodes dial at once. Returns `true` if this node has the smaller
+    /// identifier and its own dial is already in the handshake.
     fn wins_simultaneous_dial(&self, cx: &Context<'_>, node: NodeId) -> bool {
-        let of_peer = self.peers.get(node).and_then(|peer| peer.dialling);
+        let of_peer = self.peers.get(node).and_then(|peer| peer.dialing);
         let of_contacts = self.contacts.values().filter(|dial| dial.reached == Some(node));
-        let mut dials = of_peer.into_iter().chain(of_contacts.filter_map(|dial| dial.dialling));
+        let mut dials = of_peer.into_iter().chain(of_contacts.filter_map(|dial| dial.dialing));
         cx.me.instance.node < node
             && dials.any(|id| {
                 let stage = self.table.get(&id).map(|connection| &connection.stage);
@@ -511,25 +524,20 @@ impl Connections {
         self.close(cx, id, CloseReason::Refused(refusal), true);
     }
 
-    fn refused_by_peer(
-        &mut self,
-        cx: &mut Context<'_>,
-        id: ConnectionId,
-        step: &Step,
-        refuse: Refuse,
-    ) {
+    fn on_refuse(&mut self, cx: &mut Context<'_>, id: ConnectionId, step: &Step, refuse: Refuse) {
         let refusal = refuse.refusal;
         self.counters.refused_by_peer += 1;
-        let is_proven = |ours| self.prover(cx, id).is_proven(refuse, ours);
+        let is_refusal_authentic = |ours| self.prover(cx, id).is_refusal_authentic(refuse, ours);
         match step {
-            // Only nodes that this node dialed may tell it that its incarnation or its membership
-            // is over.
-            Step::ExpectHello(ours) | Step::ExpectAccept(ours, _) if is_proven(ours) => {
+            // Trust a report that this node is stale or removed only from a node that it dialed.
+            Step::ExpectHello(ours) | Step::ExpectAccept(ours, _) if is_refusal_authentic(ours) => {
                 self.on_proven_refusal(cx, id, step, refusal);
             }
-            // A node that dials no other learns only here that its clock went back.
+            // The exception: a node that never dials can learn only here that its incarnation is
+            // stale because its clock went backward.
             Step::ExpectConfirm(_, ours)
-                if matches!(refusal, Refusal::StaleIncarnation(_)) && is_proven(ours) =>
+                if matches!(refusal, Refusal::StaleIncarnation(_))
+                    && is_refusal_authentic(ours) =>
             {
                 cx.change(Change::Outdated { refusal });
             }
@@ -538,7 +546,7 @@ impl Connections {
         self.close(cx, id, CloseReason::Refused(refusal), false);
     }
 
-    /// A node that this one dialed has refused, with proof, because of an incarnation or a
+    /// Handles an authenticated refusal from a dialed node, if it concerns an incarnation or
     /// membership.
     fn on_proven_refusal(
         &self,
@@ -551,7 +559,7 @@ impl Connections {
             (Refusal::StaleIncarnation(_) | Refusal::Removed(_) | Refusal::DuplicateName, _) => {
                 cx.change(Change::Outdated { refusal });
             }
-            // A node may report only that earlier incarnations of its own left the cluster.
+            // A peer may report only that its own earlier incarnations have left the cluster.
             (Refusal::NotMember(upto), Step::ExpectAccept(_, theirs))
                 if upto < theirs.incarnation =>
             {
@@ -564,18 +572,18 @@ impl Connections {
         }
     }
 
-    /// Closes a dial that is not needed: the node is connected by another one.
-    fn close_surplus(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
+    /// Closes a redundant dial: another connection has already reached the node.
+    fn close_redundant_dial(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
         let Some(connection) = self.remove(cx, id) else {
             return;
         };
         let reason = CloseReason::Surplus;
         cx.act(Action::Close { connection: id, reason, flush: false });
         match connection.origin() {
-            Some(Origin::ForContact(contact)) => self.contact_reached(cx, contact),
+            Some(Origin::ForContact(contact)) => self.on_contact_already_connected(cx, contact),
             Some(Origin::For(slot)) => {
                 if let Some(peer) = self.peers.get_mut(slot.node) {
-                    peer.dialling = peer.dialling.filter(|dial| *dial != id);
+                    peer.dialing = peer.dialing.filter(|dial| *dial != id);
                 }
             }
             Some(Origin::Identify(_) | Origin::Accepted) | None => {}
@@ -583,38 +591,39 @@ impl Connections {
     }
 }
 
-/// What the node keeps while the manager decides on a peer: its own proof, and the peer's spec.
+/// What the acceptor stores while the manager decides: its own proof, and the peer's spec.
 type Confirmed = (Option<Proof>, Arc<NodeSpec>);
 
-/// Why a handshake ends.
-enum Stop {
+/// Why a handshake is aborted.
+enum Abort {
     Refuse(Refusal),
     Misbehaved(Misbehaviour),
     Surplus,
 }
 
-impl From<Refusal> for Stop {
+impl From<Refusal> for Abort {
     fn from(refusal: Refusal) -> Self {
         Self::Refuse(refusal)
     }
 }
 
-/// Whether the sender of a hello is part of this session. It may have taken a later incarnation
-/// since the session began, because other nodes knew one.
-fn is_within(session: &super::Session, theirs: &Hello) -> bool {
+/// Whether the sender of a hello belongs to this session. Its incarnation may be newer than at the
+/// start of the session, because a node raises it when others report a higher one.
+fn belongs_to_session(session: &super::Session, theirs: &Hello) -> bool {
     session.epoch == theirs.epoch && theirs.incarnation >= session.instance.incarnation
 }
 
-/// Ends the handshake if this node took a later incarnation after its hello. The peer would know it
-/// by the old one, so a new hello is needed.
-fn check_ours(cx: &Context<'_>, ours: &Hello) -> Result<(), Stop> {
+/// Aborts the handshake if the local incarnation has changed since the hello was sent, because the
+/// peer would record the old one.
+fn check_local_incarnation(cx: &Context<'_>, ours: &Hello) -> Result<(), Abort> {
     match ours.incarnation == cx.me.instance.incarnation {
         true => Ok(()),
-        false => Err(Stop::Refuse(Refusal::NoSession)),
+        false => Err(Abort::Refuse(Refusal::NoSession)),
     }
 }
 
 /// The spec must be that of the node that sent the hello.
-fn check_spec(spec: Option<Arc<NodeSpec>>, theirs: &Hello) -> Result<Arc<NodeSpec>, Stop> {
-    spec.filter(|spec| *spec.name() == theirs.name).ok_or(Stop::Misbehaved(Misbehaviour::WrongSpec))
+fn check_spec(spec: Option<Arc<NodeSpec>>, theirs: &Hello) -> Result<Arc<NodeSpec>, Abort> {
+    spec.filter(|spec| *spec.name() == theirs.name)
+        .ok_or(Abort::Misbehaved(Misbehaviour::WrongSpec))
 }

@@ -15,7 +15,7 @@ use crate::types::{ChannelId, ConnectionId, Duration, Epoch, Incarnation, NodeId
 /// An open connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionInfo {
-    /// The number of the connection.
+    /// The connection's identifier.
     pub connection: ConnectionId,
     /// The node at the other end.
     pub peer: NodeId,
@@ -42,7 +42,7 @@ pub struct PeerInfo {
     pub failures: u32,
 }
 
-/// Counters of what happened since the start.
+/// A node's cumulative counters since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Counters {
@@ -66,17 +66,17 @@ pub struct Counters {
     pub malformed: u64,
     /// Connections closed because the peer broke the protocol.
     pub misbehaved: u64,
-    /// Connections that turned to TLS.
+    /// Connections that upgraded to TLS.
     pub encrypted: u64,
-    /// Connections closed because they could not be encrypted, or were changed on their way.
+    /// Connections closed because the TLS handshake failed or data was altered in transit.
     pub tls_failures: u64,
     /// Connections closed because the peer was silent.
     pub ping_timeouts: u64,
     /// Pings sent.
     pub pings: u64,
-    /// Pongs that answered no outstanding ping.
+    /// Pongs that matched no ping of this node.
     pub stray_pongs: u64,
-    /// Sessions begun.
+    /// Sessions established.
     pub sessions: u64,
     /// Round trips to connected peers.
     pub round_trips: RoundTrips,

@@ -1,25 +1,33 @@
-//! Keep-alive of one connection. After silence the node sends a ping. It repeats unanswered pings,
-//! and finally closes the connection.
+//! The keep-alive state machine of one connection.
 //!
-//! These are the ping rules of `partisan_peer_service_client` and `_server` without their defects:
-//! a late pong counts as a sign of life, and keep-alive can be switched off.
+//! After an idle period the node sends a ping. If nothing arrives, it repeats the ping and suspects
+//! the peer. After `max_attempts` unanswered pings it closes the connection. Any received frame
+//! resets this state.
 //!
-//! Silence on the membership connection means that the peer is gone. It is noticed soon, since no
-//! long message ever travels there. Silence on another lane means only that the lane is broken.
-//! Lanes get more time, since a ping waits there behind the message that is being written.
+//! # Timeouts
 //!
-//! In a large full mesh only a few nodes watch each node closely. Otherwise the number of pings
-//! would grow with the number of pairs of nodes. The other nodes wait longer before they ping. A
-//! node that closely watches a peer tells them when the peer falls silent. When two nodes fall
-//! silent together, every node checks all its peers.
+//! Silence on the membership connection means that the peer has failed. Its timeout is short,
+//! because it never carries large messages. Silence on another lane means only that this lane is
+//! broken. Lanes get a longer timeout, because a ping queues behind the message being written.
 //!
-//! The close watchers of a node are the two next to it each way, in the order of identifiers; with
-//! nine nodes or fewer, and in other overlays, all its peers. Nodes that are told of silence ping
-//! for themselves, so no node is given up on hearsay.
+//! While a large message is arriving, the receiver reports progress with `FlowMessage::Arriving`.
+//! TCP acknowledgments would prove nothing, because the kernel of a stopped process sends them too.
 //!
-//! The receiver vouches for a lane while bytes arrive on it (`FlowMessage::Arriving`). Bytes that
-//! TCP has acknowledged would prove nothing, since the kernel of a stopped process acknowledges
-//! too.
+//! # Large full meshes
+//!
+//! If every node pinged every peer at the full rate, ping traffic would grow quadratically. So only
+//! a node's *close watchers* do: its two predecessors and two successors on the ring of
+//! identifiers. The other peers watch it *loosely*, with a longer idle timeout. With nine nodes or
+//! fewer, and in other overlays, all peers are close watchers.
+//!
+//! A close watcher notifies the other nodes when it suspects a peer. Each of them then pings that
+//! peer itself, so no node is declared dead on a report alone. When two nodes fall silent together,
+//! every node checks all its peers.
+//!
+//! # Differences from Erlang's Partisan
+//!
+//! The ping rules follow `partisan_peer_service_client` and `_server`, with two defects fixed: a
+//! late pong counts as a sign of life, and keep-alive can be disabled.
 
 use crate::config::KeepAliveConfig;
 use crate::types::planted::Bug;
@@ -31,13 +39,13 @@ const MEASURE_AFTER_IDLE: u32 = 10;
 /// The keep-alive state of one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KeepAlive {
-    heard: Instant,
+    last_received: Instant,
     pinged: Instant,
-    /// The number of the last ping. After the greatest number it starts again at 1. That is safe,
-    /// since no connection has so many unanswered pings.
+    /// The sequence number of the last ping. It wraps around to 1, which is safe because no
+    /// connection has that many pings outstanding.
     last_ping: u32,
     attempts: u8,
-    /// The second of the peer's last ping, modulo 256.
+    /// When the peer last pinged, in seconds modulo 256.
     peer_pinged: u8,
     watch: Watch,
     flags: u8,
@@ -46,8 +54,8 @@ pub(super) struct KeepAlive {
 // Kept small: every connection has one, and a simulation has very many connections.
 const _: () = assert!(size_of::<KeepAlive>() == 24);
 
-/// This node dialed the connection. The accepting side waits a quarter longer before it pings.
-const DIALLED: u8 = 1;
+/// This node dialed the connection. The acceptor waits 25% longer before it pings.
+const DIALED: u8 = 1;
 /// A ping was not answered, and nothing has arrived since.
 const SUSPECTED: u8 = 2;
 
@@ -58,8 +66,8 @@ pub(super) enum Watch {
     Lane,
     /// The membership connection of a peer that other nodes watch closely.
     Loose,
-    /// As `Loose`, but pinged as soon as with `Close`. The peer watches this node closely, so that
-    /// it should have pinged; or this node has another reason to check the peer.
+    /// A `Loose` connection whose next ping uses the timeout of `Close`. Either the peer watches
+    /// this node closely and so should have pinged, or this node has another reason to check it.
     Alerted,
     /// The membership connection of a peer that this node watches closely.
     Close,
@@ -74,24 +82,24 @@ pub(super) enum Due {
     Measure(u64, Instant),
     /// Send a ping with this number because of silence, and check again at this time.
     Ping(u64, Instant),
-    /// As `Ping`; and the peer becomes suspected.
+    /// Like `Ping`, and also mark the peer as suspected.
     Suspect(u64, Instant),
     /// Close the connection: the peer does not answer.
     Dead,
 }
 
-/// What a pong shows.
+/// Which ping a pong replies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PongValue {
+pub(super) enum PongMatch {
     /// It answers the last ping. This is the round-trip time.
     RoundTrip(Duration),
     /// It answers an earlier ping.
     Late,
     /// It answers no ping of this node.
-    Stray,
+    Unsolicited,
 }
 
-/// When a silent connection is pinged, and when it is given up.
+/// The idle timeout, the ping timeout and the maximum number of pings of a connection.
 #[derive(Clone, Copy, Debug)]
 struct Timing {
     idle: Duration,
@@ -100,10 +108,18 @@ struct Timing {
 }
 
 impl KeepAlive {
-    pub(super) const fn new(now: Instant, dialled: bool, watch: Watch) -> Self {
-        let flags = if dialled { DIALLED } else { 0 };
+    pub(super) const fn new(now: Instant, dialed: bool, watch: Watch) -> Self {
+        let flags = if dialed { DIALED } else { 0 };
         let peer_pinged = second(now).wrapping_add(128);
-        Self { heard: now, pinged: now, last_ping: 0, attempts: 0, peer_pinged, watch, flags }
+        Self {
+            last_received: now,
+            pinged: now,
+            last_ping: 0,
+            attempts: 0,
+            peer_pinged,
+            watch,
+            flags,
+        }
     }
 
     /// Sets how closely the peer is watched. This changes as nodes join and leave.
@@ -126,22 +142,24 @@ impl KeepAlive {
         self.flags & SUSPECTED != 0
     }
 
-    /// The peer has pinged. Returns `true` if the ping shows for the first time that the peer
-    /// watches this node closely. The caller must then check the connection sooner.
+    /// Records a ping from the peer. Returns `true` if the ping rate newly shows that the peer
+    /// watches this node closely. The caller must then move the keep-alive timer earlier.
     pub(super) fn on_ping(&mut self, config: &KeepAliveConfig, now: Instant) -> bool {
         let since = u64::from(second(now).wrapping_sub(self.peer_pinged));
         self.peer_pinged = second(now);
-        // A dialing side that watches closely always pings first. Without this condition, two
-        // nodes that checked each other once would go on alerting each other.
-        let took_turns = self.flags & DIALLED == 0 && now.since(self.pinged).as_secs() < since;
+        // A dialer that watches closely always pings first, so alternating pings do not indicate a
+        // close watcher. Without this check, two nodes would keep alerting each other after one
+        // alert.
+        let took_turns = self.flags & DIALED == 0 && now.since(self.pinged).as_secs() < since;
         since <= config.idle_timeout.as_secs().saturating_mul(2).saturating_add(1)
             && !took_turns
-            && self.watch_sooner()
+            && self.alert()
     }
 
-    /// Makes a loosely watched peer be checked soon. Returns whether that is a change. A peer that
-    /// has a ping to answer is being checked already, and keeps its full time for that.
-    pub(super) fn watch_sooner(&mut self) -> bool {
+    /// Shortens the idle timeout of a loosely watched peer for its next ping. Returns whether
+    /// anything changed. A peer with an outstanding ping is already being checked, and keeps its
+    /// full timeout.
+    pub(super) fn alert(&mut self) -> bool {
         let changed = self.watch == Watch::Loose && !self.is_unanswered();
         if changed {
             self.watch = Watch::Alerted;
@@ -164,65 +182,64 @@ impl KeepAlive {
         }
     }
 
-    /// The time until which silence is no reason for a ping. It is also the time of the first
-    /// check.
+    /// Returns when the idle timeout expires, which is also the time of the first check.
     ///
-    /// For connections that are not watched closely, it is rounded up to a multiple of a quarter of
-    /// the idle time. So a node checks many connections at once and wakes rarely.
-    pub(super) fn quiet_until(&self, config: &KeepAliveConfig) -> Instant {
+    /// For lanes and loosely watched peers, it is rounded up to a multiple of a quarter of the
+    /// timeout. This coalesces timers, so that the node wakes rarely.
+    pub(super) fn idle_deadline(&self, config: &KeepAliveConfig) -> Instant {
         let idle = self.timing(config).idle;
-        let dialled = self.flags & DIALLED != 0;
-        let longer = if dialled { Duration::ZERO } else { idle / 4 };
-        let quiet = self.heard + idle.saturating_add(longer);
+        let dialed = self.flags & DIALED != 0;
+        let longer = if dialed { Duration::ZERO } else { idle / 4 };
+        let quiet = self.last_received + idle.saturating_add(longer);
         if let Watch::Close | Watch::Alerted = self.watch {
             return quiet;
         }
         let quarter = u64::try_from(idle.as_nanos() / 4).unwrap_or(u64::MAX).max(1);
-        let together = quiet.as_nanos().checked_next_multiple_of(quarter);
-        together.map_or(Instant::FAR_FUTURE, Instant::from_nanos)
+        let rounded = quiet.as_nanos().checked_next_multiple_of(quarter);
+        rounded.map_or(Instant::FAR_FUTURE, Instant::from_nanos)
     }
 
-    /// Anything has arrived. Returns whether that ends a suspicion.
-    pub(super) const fn heard(&mut self, now: Instant) -> bool {
-        self.heard = now;
+    /// Records that data has arrived. Returns whether that clears a suspicion.
+    pub(super) const fn on_received(&mut self, now: Instant) -> bool {
+        self.last_received = now;
         self.attempts = 0;
         let suspected = self.is_suspected();
         self.flags &= !SUSPECTED;
         suspected
     }
 
-    /// When anything arrived for the last time.
-    pub(super) const fn last_heard(&self) -> Instant {
-        self.heard
+    /// When data last arrived.
+    pub(super) const fn last_received(&self) -> Instant {
+        self.last_received
     }
 
-    /// What to do at this time. `heard_on_lanes` is when the peer was last heard on its other
-    /// connections. If that was after the last ping, the ping may be waiting behind a long message
-    /// on a shared link. The peer then gets as much time as a lane.
+    /// Returns the action that is due now. `last_received_on_lanes` is when data last arrived on
+    /// the peer's other connections. If that was after the last ping, the ping may be queued behind
+    /// a large message on a shared network link, so the longer lane timeout applies.
     pub(super) fn due(
         &mut self,
         config: &KeepAliveConfig,
         now: Instant,
-        heard_on_lanes: Instant,
+        last_received_on_lanes: Instant,
     ) -> Due {
-        let quiet_until = self.quiet_until(config);
-        if self.attempts == 0 && now < quiet_until {
+        let idle_deadline = self.idle_deadline(config);
+        if self.attempts == 0 && now < idle_deadline {
             let stale = self.pinged + config.idle_timeout.saturating_mul(MEASURE_AFTER_IDLE);
             let measures = self.watch != Watch::Lane;
             return match measures && (self.last_ping == 0 || now >= stale) {
-                true => Due::Measure(self.measure(now), quiet_until),
-                false => Due::Wait(quiet_until),
+                true => Due::Measure(self.measure(now), idle_deadline),
+                false => Due::Wait(idle_deadline),
             };
         }
         let Timing { idle, ping, attempts } = self.timing(config);
-        let patience = self.heard + config.lane_timeout.max(idle);
-        let alive = heard_on_lanes > self.pinged && now < patience;
+        let lane_deadline = self.last_received + config.lane_timeout.max(idle);
+        let alive = last_received_on_lanes > self.pinged && now < lane_deadline;
         if self.attempts >= attempts && !alive && !Bug::PingsForever.is_planted() {
             return Due::Dead;
         }
         let unanswered = self.is_unanswered() && self.watch != Watch::Lane && !alive;
         let (id, again) = self.ping(ping, now);
-        // If the peer watched this node closely, it would have pinged before this node had to.
+        // The peer does not watch this node closely, or it would have pinged first.
         if self.watch == Watch::Alerted {
             self.watch = Watch::Loose;
         }
@@ -238,8 +255,8 @@ impl KeepAlive {
         (self.measure(now), now + timeout)
     }
 
-    /// Returns the number of a ping that only measures the round trip. Not answering it does not
-    /// count against the peer.
+    /// Allocates the sequence number of a ping that only measures the round-trip time. A missing
+    /// pong does not count as a failed attempt.
     pub(super) const fn measure(&mut self, now: Instant) -> u64 {
         self.last_ping = match self.last_ping.checked_add(1) {
             Some(next) => next,
@@ -249,12 +266,12 @@ impl KeepAlive {
         self.last_ping as u64
     }
 
-    pub(super) fn pong(&self, now: Instant, id: u64) -> PongValue {
+    pub(super) fn pong(&self, now: Instant, id: u64) -> PongMatch {
         match id {
-            0 => PongValue::Stray,
-            _ if id == u64::from(self.last_ping) => PongValue::RoundTrip(now.since(self.pinged)),
-            _ if id < u64::from(self.last_ping) => PongValue::Late,
-            _ => PongValue::Stray,
+            0 => PongMatch::Unsolicited,
+            _ if id == u64::from(self.last_ping) => PongMatch::RoundTrip(now.since(self.pinged)),
+            _ if id < u64::from(self.last_ping) => PongMatch::Late,
+            _ => PongMatch::Unsolicited,
         }
     }
 }
@@ -274,7 +291,7 @@ mod tests {
     }
 
     /// The keep-alive of a dialed membership connection, with round numbers in its configuration.
-    fn dialled() -> (KeepAlive, KeepAliveConfig) {
+    fn dialed() -> (KeepAlive, KeepAliveConfig) {
         let config = KeepAliveConfig {
             idle_timeout: Duration::from_secs(20),
             ping_timeout: Duration::from_secs(10),
@@ -288,7 +305,7 @@ mod tests {
 
     #[test]
     fn pings_go_out_at_the_configured_times_and_the_second_raises_suspicion() {
-        let (mut keep_alive, config) = dialled();
+        let (mut keep_alive, config) = dialed();
         let mut due = |seconds| keep_alive.due(&config, at(seconds), NEVER);
         assert_eq!(due(19), Due::Wait(at(20)));
         assert_eq!(due(20), Due::Ping(2, at(30)));
@@ -297,16 +314,19 @@ mod tests {
             assert_eq!(due(seconds), Due::Ping(ping, at(seconds + 10)));
         }
         assert_eq!(due(70), Due::Dead);
-        assert!(keep_alive.heard(at(70)) && !keep_alive.heard(at(70)), "trusted again, once");
+        assert!(
+            keep_alive.on_received(at(70)) && !keep_alive.on_received(at(70)),
+            "trusted again, once"
+        );
     }
 
     #[test]
-    fn by_default_a_silent_peer_is_given_up_within_ten_seconds() {
+    fn by_default_a_silent_peer_is_declared_dead_within_ten_seconds() {
         let config = KeepAliveConfig::default();
         let began = (0..30).map(|tenths| Instant::from_millis(tenths * 100));
-        for (began, dialled) in began.flat_map(|began| [(began, true), (began, false)]) {
-            let mut keep_alive = KeepAlive::new(began, dialled, Watch::Close);
-            let mut now = keep_alive.quiet_until(&config);
+        for (began, dialed) in began.flat_map(|began| [(began, true), (began, false)]) {
+            let mut keep_alive = KeepAlive::new(began, dialed, Watch::Close);
+            let mut now = keep_alive.idle_deadline(&config);
             loop {
                 match keep_alive.due(&config, now, NEVER) {
                     Due::Dead => break,
@@ -315,9 +335,9 @@ mod tests {
                 }
             }
             let silent = now.since(began);
-            let least = Duration::from_secs(5);
-            let most = Duration::from_secs(10);
-            assert!(silent > least && silent <= most, "{silent:?}");
+            let min = Duration::from_secs(5);
+            let max = Duration::from_secs(10);
+            assert!(silent > min && silent <= max, "{silent:?}");
         }
     }
 
@@ -340,7 +360,7 @@ mod tests {
     fn a_loosely_watched_peer_is_pinged_late_unless_it_pings_often() {
         let config = KeepAliveConfig::default();
         let mut keep_alive = KeepAlive::new(Instant::ZERO, true, Watch::Loose);
-        assert_eq!(keep_alive.quiet_until(&config), Instant::ZERO + config.lane_timeout / 3);
+        assert_eq!(keep_alive.idle_deadline(&config), Instant::ZERO + config.lane_timeout / 3);
         let mut peer_pinged = |seconds| keep_alive.on_ping(&config, at(seconds));
         assert!(
             !peer_pinged(0) && !peer_pinged(20),
@@ -348,18 +368,18 @@ mod tests {
         );
         assert!(
             peer_pinged(23) && !peer_pinged(26),
-            "often: the peer watches closely, which is new only once"
+            "often: the peer watches closely, which is reported only once"
         );
         let soon = Instant::ZERO + config.idle_timeout;
-        assert_eq!(keep_alive.quiet_until(&config), soon);
+        assert_eq!(keep_alive.idle_deadline(&config), soon);
         assert!(matches!(keep_alive.due(&config, soon, NEVER), Due::Ping(_, _)));
-        keep_alive.heard(soon);
-        assert!(keep_alive.quiet_until(&config) >= soon + config.lane_timeout / 3);
+        keep_alive.on_received(soon);
+        assert!(keep_alive.idle_deadline(&config) >= soon + config.lane_timeout / 3);
     }
 
     #[test]
-    fn a_peer_that_is_heard_on_its_lanes_gets_as_much_time_as_a_lane() {
-        let (mut keep_alive, config) = dialled();
+    fn traffic_on_other_lanes_extends_the_timeout_to_the_lane_timeout() {
+        let (mut keep_alive, config) = dialed();
         let lane_timeout = config.lane_timeout.as_secs();
         for seconds in (20..lane_timeout).step_by(10) {
             let due = keep_alive.due(&config, at(seconds), at(seconds - 1));
@@ -370,18 +390,18 @@ mod tests {
 
     #[test]
     fn the_accepting_side_waits_a_quarter_longer() {
-        let (_, config) = dialled();
+        let (_, config) = dialed();
         let keep_alive = KeepAlive::new(Instant::ZERO, false, Watch::Close);
-        assert_eq!(keep_alive.quiet_until(&config), at(25));
+        assert_eq!(keep_alive.idle_deadline(&config), at(25));
     }
 
     #[test]
     fn the_round_trip_of_a_busy_connection_is_measured_from_time_to_time() {
-        let (_, config) = dialled();
+        let (_, config) = dialed();
         let mut keep_alive = KeepAlive::new(Instant::ZERO, true, Watch::Close);
         let mut measured = 0;
         for seconds in (15..=615).step_by(15) {
-            keep_alive.heard(at(seconds - 1));
+            keep_alive.on_received(at(seconds - 1));
             match keep_alive.due(&config, at(seconds), NEVER) {
                 Due::Measure(_, until) => {
                     assert_eq!(until, at(seconds + 19));
@@ -395,27 +415,27 @@ mod tests {
 
     #[test]
     fn any_frame_restarts_the_idle_time() {
-        let (mut keep_alive, config) = dialled();
+        let (mut keep_alive, config) = dialed();
         keep_alive.due(&config, at(20), NEVER);
-        keep_alive.heard(at(25));
+        keep_alive.on_received(at(25));
         assert_eq!(keep_alive.due(&config, at(30), NEVER), Due::Wait(at(45)));
         assert_eq!(keep_alive.due(&config, at(45), NEVER), Due::Ping(3, at(55)));
     }
 
     #[test]
-    fn a_late_pong_is_told_from_a_stray_one() {
-        let (mut keep_alive, config) = dialled();
+    fn a_late_pong_is_distinguished_from_an_unsolicited_one() {
+        let (mut keep_alive, config) = dialed();
         keep_alive.due(&config, at(20), NEVER);
         keep_alive.due(&config, at(30), NEVER);
-        assert_eq!(keep_alive.pong(at(31), 3), PongValue::RoundTrip(Duration::from_secs(1)));
-        assert_eq!(keep_alive.pong(at(31), 2), PongValue::Late);
-        assert_eq!(keep_alive.pong(at(31), 0), PongValue::Stray);
-        assert_eq!(keep_alive.pong(at(31), 9), PongValue::Stray);
+        assert_eq!(keep_alive.pong(at(31), 3), PongMatch::RoundTrip(Duration::from_secs(1)));
+        assert_eq!(keep_alive.pong(at(31), 2), PongMatch::Late);
+        assert_eq!(keep_alive.pong(at(31), 0), PongMatch::Unsolicited);
+        assert_eq!(keep_alive.pong(at(31), 9), PongMatch::Unsolicited);
     }
 
     #[test]
-    fn the_greatest_number_of_attempts_can_be_made() {
-        let (mut keep_alive, mut config) = dialled();
+    fn max_attempts_of_255_does_not_overflow() {
+        let (mut keep_alive, mut config) = dialed();
         config.max_attempts = u8::MAX;
         let pings =
             (0..).take_while(|i| keep_alive.due(&config, at(20 + 10 * i), NEVER) != Due::Dead);

@@ -1,26 +1,27 @@
-//! Detects dead peers: sends pings, and notes answers and other signs of life. The rules are those
-//! of [`keep_alive`].
+//! Failure detection: sends pings, and records pongs and other signs of life. [`keep_alive`]
+//! describes the algorithm.
 //!
 //! [`keep_alive`]: super::keep_alive
 
 use alloc::vec::Vec;
 
-use super::keep_alive::{Due, PongValue, Watch};
+use super::keep_alive::{Due, PongMatch, Watch};
 use super::session::Lane;
-use super::{Connections, OpenConnection, Slot, Stage, Standing, Users};
+use super::{Connections, OpenConnection, OverlayState, Slot, Stage, Users};
 use crate::interface::{Change, Context, Notification, Timer};
 use crate::types::{ChannelName, CloseReason, ConnectionId, Instant, NodeId};
 use crate::wire::{ControlMessage, FlowMessage, Frame};
 
 /// With at most this many sessions, a node of a full mesh watches all its peers closely.
-const WATCH_ALL_MAX: usize = 8;
-/// With more sessions, it watches this many peers on each side of it, in the order of identifiers.
-const WATCH_EACH_SIDE: usize = 2;
+const MAX_SESSIONS_TO_WATCH_ALL: usize = 8;
+/// With more sessions, it closely watches this many peers in each direction on the ring of
+/// identifiers.
+const WATCHED_PER_SIDE: usize = 2;
 
 impl Connections {
-    /// How closely a peer is watched. In a full mesh both ends come to the same result, and the
-    /// same number of nodes watches each node closely. In other overlays nobody could tell all
-    /// peers of a node that it is silent, so each of them watches it.
+    /// Decides how closely to watch a peer. In a full mesh both ends get the same result, and every
+    /// node has the same number of close watchers. In other overlays all peers watch closely,
+    /// because no watcher could notify all other peers of a silent node.
     pub(super) fn watch(&self, cx: &Context<'_>, slot: Slot) -> Watch {
         let me = cx.me.instance.node;
         let connected = || self.peers.iter().filter(|(_, peer)| peer.session.is_some());
@@ -29,15 +30,15 @@ impl Connections {
                 true => from < node && node < to,
                 false => from < node || node < to,
             };
-            connected().filter(|(node, _)| is_between(**node)).take(WATCH_EACH_SIDE).count()
+            connected().filter(|(node, _)| is_between(**node)).take(WATCHED_PER_SIDE).count()
         };
         let node = slot.node;
         if !slot.is_membership() {
             Watch::Lane
         } else if !cx.config.manager.is_full_mesh()
-            || connected().take(WATCH_ALL_MAX + 1).count() <= WATCH_ALL_MAX
-            || between(me, node) < WATCH_EACH_SIDE
-            || between(node, me) < WATCH_EACH_SIDE
+            || connected().take(MAX_SESSIONS_TO_WATCH_ALL + 1).count() <= MAX_SESSIONS_TO_WATCH_ALL
+            || between(me, node) < WATCHED_PER_SIDE
+            || between(node, me) < WATCHED_PER_SIDE
         {
             Watch::Close
         } else {
@@ -51,18 +52,18 @@ impl Connections {
         membership.is_some_and(|open| open.keep_alive.is_suspected())
     }
 
-    /// A session has ended. In a full mesh the next peers take its place among the closely watched
-    /// ones at once, not only when their long timers fire.
+    /// Recomputes the closely watched peers of a full mesh after a session has closed, so that the
+    /// next peers on the ring are checked without waiting for their long timers.
     pub(super) fn watch_next_peers(&mut self, cx: &mut Context<'_>) {
         if !cx.config.manager.is_full_mesh() || cx.me.stopping {
             return;
         }
         let connected = self.peers.iter().filter(|(_, peer)| peer.session.is_some());
         let mut ring: Vec<NodeId> = connected.map(|(node, _)| *node).collect();
-        if ring.len() > WATCH_ALL_MAX {
+        if ring.len() > MAX_SESSIONS_TO_WATCH_ALL {
             let before = ring.partition_point(|node| *node < cx.me.instance.node);
             ring.rotate_left(before);
-            ring.drain(WATCH_EACH_SIDE..ring.len() - WATCH_EACH_SIDE);
+            ring.drain(WATCHED_PER_SIDE..ring.len() - WATCHED_PER_SIDE);
         }
         ring.into_iter().for_each(|node| self.check_soon(cx, node));
     }
@@ -77,17 +78,18 @@ impl Connections {
         self.on_silence(cx, silent);
     }
 
-    /// A node does not answer a node that watches it closely: checks it.
+    /// Checks a node that one of its close watchers suspects.
     ///
-    /// If another node fell silent a moment ago, checks all peers. All watchers of some peer may be
-    /// silent too, and then no report of that peer comes. The silent nodes around it have live ones
-    /// at each end, in the order of identifiers, and each of those reports two nodes.
+    /// If a different node was suspected shortly before, checks all peers, because a peer whose
+    /// close watchers have all failed would never be reported. That case always produces two
+    /// reports: the failed nodes are adjacent on the ring, and the live node at each end reports
+    /// two of them.
     pub(crate) fn on_silence(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let config = &cx.config.connections.keep_alive;
         let pings = config.ping_timeout.saturating_mul(config.max_attempts.into());
-        let together = config.idle_timeout.saturating_add(pings).saturating_mul(2);
+        let window = config.idle_timeout.saturating_add(pings).saturating_mul(2);
         let before = self.last_silent.replace((node, cx.now));
-        if before.is_some_and(|(other, at)| other != node && cx.now.since(at) <= together) {
+        if before.is_some_and(|(other, at)| other != node && cx.now.since(at) <= window) {
             let peers: Vec<NodeId> = self.peers.keys().copied().collect();
             peers.into_iter().for_each(|peer| self.check_soon(cx, peer));
         } else {
@@ -95,7 +97,7 @@ impl Connections {
         }
     }
 
-    /// Pings a loosely watched peer as soon as a closely watched one would be pinged.
+    /// Schedules the next ping to a loosely watched peer with the short idle timeout.
     fn check_soon(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(id) = cx.routes.control_connection(node) else {
             return;
@@ -104,8 +106,8 @@ impl Connections {
         let Some(open) = self.open_mut(id).filter(|_| config.enabled) else {
             return;
         };
-        if open.keep_alive.watch_sooner() {
-            let soon = open.keep_alive.quiet_until(config).max(cx.now);
+        if open.keep_alive.alert() {
+            let soon = open.keep_alive.idle_deadline(config).max(cx.now);
             cx.timers.set(Timer::KeepAlive(id), soon);
         }
     }
@@ -118,7 +120,7 @@ impl Connections {
             && open.keep_alive.on_ping(config, cx.now)
             && config.enabled
         {
-            cx.timers.set(Timer::KeepAlive(id), open.keep_alive.quiet_until(config));
+            cx.timers.set(Timer::KeepAlive(id), open.keep_alive.idle_deadline(config));
         }
     }
 
@@ -129,23 +131,23 @@ impl Connections {
         }
     }
 
-    /// Bytes of a long message have arrived, which the core does not see. Tells the peer that its
-    /// lane makes progress: the peer receives nothing there while it sends.
+    /// Handles the driver's report that part of a large message has arrived. Reports this progress
+    /// to the peer, because the peer receives nothing on that lane while it sends.
     pub(crate) fn heard(&mut self, cx: &mut Context<'_>, id: ConnectionId) {
         let Some(open) = self.open_mut(id) else {
             return;
         };
-        let trusted = open.keep_alive.heard(cx.now);
+        let was_suspected = open.keep_alive.on_received(cx.now);
         let slot = open.slot;
-        let instance = open.from();
-        if trusted && !self.is_outside(slot.node) {
+        let instance = open.peer();
+        if was_suspected && !self.is_outside_overlay(slot.node) {
             cx.notify(Notification::PeerTrusted { instance });
         }
         if let Some(channel) = cx.config.channels.name(slot.channel)
             && !slot.is_membership()
         {
             let message = FlowMessage::Arriving { channel: channel.clone(), lane: slot.lane };
-            self.tell_flow(cx, slot.node, message);
+            self.send_flow_control(cx, slot.node, message);
         }
     }
 
@@ -163,7 +165,7 @@ impl Connections {
         let lane = session.zip(slot).and_then(|(session, slot)| session.lane(slot));
         let connection = lane.and_then(Lane::connection);
         if let Some(open) = connection.and_then(|id| self.open_mut(id)) {
-            open.keep_alive.heard(cx.now);
+            open.keep_alive.on_received(cx.now);
         }
     }
 
@@ -181,21 +183,25 @@ impl Connections {
             return;
         };
         let slot = open.slot;
-        let heard_on_lanes = match slot.is_membership() && open.keep_alive.is_unanswered() {
-            true => self.heard_on_lanes(slot.node),
+        let last_received_on_lanes = match slot.is_membership() && open.keep_alive.is_unanswered() {
+            true => self.last_received_on_lanes(slot.node),
             false => Instant::ZERO,
         };
         let watch = self.watch(cx, slot);
         if let Some(open) = self.open_mut(id) {
             open.keep_alive.set_watch(watch);
-            let due =
-                open.keep_alive.due(&cx.config.connections.keep_alive, cx.now, heard_on_lanes);
+            let due = open.keep_alive.due(
+                &cx.config.connections.keep_alive,
+                cx.now,
+                last_received_on_lanes,
+            );
             self.perform(cx, id, due);
         }
     }
 
-    /// Watches an unused session on demand loosely, because nothing depends on its peer. Returns
-    /// when to check again, which is soon enough to detect a failure in time if a use begins.
+    /// Postpones the ping on an unused session on demand, because nothing depends on its peer.
+    /// Returns when to check again, which is soon enough to detect a failure if the session comes
+    /// into use.
     fn postpone_ping(
         &mut self,
         cx: &Context<'_>,
@@ -208,20 +214,20 @@ impl Connections {
         let config = &cx.config.connections.keep_alive;
         let mut loose = open.keep_alive.clone();
         loose.set_watch(Watch::Loose);
-        let ping_at = loose.quiet_until(config);
-        let can_wait = self.is_outside(node)
+        let ping_at = loose.idle_deadline(config);
+        let can_wait = self.is_outside_overlay(node)
             && cx.now < ping_at
-            && self.sample(cx, users, node) > cx.now.since(loose.last_heard());
+            && self.sample(cx, users, node) > cx.now.since(loose.last_received());
         can_wait.then(|| ping_at.min(cx.now + config.idle_timeout))
     }
 
     /// When anything last arrived from a peer on its connections other than the membership
     /// connection.
-    fn heard_on_lanes(&self, node: NodeId) -> Instant {
+    fn last_received_on_lanes(&self, node: NodeId) -> Instant {
         let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
         let lanes = session.into_iter().flat_map(|session| session.lanes.iter().skip(1));
         let open = lanes.filter_map(|lane| self.open(lane.connection()?));
-        open.map(|open| open.keep_alive.last_heard()).max().unwrap_or(Instant::ZERO)
+        open.map(|open| open.keep_alive.last_received()).max().unwrap_or(Instant::ZERO)
     }
 
     fn perform(&mut self, cx: &mut Context<'_>, id: ConnectionId, due: Due) {
@@ -229,9 +235,11 @@ impl Connections {
             Due::Wait(until) => return cx.timers.set(Timer::KeepAlive(id), until),
             Due::Measure(ping, again) | Due::Ping(ping, again) => (ping, again),
             Due::Suspect(ping, again) => {
-                if let Some(open) = self.open(id).filter(|open| !self.is_outside(open.slot.node)) {
-                    let silence = cx.now.since(open.keep_alive.last_heard());
-                    cx.notify(Notification::PeerSuspected { instance: open.from(), silence });
+                if let Some(open) =
+                    self.open(id).filter(|open| !self.is_outside_overlay(open.slot.node))
+                {
+                    let silence = cx.now.since(open.keep_alive.last_received());
+                    cx.notify(Notification::PeerSuspected { instance: open.peer(), silence });
                     if open.keep_alive.is_close() && cx.config.manager.is_full_mesh() {
                         self.report_silence(cx, open.slot.node);
                     }
@@ -266,25 +274,26 @@ impl Connections {
         let value = open.keep_alive.pong(cx.now, ping);
         let config = &cx.config.connections.keep_alive;
         match value {
-            PongValue::RoundTrip(span) => {
+            PongMatch::RoundTrip(span) => {
                 if config.enabled {
-                    // The answer is here: there is no need to check for it.
-                    cx.timers.set(Timer::KeepAlive(id), open.keep_alive.quiet_until(config));
+                    // The pong has arrived, so replace the ping timeout with the idle timeout.
+                    cx.timers.set(Timer::KeepAlive(id), open.keep_alive.idle_deadline(config));
                 }
                 let node = slot.node;
                 let peer = self.peers.get_mut(node).filter(|_| slot.is_membership());
                 if let Some(session) = peer.and_then(|peer| peer.session.as_mut()) {
-                    // One slow pong shows a pause of either node, and says nothing of the network.
+                    // Use the smaller of the last two samples, because a single slow pong indicates
+                    // a pause of either node rather than network latency.
                     let previous = session.round_trip.replace(span);
                     self.rtt.add_sample(span.min(previous.unwrap_or(span)));
                     self.counters.round_trips.add(span);
-                    if session.standing == Standing::Inside {
+                    if session.overlay_state == OverlayState::Inside {
                         cx.change(Change::RoundTrip { node, span });
                     }
                 }
             }
-            PongValue::Late => {}
-            PongValue::Stray => self.counters.stray_pongs += 1,
+            PongMatch::Late => {}
+            PongMatch::Unsolicited => self.counters.stray_pongs += 1,
         }
     }
 }

@@ -1,24 +1,34 @@
-//! The connections of a node: handshakes, sessions, lanes, keep-alive, dialing.
+//! The connections of a node: handshakes, sessions, lanes, keep-alive and dialing.
 //!
-//! Two connected nodes have a *session*, numbered by an epoch. It consists of one connection for
+//! # Sessions
+//!
+//! Two connected nodes have a *session*, which is numbered by an *epoch*. It has one connection for
 //! each lane of each channel that both nodes have. The connection of the `membership` channel is
-//! the *membership connection*. The session begins when its handshake ends, and ends when it is
-//! closed. All control messages travel on it, in order. A part that keeps state for a session
-//! therefore needs to watch only for the end of the session. Other lanes open and close within a
-//! session. The side that dialed the membership connection dials them.
+//! the *membership connection*. The session starts when that connection completes its handshake,
+//! and ends when it closes. All control messages travel on it in FIFO order, so a component with
+//! per-session state only has to watch for the end of the session.
 //!
-//! When both sides dial at the same time, the dial of the node with the smaller identifier is kept.
-//! A hello contains the last epoch that its sender shared with the peer. It tells the peer whether
-//! the dial crossed the present session, or follows after the sender lost it.
+//! Other lanes may close and reopen within a session. The node that dialed the membership
+//! connection also dials them.
 //!
-//! Modeled on Partisan's `partisan_peer_connections`, `partisan_peer_service_client` and `_server`.
-//! There are two differences: one connection carries both directions, and a peer counts as
-//! connected only after its handshake.
+//! # Simultaneous dials
 //!
-//! With one connection for each direction, one side could take the other for connected for ever
-//! while the other does not. And since the session is its membership connection, monitors,
-//! acknowledgements and calls never resynchronize within a session. The price is that a reset of
-//! that connection closes the other lanes too.
+//! When both nodes dial at once, the dial of the node with the smaller identifier wins. A hello
+//! carries the last epoch that its sender shared with the peer. From it, the peer can tell a dial
+//! that raced with the current session from a redial after the sender lost that session.
+//!
+//! # Differences from Erlang's Partisan
+//!
+//! This module is modeled on `partisan_peer_connections`, `partisan_peer_service_client` and
+//! `_server`, with two differences:
+//!
+//! - One connection carries both directions. With one connection per direction, the two nodes could
+//!   disagree forever on whether they are connected.
+//! - A peer counts as connected only after its handshake.
+//!
+//! Because a session lasts exactly as long as its membership connection, monitors, acknowledgments
+//! and calls never have to resynchronize within a session. The tradeoff is that a reset of that
+//! connection also closes the other lanes.
 
 mod dial;
 mod flow;
@@ -41,7 +51,7 @@ mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 
-// The documentation shows what is for drivers in `crate::driver` alone.
+// The public documentation lists driver APIs only under `crate::driver`.
 #[cfg(feature = "tls")]
 #[path = ""]
 mod for_drivers {
@@ -77,8 +87,8 @@ use self::dial::ContactDial;
 use self::handshake::Step;
 use self::info::Counts;
 use self::keep_alive::KeepAlive;
-use self::on_demand::{OnDemand, Standing};
-use self::proof::Shown;
+use self::on_demand::{OnDemand, OverlayState};
+use self::proof::AuthState;
 use self::session::Session;
 use self::table::Table;
 use crate::config::Encryption;
@@ -103,7 +113,7 @@ pub struct Connections {
     peers: Sorted<NodeId, Box<Peer>>,
     /// The accepted connections that are in their handshake.
     pending: Pending<ConnectionId>,
-    /// The dials with [`Origin::Identify`], and some that have ended.
+    /// The dials with [`Origin::Identify`]. May include some that have already closed.
     identifying: Vec<ConnectionId>,
     random: Random,
     /// How many connections this node has dialed. The next one gets this number.
@@ -111,13 +121,13 @@ pub struct Connections {
     nonces: Nonces,
     contacts: OrderedMap<ContactId, ContactDial>,
     counters: Counts,
-    /// How connections turn to TLS, if the driver can speak it.
+    /// The TLS settings, or `None` if the driver does not support TLS.
     encryption: Option<Arc<Encryption>>,
     /// The node that was last found or reported silent, and when.
     last_silent: Option<(NodeId, Instant)>,
-    /// How many bytes the present flush has sent. `None` outside of one.
+    /// How many bytes the current flush has sent, or `None` outside a flush.
     flushed: Option<u32>,
-    /// `None` without sessions on demand.
+    /// `None` if sessions on demand are disabled.
     on_demand: Option<Box<OnDemand>>,
     pub(crate) rtt: RttEstimator,
 }
@@ -147,16 +157,18 @@ impl Slot {
 #[derive(Debug)]
 struct Connection {
     stage: Stage,
-    /// The shares that the driver has reported as full, and those whose flush pauses.
+    /// A bit for each traffic class ([`Share`](crate::interface::Share)) that the driver has
+    /// reported as full.
     full: u8,
+    /// A bit for each traffic class whose flush is paused.
     paused: u8,
-    /// The size of a share, in KiB. 0 if the driver does not tell it.
+    /// The quota of one traffic class in KiB, or 0 if the driver does not report it.
     share_kib: u16,
     /// Application messages sent on this lane since a lane of its channel last opened.
     sent: u32,
 }
 
-// Together with its number a connection fits into one cache line.
+// A connection and its identifier fit into one cache line.
 const _: () = assert!(size_of::<Connection>() <= 56);
 
 impl Connection {
@@ -185,7 +197,7 @@ enum Origin {
     Accepted,
     For(Slot),
     ForContact(ContactId),
-    /// To learn which node listens at the addresses that this node had.
+    /// To learn which node now listens at the former addresses of the given node.
     Identify(NodeId),
 }
 
@@ -203,10 +215,10 @@ enum Stage {
 struct Handshaking {
     origin: Origin,
     step: Step,
-    shown: Shown,
+    auth: AuthState,
     /// When this node sent its hello, until the peer responds.
     hello_sent_at: Option<Instant>,
-    /// The round trip of the hello. It counts only once the peer has proved who it is.
+    /// The hello's round-trip time. It is used as a sample only once the peer is authenticated.
     round_trip: Duration,
 }
 
@@ -215,7 +227,7 @@ impl Handshaking {
         Self {
             origin,
             step,
-            shown: Shown::default(),
+            auth: AuthState::default(),
             hello_sent_at: None,
             round_trip: Duration::ZERO,
         }
@@ -231,34 +243,35 @@ struct OpenConnection {
 }
 
 impl OpenConnection {
-    const fn from(&self) -> Instance {
+    const fn peer(&self) -> Instance {
         Instance { node: self.slot.node, incarnation: self.incarnation }
     }
 }
 
-/// What this node knows of a peer that it is connected to, or wants to be.
+/// The state of a peer that this node is connected to, or wants to connect to.
 #[derive(Debug)]
 struct Peer {
-    /// Whether the manager wants a lasting session with the peer.
-    kept: bool,
-    /// Whether the peer is dialed once, for a session with the membership connection alone.
-    probed: bool,
-    /// Whether the lanes besides the membership connection are wanted.
-    lanes: bool,
+    /// Whether the manager wants a persistent session with the peer.
+    is_persistent: bool,
+    /// Whether the peer is being probed: dialed once, for the membership connection only.
+    is_probed: bool,
+    /// Whether to open all lanes, and not only the membership connection.
+    wants_lanes: bool,
     spec: Arc<NodeSpec>,
     /// Addresses at which the peer can be dialed, if its spec has none.
     fallback_addresses: Option<Arc<[Address]>>,
-    /// Where the present dial goes, if the peer has moved and it does not go to the known addresses.
+    /// The addresses of the current dial, if the peer has moved from its known addresses.
     moved_to: Option<Arc<[Address]>>,
     incarnation: Incarnation,
     last_epoch: Epoch,
-    /// Without TLS, a connector proves one secret. This is the number of the one that the peer has,
-    /// as far as known.
+    /// The index of the secret that the peer probably has: 0 for the current one, 1 for the
+    /// previous one. Without TLS, a connector can prove only one secret per dial.
     secret: u8,
     session: Option<Session>,
-    /// The dial of the membership connection, if one is under way.
-    dialling: Option<ConnectionId>,
-    /// The bits for the hello of that dial, if it is on demand. 0 for a dial of the manager.
+    /// The dial of the membership connection, if one is in progress.
+    dialing: Option<ConnectionId>,
+    /// The `DIALS_*` flags for that dial's hello if it is on demand, or 0 if the manager requested
+    /// it.
     dial_kind: u32,
     failures: u32,
     last_failure: Option<DialError>,
@@ -298,7 +311,7 @@ impl Connections {
     }
 
     /// Mixes fresh randomness into the nonces, so that they do not repeat after a virtual machine
-    /// has returned to a snapshot.
+    /// is restored from a snapshot.
     pub(crate) fn reseed(&mut self, seed: &Seed) {
         self.nonces.mix(seed);
     }
@@ -317,7 +330,8 @@ impl Connections {
             return cx.act(Action::Close { connection: id, reason, flush: false });
         }
         if id.is_dialled() || self.table.contains_key(&id) {
-            // The number is taken: a mistake of the driver.
+            // The driver has passed an invalid or duplicate identifier, which is a bug in the
+            // driver.
             return;
         }
         let max = limits.max_pending;
@@ -336,12 +350,12 @@ impl Connections {
     pub(crate) fn open_failed(&mut self, cx: &mut Context<'_>, id: ConnectionId, error: OpenError) {
         if let Some(Stage::Opening(_)) = self.table.get(&id).map(|connection| &connection.stage) {
             self.counters.open_failed += 1;
-            self.forget(cx, id, DialError::Open(error));
+            self.on_connection_gone(cx, id, DialError::Open(error));
         }
     }
 
-    /// Handles a frame that concerns connections. Returns all others, which other parts must
-    /// handle.
+    /// Handles a frame if it concerns the connection itself. Returns any other frame for the node
+    /// to dispatch.
     pub(crate) fn received(
         &mut self,
         cx: &mut Context<'_>,
@@ -352,28 +366,28 @@ impl Connections {
             Stage::Opening(_) => self.misbehaved(cx, id, Misbehaviour::OutOfTurn),
             Stage::Handshaking(handshaking) => {
                 if let Some(sent_at) = handshaking.hello_sent_at.take() {
-                    // The TLS handshake lies between the hello and the response.
-                    let round_trips = if handshaking.shown.binding.is_some() { 2 } else { 1 };
+                    // With TLS, the interval also includes the round trip of the TLS handshake.
+                    let round_trips = if handshaking.auth.binding.is_some() { 2 } else { 1 };
                     handshaking.round_trip = cx.now.since(sent_at) / round_trips;
                 }
                 self.pending.on_heard(id);
                 self.on_handshake_frame(cx, id, frame);
             }
             Stage::Open(open) => {
-                let trusted = open.keep_alive.heard(cx.now);
+                let was_suspected = open.keep_alive.on_received(cx.now);
                 let slot = open.slot;
-                let peer = open.from();
-                if trusted && !self.is_outside(peer.node) {
+                let peer = open.peer();
+                if was_suspected && !self.is_outside_overlay(peer.node) {
                     cx.notify(Notification::PeerTrusted { instance: peer });
                 }
-                return self.received_open(cx, id, (slot, peer), frame);
+                return self.on_session_frame(cx, id, (slot, peer), frame);
             }
         }
         None
     }
 
     /// Handles a frame that is about the connection itself, and returns any other.
-    fn received_open(
+    fn on_session_frame(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
@@ -385,7 +399,8 @@ impl Connections {
             Frame::Control(ControlMessage::Pong { id: ping }) => self.on_pong(cx, id, ping),
             // Only a driver can check certificates.
             Frame::Control(ControlMessage::Certificate(_)) => {}
-            // The acceptor opens a connection first, and the dialer may still refuse its last step.
+            // The acceptor considers the connection open once it has sent `Accept`, but the
+            // connector may still refuse that `Accept`.
             Frame::Refuse(refuse) if !id.is_dialled() => {
                 self.counters.refused_by_peer += 1;
                 self.close(cx, id, CloseReason::Refused(refuse.refusal), false);
@@ -396,7 +411,8 @@ impl Connections {
             Frame::Control(message) if message.is_handshake() => {
                 self.misbehaved(cx, id, Misbehaviour::HandshakeTwice);
             }
-            // Control messages have the membership channel, and everything else has the others.
+            // Control messages must use the membership channel, and other frames must not.
+            // Broadcasts are exempt if this node has only one lane.
             frame
                 if matches!(frame, Frame::Control(_)) != slot.is_membership()
                     && !(matches!(frame, Frame::Broadcast(_)) && cx.routes.has_one_lane()) =>
@@ -418,7 +434,7 @@ impl Connections {
         }
     }
 
-    /// The driver reports that a connection ended.
+    /// Handles the driver's report that a connection has closed.
     pub(crate) fn closed(&mut self, cx: &mut Context<'_>, id: ConnectionId, reason: CloseReason) {
         if self.table.contains_key(&id) {
             self.counters.malformed += u64::from(matches!(reason, CloseReason::Malformed(_)));
@@ -426,7 +442,7 @@ impl Connections {
                 self.counters.tls_failures += 1;
                 cx.notify(Notification::EncryptionFailed { node: self.peer_of(id), error });
             }
-            self.forget(cx, id, DialError::Closed(reason));
+            self.on_connection_gone(cx, id, DialError::Closed(reason));
         }
     }
 
@@ -434,12 +450,12 @@ impl Connections {
     fn close(&mut self, cx: &mut Context<'_>, id: ConnectionId, reason: CloseReason, flush: bool) {
         if self.table.contains_key(&id) {
             cx.act(Action::Close { connection: id, reason, flush });
-            self.forget(cx, id, DialError::Closed(reason));
+            self.on_connection_gone(cx, id, DialError::Closed(reason));
         }
     }
 
-    /// Removes a connection that ended, and handles the consequences.
-    fn forget(&mut self, cx: &mut Context<'_>, id: ConnectionId, error: DialError) {
+    /// Removes a closed connection, and updates the session or dial that it belonged to.
+    fn on_connection_gone(&mut self, cx: &mut Context<'_>, id: ConnectionId, error: DialError) {
         let Some(connection) = self.remove(cx, id) else {
             return;
         };
@@ -448,21 +464,21 @@ impl Connections {
             DialError::Open(_) => CloseReason::Broken,
         };
         let origin = match connection.stage {
-            Stage::Open(open) => return self.lane_ended(cx, id, open.slot, reason),
+            Stage::Open(open) => return self.on_lane_closed(cx, id, open.slot, reason),
             Stage::Opening(origin) => origin,
             Stage::Handshaking(handshaking) => handshaking.origin,
         };
         match origin {
             Origin::Accepted | Origin::Identify(_) => {}
             Origin::For(slot) => {
-                self.dial_failed(cx, slot, error);
-                self.end_if_drained(cx, slot.node);
+                self.on_dial_failed(cx, slot, error);
+                self.close_if_drained(cx, slot.node);
             }
-            Origin::ForContact(contact) => self.contact_failed(cx, contact, error),
+            Origin::ForContact(contact) => self.on_contact_dial_failed(cx, contact, error),
         }
     }
 
-    /// Removes a connection and its timers, without the consequences.
+    /// Removes a connection and its timer, without updating its session or dial.
     fn remove(&mut self, cx: &mut Context<'_>, id: ConnectionId) -> Option<Connection> {
         let connection = self.table.remove(&id)?;
         self.pending.remove(id);
@@ -506,18 +522,18 @@ impl Connections {
         node: NodeId,
     ) -> Result<(), CommandError> {
         cx.routes.reachable(node)?;
-        self.say_goodbye(cx, node, CloseReason::Requested);
+        self.close_with_goodbye(cx, node, CloseReason::Requested);
         Ok(())
     }
 
     pub(crate) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
             Change::Admit { connection } => {
-                self.answer_knock(cx, *connection, None);
+                self.on_admission_decision(cx, *connection, None);
                 self.admit(cx, *connection);
             }
             Change::TurnAway { connection, refusal } => {
-                self.answer_knock(cx, *connection, Some(*refusal));
+                self.on_admission_decision(cx, *connection, Some(*refusal));
                 self.refuse(cx, *connection, *refusal);
             }
             Change::Keep { instance, spec, patient } => self.keep(cx, *instance, spec, *patient),
@@ -529,8 +545,8 @@ impl Connections {
                 self.add_contact(cx, *contact, target, (*lanes, *failures));
             }
             Change::DropContact { contact } => self.drop_contact(cx, *contact),
-            Change::Reborn { reason } => self.end_everything(cx, *reason),
-            Change::Stopping => self.end_everything(cx, CloseReason::Stopped),
+            Change::Reborn { reason } => self.close_all(cx, *reason),
+            Change::Stopping => self.close_all(cx, CloseReason::Stopped),
             Change::Identify { former, addresses } => self.identify(cx, *former, addresses),
             Change::ProbeAt { instance, spec, addresses } => {
                 self.probe_at(cx, (*instance, spec), addresses);

@@ -1,9 +1,9 @@
-//! Dials for nodes that have moved: asks which node listens at an address, and dials a peer at
-//! another address than its known one.
+//! Dials for nodes whose address has changed. An *identify* dial learns which node listens at an
+//! address, and a probe can reach a peer at an address other than its known one.
 //!
-//! The node only reads the hello there, and does not join: a join would merge clusters that share a
-//! range of addresses. After a move it also asks at its own former addresses, since two nodes that
-//! swap addresses dial only themselves.
+//! An identify dial only reads the hello and does not join, because a join would merge clusters
+//! that share an address range. A node that has moved also identifies its own former addresses,
+//! because two nodes that swap addresses would otherwise dial only themselves.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,7 +15,7 @@ use crate::types::{Address, CloseReason, ConnectionId, Instance, NodeId, NodeSpe
 use crate::wire::Frame;
 
 impl Connections {
-    /// Dials the addresses that `former` had, for the hello of any node.
+    /// Dials the old addresses of `former`, to learn from the hello which node listens there now.
     pub(super) fn identify(
         &mut self,
         cx: &mut Context<'_>,
@@ -23,14 +23,15 @@ impl Connections {
         addresses: &Arc<[Address]>,
     ) {
         if !cx.me.stopping {
-            // A failure needs no report: the manager asks again as long as it has a reason.
+            // A failure needs no report, because the manager retries while it needs the result.
             let dial = self.open_to(cx, Origin::Identify(former), addresses.clone());
             self.identifying.retain(|id| self.table.contains_key(id));
             self.identifying.extend(dial);
         }
     }
 
-    /// Cancels such dials. No peer or contact owns them, so nothing else does.
+    /// Cancels all identify dials. They belong to no peer or contact, so no other cleanup covers
+    /// them.
     pub(super) fn stop_identifying(&mut self, cx: &mut Context<'_>, reason: CloseReason) {
         for connection in core::mem::take(&mut self.identifying) {
             if self.remove(cx, connection).is_some() {
@@ -39,7 +40,7 @@ impl Connections {
         }
     }
 
-    /// The first frame has arrived on such a connection, which ends with it.
+    /// Handles the first frame on an identify dial, and closes the connection.
     pub(super) fn on_identified(
         &mut self,
         cx: &mut Context<'_>,
@@ -55,8 +56,8 @@ impl Connections {
         self.close(cx, id, CloseReason::NotWanted, false);
     }
 
-    /// Dials a peer once at these addresses. Later dials go to its known addresses again, so that a
-    /// node that only claims its name cannot lead them astray.
+    /// Dials a peer once at these addresses. Later dials use its known addresses again, so that an
+    /// impostor with its name cannot redirect them.
     pub(super) fn probe_at(
         &mut self,
         cx: &mut Context<'_>,
@@ -72,11 +73,11 @@ impl Connections {
         if peer.session.is_some() {
             return;
         }
-        peer.probed = true;
+        peer.is_probed = true;
         if peer.spec.addresses().is_empty() {
             peer.fallback_addresses = Some(addresses.clone());
         }
-        if let Some(connection) = peer.dialling.take()
+        if let Some(connection) = peer.dialing.take()
             && self.remove(cx, connection).is_some()
         {
             cx.act(Action::Close { connection, reason: CloseReason::Surplus, flush: false });
@@ -85,18 +86,18 @@ impl Connections {
         cx.timers.cancel(slot.timer());
         match self.open_to(cx, Origin::For(slot), addresses.clone()) {
             Ok(id) => {
-                self.set_dialling(slot, Some(id));
+                self.set_dialing(slot, Some(id));
                 if let Some(peer) = self.peers.get_mut(node) {
                     peer.moved_to = Some(addresses.clone());
                 }
             }
-            Err(error) => self.dial_failed(cx, slot, DialError::Open(error)),
+            Err(error) => self.on_dial_failed(cx, slot, DialError::Open(error)),
         }
     }
 
-    /// Whether the peer itself has answered the present dial.
+    /// Whether the current dial has received the peer's hello.
     fn has_answered(&self, node: NodeId) -> bool {
-        let dial = self.peers.get(node).and_then(|peer| self.table.get(&peer.dialling?));
+        let dial = self.peers.get(node).and_then(|peer| self.table.get(&peer.dialing?));
         dial.is_some_and(|dial| match &dial.stage {
             Stage::Handshaking(handshaking) => !matches!(handshaking.step, Step::ExpectHello(_)),
             Stage::Opening(_) | Stage::Open(_) => false,

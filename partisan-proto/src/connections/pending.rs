@@ -1,28 +1,30 @@
-//! Bounds the connections that strangers hold open, so that idle ones keep nobody out.
+//! Limits the number of unauthenticated connections, so that idle ones cannot lock out real peers.
 //!
-//! No address has a fixed share, since many nodes can share one. When the room is full, the busiest
-//! address gives way. This is no defense against a flood from hundreds of addresses.
+//! There is no fixed quota per address, because many nodes can share one. At capacity, the address
+//! with the most connections loses one. This does not defend against a flood from hundreds of
+//! addresses.
 
 use core::net::{IpAddr, Ipv6Addr};
 
 use crate::types::compact::Sorted;
 use crate::types::{Duration, Instant};
 
-/// An overflow is news again after this long without one.
-const QUIET: Duration = Duration::from_secs(60);
+/// An overflow is reported again only after this long without one.
+const REPORT_QUIET_PERIOD: Duration = Duration::from_secs(60);
 
-/// The accepted connections of a port whose peers have not shown yet who they are.
+/// The accepted connections on a port whose peers have not authenticated yet.
 ///
-/// One source may use all the room while no other needs it: many nodes can share one address. When
-/// a connection is one too many, the source with the most connections loses one. That is the first
-/// of these that it has:
+/// One source may use the whole capacity while no other needs it, because many nodes can share an
+/// address. When a new connection exceeds the limit, the source with the most connections loses the
+/// first of these that applies:
 ///
-/// 1. its oldest connection on which no request has arrived;
-/// 2. its oldest connection, if that is overdue or the new one comes from a smaller source;
-/// 3. the new connection. So the handshakes under way finish during a mass join.
+/// 1. Its oldest connection on which no request has arrived.
+/// 2. Its oldest connection, if that is overdue or the new one comes from a source with fewer
+///    connections.
+/// 3. The new connection, so that handshakes in progress can finish during a mass join.
 ///
-/// A source is an IPv4 address or an IPv6 network of 64 bits. A connection without a known source
-/// is a source of its own, and the first rule does not apply to it.
+/// A source is an IPv4 address or an IPv6 /64 network. A connection from an unknown address counts
+/// as its own source, and the first rule does not apply to it.
 #[derive(Debug)]
 pub struct Pending<K> {
     connections: Sorted<K, Entry>,
@@ -38,7 +40,7 @@ struct Entry {
     is_silent: bool,
 }
 
-/// A connection was one too many.
+/// The result of exceeding the limit on pending connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Overflow<K> {
@@ -46,7 +48,8 @@ pub struct Overflow<K> {
     pub close: K,
     /// The source of that connection. No source has more connections.
     pub source: Option<IpAddr>,
-    /// Whether to tell the operator: there was no overflow in the last minute.
+    /// Whether to report this overflow to the operator: it is the first in at least a minute.
+    #[doc(alias = "should_report")]
     pub is_news: bool,
 }
 
@@ -57,19 +60,19 @@ impl<K> Default for Pending<K> {
 }
 
 impl<K: Copy + Ord> Pending<K> {
-    /// Adds a connection, which is overdue after `patience`. If there are more than `max` then,
-    /// removes one and returns it.
+    /// Adds a connection, which becomes overdue after `timeout`. If that exceeds `max` connections,
+    /// evicts one and returns it.
     pub fn admit(
         &mut self,
         now: Instant,
         key: K,
         from: Option<IpAddr>,
         max: usize,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Overflow<K>> {
         self.remove(key);
         let source = from.map(source_of);
-        let new = Entry { source, overdue_at: now + patience, is_silent: source.is_some() };
+        let new = Entry { source, overdue_at: now + timeout, is_silent: source.is_some() };
         self.connections.insert(key, new);
         if let Some(source) = source {
             *self.sources.get_or_insert_with(source, || 0) += 1;
@@ -77,20 +80,25 @@ impl<K: Copy + Ord> Pending<K> {
         if self.connections.len() <= max {
             return None;
         }
-        let (close, Entry { source, .. }) = self.loser(now, key, &new).unwrap_or((key, new));
+        let (close, Entry { source, .. }) =
+            self.select_victim(now, key, &new).unwrap_or((key, new));
         self.remove(close);
         let last = self.last_overflow.replace(now);
-        Some(Overflow { close, source, is_news: last.is_none_or(|last| now.since(last) >= QUIET) })
+        Some(Overflow {
+            close,
+            source,
+            is_news: last.is_none_or(|last| now.since(last) >= REPORT_QUIET_PERIOD),
+        })
     }
 
-    /// The first request of a connection has arrived.
+    /// Records that the first request has arrived on a connection.
     pub fn on_heard(&mut self, key: K) {
         if let Some(entry) = self.connections.get_mut(key) {
             entry.is_silent = false;
         }
     }
 
-    /// A connection has ended, or its peer has shown who it is.
+    /// Removes a connection that has closed or authenticated.
     pub fn remove(&mut self, key: K) {
         if let Some(Entry { source: Some(source), .. }) = self.connections.remove(key)
             && let Some(count) = self.sources.get_mut(source)
@@ -111,8 +119,8 @@ impl<K: Copy + Ord> Pending<K> {
         self.connections.keys().copied()
     }
 
-    /// The connection that makes room for the new one, if any does.
-    fn loser(&self, now: Instant, key: K, new: &Entry) -> Option<(K, Entry)> {
+    /// Selects the connection to evict for the new one. `None` means that the new one is rejected.
+    fn select_victim(&self, now: Instant, key: K, new: &Entry) -> Option<(K, Entry)> {
         let count = |entry: &Entry| {
             entry.source.and_then(|source| self.sources.get(source)).copied().unwrap_or(1)
         };
@@ -124,7 +132,8 @@ impl<K: Copy + Ord> Pending<K> {
     }
 }
 
-/// One machine often has a whole IPv6 network of 64 bits.
+/// Maps an address to its source. IPv6 addresses are grouped by /64 prefix, because one machine
+/// often has a whole such network.
 fn source_of(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) if !address.is_loopback() => {
@@ -140,17 +149,27 @@ mod tests {
     use proptest::prelude::*;
 
     const MAX: usize = 4;
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const TIMEOUT: Duration = Duration::from_secs(2);
 
-    /// A port, its clock, and the number of its next connection.
+    /// A listening port with its own clock.
     #[derive(Default)]
-    struct Port(Pending<u32>, Duration, u32);
+    struct Port {
+        pending: Pending<u32>,
+        elapsed: Duration,
+        last_id: u32,
+    }
 
     impl Port {
         fn overflow(&mut self, from: &str) -> Option<Overflow<u32>> {
-            self.1 += Duration::from_millis(1);
-            self.2 += 1;
-            self.0.admit(Instant::ZERO + self.1, self.2, from.parse().ok(), MAX, PATIENCE)
+            self.elapsed += Duration::from_millis(1);
+            self.last_id += 1;
+            self.pending.admit(
+                Instant::ZERO + self.elapsed,
+                self.last_id,
+                from.parse().ok(),
+                MAX,
+                TIMEOUT,
+            )
         }
 
         /// Returns the connection to close. The first one has the number 1.
@@ -163,34 +182,34 @@ mod tests {
             let mut port = Self::default();
             for source in sources {
                 assert_eq!(port.accept(source), None);
-                port.0.on_heard(port.2);
+                port.pending.on_heard(port.last_id);
             }
             port
         }
     }
 
     #[test]
-    fn the_busiest_source_loses_its_oldest_connection_and_cannot_take_the_room_back() {
+    fn the_busiest_source_loses_its_oldest_connection_and_cannot_reclaim_the_slot() {
         let mut port = Port::busy(["10.0.0.2", "10.0.0.1", "10.0.0.1", "10.0.0.1"]);
         assert_eq!(port.accept("10.0.0.3"), Some(2));
         assert_eq!(port.accept("10.0.0.1"), Some(6));
     }
 
     #[test]
-    fn silent_connections_make_room_for_one_from_the_same_address() {
+    fn silent_connections_are_evicted_for_a_new_one_from_the_same_address() {
         let mut port = Port::default();
         (0..MAX).for_each(|_| assert_eq!(port.accept("10.0.0.1"), None));
         assert_eq!(port.accept("10.0.0.1"), Some(1));
-        port.0.on_heard(5);
+        port.pending.on_heard(5);
         assert!((0..100).all(|_| port.accept("10.0.0.1") != Some(5)));
     }
 
     #[test]
-    fn handshakes_under_way_give_way_only_when_they_are_overdue() {
+    fn handshakes_in_progress_are_evicted_only_when_overdue() {
         for sources in [["10.0.0.1"; MAX], ["unknown"; MAX]] {
             let mut port = Port::busy(sources);
             assert_eq!(port.accept(sources[0]), Some(5));
-            port.1 += PATIENCE;
+            port.elapsed += TIMEOUT;
             assert_eq!(port.accept(sources[0]), Some(1));
         }
     }
@@ -203,10 +222,10 @@ mod tests {
     }
 
     #[test]
-    fn an_overflow_is_news_once_and_again_after_a_quiet_minute() {
+    fn an_overflow_is_reported_once_and_again_after_a_quiet_minute() {
         let mut port = Port::busy(["10.0.0.1"; MAX]);
         let mut after = |seconds| {
-            port.1 += Duration::from_secs(seconds);
+            port.elapsed += Duration::from_secs(seconds);
             port.overflow("10.0.0.1").unwrap().is_news
         };
         assert_eq!([after(0), after(59), after(59), after(60)], [true, false, false, true]);
@@ -214,21 +233,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_bound_holds_and_no_smaller_source_loses(
+        fn the_limit_holds_and_only_the_busiest_source_is_evicted(
             steps in proptest::collection::vec((0..4u8, 0..4u8, 0..8u32), 0..100),
         ) {
             let mut port = Port::default();
             for (action, source, back) in steps {
                 match action {
-                    0 => port.0.remove(port.2.saturating_sub(back)),
-                    1 => port.0.on_heard(port.2.saturating_sub(back)),
+                    0 => port.pending.remove(port.last_id.saturating_sub(back)),
+                    1 => port.pending.on_heard(port.last_id.saturating_sub(back)),
                     _ => if let Some(overflow) = port.overflow(&alloc::format!("10.0.0.{source}")) {
-                        let left = port.0.sources.get(overflow.source.unwrap()).unwrap_or(&0);
-                        prop_assert!(port.0.sources.values().all(|count| *count <= left + 1));
+                        let left = port.pending.sources.get(overflow.source.unwrap()).unwrap_or(&0);
+                        prop_assert!(port.pending.sources.values().all(|count| *count <= left + 1));
                     },
                 }
-                prop_assert!(port.0.connections.len() <= MAX);
-                prop_assert_eq!(port.0.sources.values().sum::<usize>(), port.0.connections.len());
+                prop_assert!(port.pending.connections.len() <= MAX);
+                let total = port.pending.sources.values().sum::<usize>();
+                prop_assert_eq!(total, port.pending.connections.len());
             }
         }
     }

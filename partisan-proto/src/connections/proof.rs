@@ -1,14 +1,16 @@
 //! Proofs that a node knows a shared secret.
 //!
-//! A proof is an HMAC-SHA-256 under the secret. It covers the sender's role and both hellos. Each
-//! hello contains a fresh nonce of 256 bits and the sender's name, so a proof is of no use on
-//! another connection, in the other direction, or to another node. The hellos also contain what
-//! both sides offer, so nobody can remove the offer of TLS unnoticed. The proof of a refusal covers
-//! the refusal and the hello of the refused node. So, where a secret is set, an impostor cannot make
-//! a node believe that its incarnation is over.
+//! A proof is an HMAC-SHA-256, keyed with the secret, over the sender's role and both hellos. Each
+//! hello contains a fresh 256-bit nonce and the sender's name, so a proof cannot be replayed on
+//! another connection, in the other direction or to another node. The hellos also list the offered
+//! features, which prevents a downgrade from TLS.
 //!
-//! Over TLS the key is stretched, and the proof also covers the TLS session (`tls-exporter` of
-//! RFC 9266). An attacker in the middle has two sessions, one with each side, so no proof fits.
+//! The proof of a refusal covers the refusal and the refused node's hello. So if a secret is set,
+//! an impostor cannot convince a node that its incarnation is stale.
+//!
+//! Over TLS the key is stretched, and the proof also covers the channel binding (`tls-exporter`,
+//! RFC 9266). A man in the middle has a different TLS session with each side, so forwarded proofs
+//! fail verification.
 
 use alloc::vec::Vec;
 
@@ -21,15 +23,16 @@ use crate::interface::TlsBinding;
 use crate::types::Refusal;
 use crate::wire::{FEATURE_TLS, Hello, Proof, Refuse, Role};
 
-/// How many secrets a node has at most: the present one and the previous one.
+/// A node has at most two secrets: the current one and the previous one.
 const MAX_SECRETS: u8 = Encryption::MAX_KEYS as u8;
 
-/// What a connection has shown besides the present step of its handshake.
+/// The authentication state of a connection during its handshake.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Shown {
-    /// Identifies the TLS session, once the connection has turned to TLS.
+pub(super) struct AuthState {
+    /// The TLS channel binding, once the connection has upgraded to TLS.
     pub(super) binding: Option<TlsBinding>,
-    /// The number of the secret that the two nodes have in common: 0 for the present one.
+    /// The index of the secret that both nodes share: 0 for the current one, 1 for the previous
+    /// one.
     pub(super) secret: u8,
     /// The peer's proof of its previous secret, if it has one.
     pub(super) previous: Option<Proof>,
@@ -39,13 +42,14 @@ pub(super) struct Shown {
 pub(super) struct Prover<'a> {
     pub(super) config: &'a Config,
     pub(super) encryption: Option<&'a Encryption>,
-    pub(super) shown: Shown,
+    pub(super) auth: AuthState,
 }
 
 impl Prover<'_> {
-    /// The secret with this number, as this connection uses it.
+    /// Returns the HMAC key for the secret at this index: stretched over TLS, otherwise the raw
+    /// secret.
     fn key(&self, number: u8) -> Option<&[u8]> {
-        match self.shown.binding {
+        match self.auth.binding {
             Some(_) => self.stretched(number),
             None => self.plain(number),
         }
@@ -81,7 +85,7 @@ impl Prover<'_> {
         self.authenticate(key, transcript)
     }
 
-    /// Checks that `role` knows a secret of this node. Returns the number of that secret.
+    /// Verifies that `role` knows one of this node's secrets. Returns the index of that secret.
     pub(super) fn check(
         &self,
         given: Option<Proof>,
@@ -89,48 +93,53 @@ impl Prover<'_> {
         first: &Hello,
         second: &Hello,
     ) -> Result<u8, Refusal> {
-        // A node with a secret refuses everybody if its driver gave it no keys.
+        // The raw secret is checked too, so that a node with a secret refuses all peers if its
+        // driver has supplied no stretched keys.
         if self.key(0).or_else(|| self.plain(0)).is_none() && given.is_none() {
             return Ok(0);
         }
-        let given = [given, self.shown.previous];
-        let is_right = |number: &u8| {
-            let right = self.proof(*number, role, first, second);
-            right.is_some_and(|right| given.iter().flatten().any(|it| right.ct_eq(it).into()))
+        let given = [given, self.auth.previous];
+        let is_valid = |number: &u8| {
+            let expected = self.proof(*number, role, first, second);
+            expected
+                .is_some_and(|expected| given.iter().flatten().any(|it| expected.ct_eq(it).into()))
         };
-        (0..MAX_SECRETS).find(is_right).ok_or(Refusal::Secret)
+        (0..MAX_SECRETS).find(is_valid).ok_or(Refusal::Secret)
     }
 
     /// The proof of a refusal. `refused` is the hello of the refused node.
     pub(super) fn refusal_proof(&self, refusal: Refusal, refused: &Hello) -> Option<Proof> {
-        let number = self.shown.secret;
+        let number = self.auth.secret;
         let reads_stretched = refused.features & FEATURE_TLS != 0 && self.encryption.is_some();
-        // Where encryption is required, the secret itself is the key of no proof.
-        let key = match reads_stretched || self.is_required() {
+        // If encryption is required, never use the raw secret as a key.
+        let key = match reads_stretched || self.is_encryption_required() {
             true => self.stretched(number),
             false => self.plain(number),
         };
         self.prove_refusal(key?, refusal, refused)
     }
 
-    /// Whether the peer has proven a refusal of this node, whose hello was `ours`.
-    pub(super) fn is_proven(&self, refuse: Refuse, ours: &Hello) -> bool {
+    /// Whether the peer's refusal is authentic. `ours` is the hello that this node sent.
+    pub(super) fn is_refusal_authentic(&self, refuse: Refuse, ours: &Hello) -> bool {
         let Refuse { refusal, proof } = refuse;
-        let plain_counts = self.shown.binding.is_none() && !self.is_required();
+        let accepts_plaintext = self.auth.binding.is_none() && !self.is_encryption_required();
         let Some(proof) = proof else {
-            // Without a secret only TLS, with its certificates, can show where a refusal is from.
+            // Without a secret, only TLS certificates can authenticate a refusal. An unencrypted
+            // one is accepted only if encryption is optional.
             let has_secret = self.stretched(0).or_else(|| self.plain(0)).is_some();
-            return !has_secret && (plain_counts || self.shown.binding.is_some());
+            return !has_secret && (accepts_plaintext || self.auth.binding.is_some());
         };
         let numbers = 0..MAX_SECRETS;
         let stretched = numbers.clone().filter_map(|number| self.stretched(number));
-        let plain = numbers.filter_map(|number| self.plain(number)).filter(|_| plain_counts);
-        let mut rights = stretched.chain(plain).map(|key| self.prove_refusal(key, refusal, ours));
-        rights.any(|right| right.is_some_and(|right| right.ct_eq(&proof).into()))
+        let plain = numbers.filter_map(|number| self.plain(number)).filter(|_| accepts_plaintext);
+        let mut expected_proofs =
+            stretched.chain(plain).map(|key| self.prove_refusal(key, refusal, ours));
+        expected_proofs
+            .any(|expected| expected.is_some_and(|expected| expected.ct_eq(&proof).into()))
     }
 
     /// Whether this node refuses connections that are not encrypted.
-    pub(super) fn is_required(&self) -> bool {
+    pub(super) fn is_encryption_required(&self) -> bool {
         self.encryption.is_some_and(|encryption| encryption.required)
     }
 
@@ -143,7 +152,7 @@ impl Prover<'_> {
     }
 
     fn authenticate(&self, key: &[u8], mut transcript: Vec<u8>) -> Option<Proof> {
-        if let Some(TlsBinding(binding)) = self.shown.binding {
+        if let Some(TlsBinding(binding)) = self.auth.binding {
             transcript.extend_from_slice(&binding);
         }
         // HMAC accepts keys of any length.
@@ -174,7 +183,7 @@ mod tests {
 
     fn prover<'a>(config: &'a Config, encryption: Option<&'a Encryption>) -> Prover<'a> {
         let binding = encryption.and(BINDING);
-        Prover { config, encryption, shown: Shown { binding, ..Shown::default() } }
+        Prover { config, encryption, auth: AuthState { binding, ..AuthState::default() } }
     }
 
     #[test]
@@ -198,9 +207,9 @@ mod tests {
             assert_eq!(check(wrong), Err(Refusal::Secret));
         }
         let open = config(&[]);
-        let right = of("a shared secret!", Role::Connector, &a, &b);
+        let expected = of("a shared secret!", Role::Connector, &a, &b);
         let check = |given| prover(&open, None).check(given, Role::Connector, &a, &b);
-        assert_eq!((check(right), check(None)), (Err(Refusal::Secret), Ok(0)));
+        assert_eq!((check(expected), check(None)), (Err(Refusal::Secret), Ok(0)));
     }
 
     #[test]
@@ -217,8 +226,8 @@ mod tests {
             prover(&plain, Some(of)).proof(number, Role::Connector, &a, &b)
         };
         let check = |by: &Encryption, given, binding, previous| {
-            let shown = Shown { binding, previous, secret: 0 };
-            let prover = Prover { config: &plain, encryption: Some(by), shown };
+            let auth = AuthState { binding, previous, secret: 0 };
+            let prover = Prover { config: &plain, encryption: Some(by), auth };
             prover.check(given, Role::Connector, &a, &b)
         };
         assert_eq!(check(&both, proof(&new, 0), BINDING, None), Ok(0));
@@ -238,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_counts_only_with_the_proof_that_its_connection_needs() {
+    fn a_refusal_is_trusted_only_with_the_proof_that_its_connection_requires() {
         let ours = hello_of("a", 1);
         let secret = config(&["a shared secret!"]);
         let refusal = Refusal::DuplicateName;
@@ -247,21 +256,24 @@ mod tests {
         let required = terms(true);
         let refuse = |proof| Refuse { refusal, proof };
         let old = refuse(prover(&secret, None).refusal_proof(refusal, &ours));
-        let plain = |encryption| Prover { config: &secret, encryption, shown: Shown::default() };
-        assert!(plain(None).is_proven(old, &ours) && plain(Some(&preferred)).is_proven(old, &ours));
-        assert!(!plain(Some(&required)).is_proven(old, &ours));
-        assert!(!prover(&secret, Some(&preferred)).is_proven(old, &ours));
-        assert!(!plain(None).is_proven(refuse(None), &ours));
+        let plain = |encryption| Prover { config: &secret, encryption, auth: AuthState::default() };
+        assert!(
+            plain(None).is_refusal_authentic(old, &ours)
+                && plain(Some(&preferred)).is_refusal_authentic(old, &ours)
+        );
+        assert!(!plain(Some(&required)).is_refusal_authentic(old, &ours));
+        assert!(!prover(&secret, Some(&preferred)).is_refusal_authentic(old, &ours));
+        assert!(!plain(None).is_refusal_authentic(refuse(None), &ours));
         let offers = Hello { features: FEATURE_TLS, ..ours.clone() };
         let new = refuse(plain(Some(&preferred)).refusal_proof(refusal, &offers));
-        assert!(plain(Some(&required)).is_proven(new, &offers));
-        // Without a secret, certificates must show who refuses.
+        assert!(plain(Some(&required)).is_refusal_authentic(new, &offers));
+        // Without a secret, certificates must authenticate the refusal.
         let open = config(&[]);
         let certified = Encryption::new(true, vec![]);
-        assert!(prover(&open, None).is_proven(refuse(None), &ours));
-        assert!(prover(&open, Some(&certified)).is_proven(refuse(None), &ours));
+        assert!(prover(&open, None).is_refusal_authentic(refuse(None), &ours));
+        assert!(prover(&open, Some(&certified)).is_refusal_authentic(refuse(None), &ours));
         let unencrypted =
-            Prover { config: &open, encryption: Some(&certified), shown: Shown::default() };
-        assert!(!unencrypted.is_proven(refuse(None), &ours));
+            Prover { config: &open, encryption: Some(&certified), auth: AuthState::default() };
+        assert!(!unencrypted.is_refusal_authentic(refuse(None), &ours));
     }
 }

@@ -1,15 +1,17 @@
-//! The limits of the queue of one connection, and when the node is told that it is full.
+//! The limits of a connection's send queue, and when to report congestion to the node.
 //!
-//! A driver keeps the frames, and a [`QueueGauge`] beside them. It writes control frames first.
+//! The driver stores the frames, and tracks them with a [`QueueGauge`]. It writes control frames
+//! first.
 //!
-//! Control frames cannot wait, so a connection whose peer does not read them is closed as
-//! [`CloseReason::Stalled`]. Their number alone does not show that: one turn of a node can produce a short
-//! frame for each of its members or mailboxes before the driver writes any. So short frames are counted
-//! together, by their bytes.
+//! Control frames are exempt from backpressure, so a connection whose peer does not read them is
+//! closed as [`CloseReason::Stalled`]. A frame count alone cannot detect this, because one step of
+//! a node can produce a short frame for each member or mailbox before the driver writes any. So
+//! short frames are counted by their total size.
 //!
-//! The node's frames with payloads are never refused. [`LaneShares`](super::LaneShares) tells it which
-//! kinds must wait. A simpler driver uses the gauge for that too: it reports [`Event::Congested`] while
-//! an eighth of the queue is free, and then [`Event::Drained`]. One kind can then starve the others.
+//! The driver never rejects the node's payload frames. Instead, [`LaneShares`](super::LaneShares)
+//! tells the node which traffic classes must wait. A simpler driver can use the gauge for this too:
+//! it reports [`Event::Congested`] when only an eighth of the queue is free, and later
+//! [`Event::Drained`]. One traffic class can then starve the others.
 //!
 //! [`Event::Congested`]: crate::Event::Congested
 //! [`Event::Drained`]: crate::Event::Drained
@@ -18,25 +20,28 @@
 use crate::types::Duration;
 use crate::wire::{ControlMessage, Frame};
 
-/// The default time in which a connection that is closed on purpose must write its queue, and see
-/// the peer close its side.
+/// The default timeout for a graceful close: the connection must flush its queue, and see the peer
+/// close its side.
 pub const FLUSH_DEADLINE: Duration = Duration::from_secs(5);
 
-/// A driver reports [`Event::Heard`](crate::Event::Heard) at most this often for one connection.
+/// The minimum interval between two [`Event::Heard`](crate::Event::Heard) reports for one
+/// connection.
 pub const HEARD_EVERY: Duration = Duration::from_millis(500);
 
-/// Shorter control frames count as one for each this many bytes.
+/// Short control frames count as one frame per this many bytes in total.
 const CONTROL_UNIT: usize = 4 << 10;
 
-/// How much may wait to be written on one connection.
+/// The capacity of one connection's send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueLimits {
-    /// The bytes of frames with payloads. Default 1 MiB.
+    /// The maximum total size of payload frames, in bytes. Default 1 MiB.
     pub payload_bytes: usize,
-    /// The number of control frames. Short ones count together, as one for each 4 KiB. Default 1,024.
+    /// The maximum number of control frames. Short ones count as one frame per 4 KiB in total.
+    /// Default 1,024.
     pub control_frames: usize,
-    /// The bytes of signals between processes on the membership connection. Processes wait at half
-    /// of it. The other half is for signals that the node sends on their behalf. Default 32 MiB.
+    /// The maximum total size of process signals on the membership connection, in bytes.
+    /// Backpressure on processes starts at half of it. The other half is reserved for signals that
+    /// the node sends on their behalf. Default 32 MiB.
     pub signal_bytes: usize,
 }
 
@@ -46,9 +51,9 @@ impl Default for QueueLimits {
     }
 }
 
-/// Counts the control frames in the queue of a connection, and knows whether it is congested.
+/// Tracks the control frames in a connection's send queue, and whether the queue is congested.
 ///
-/// The driver counts the bytes of frames with payloads that are not written yet: the *load*.
+/// The driver itself tracks the *load*: the bytes of payload frames that are not yet written.
 #[derive(Clone, Debug)]
 pub struct QueueGauge {
     limits: QueueLimits,
@@ -59,14 +64,14 @@ pub struct QueueGauge {
 }
 
 impl QueueGauge {
-    /// For an empty queue.
+    /// Creates a gauge for an empty queue.
     #[must_use]
     pub const fn new(limits: QueueLimits) -> Self {
         Self { limits, is_congested: false, control_bytes: 0, signal_bytes: 0 }
     }
 
-    /// Counts a frame without a payload, if there is room for it. `enqueue` then adds it to the queue
-    /// and returns its length. If this returns `false`, the connection is stalled.
+    /// Admits a control frame if the queue has capacity, and calls `enqueue`, which must queue the
+    /// frame and return its length. Returns `false` if the connection is stalled.
     pub fn admit_control(&mut self, frame: &Frame, enqueue: impl FnOnce() -> usize) -> bool {
         match frame {
             Frame::Control(ControlMessage::Process(_)) => {
@@ -81,7 +86,7 @@ impl QueueGauge {
         true
     }
 
-    /// The writer has taken all control frames.
+    /// Records that the writer has taken all control frames from the queue.
     pub const fn on_control_taken(&mut self) {
         (self.control_bytes, self.signal_bytes) = (0, 0);
     }
@@ -92,7 +97,7 @@ impl QueueGauge {
         self.signal_bytes < self.limits.signal_bytes / 2
     }
 
-    /// Whether the node was told that the queue is full, and not yet that it has drained.
+    /// Whether congestion has been reported to the node, and not yet cleared.
     #[must_use]
     pub const fn is_congested(&self) -> bool {
         self.is_congested
@@ -105,13 +110,14 @@ impl QueueGauge {
         load >= self.limits.payload_bytes - self.limits.payload_bytes / 8
     }
 
-    /// Whether frames that have waited are sent at this load.
+    /// Whether this load is at or below the low watermark, at which waiting frames are sent.
     #[must_use]
     pub const fn is_low(&self, load: usize) -> bool {
         load <= self.limits.payload_bytes / 2
     }
 
-    /// The load has grown. Returns whether to report [`Event::Congested`](crate::Event::Congested).
+    /// Records an increased load. Returns whether to report
+    /// [`Event::Congested`](crate::Event::Congested).
     #[inline]
     pub const fn congests(&mut self, load: usize) -> bool {
         let congests = self.is_almost_full(load) && !self.is_congested;
@@ -121,18 +127,19 @@ impl QueueGauge {
         congests
     }
 
-    /// The report of congestion was lost. The next frame causes another one.
+    /// Records that the congestion report was lost, so that the next frame triggers another.
     pub const fn on_report_lost(&mut self) {
         self.is_congested = false;
     }
 
-    /// Whether the queue was congested, and has room again at this load.
+    /// Whether the queue is marked as congested, but this load is at or below the low watermark.
     #[must_use]
     pub const fn has_drained(&self, load: usize) -> bool {
         self.is_congested && self.is_low(load)
     }
 
-    /// The load has shrunk. Returns whether to report [`Event::Drained`](crate::Event::Drained).
+    /// Records a decreased load. Returns whether to report
+    /// [`Event::Drained`](crate::Event::Drained).
     pub const fn drains(&mut self, load: usize) -> bool {
         let drains = self.has_drained(load);
         self.is_congested &= !drains;

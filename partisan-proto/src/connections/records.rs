@@ -1,7 +1,7 @@
-//! Joins publications into one frame.
+//! Coalesces publications into one frame.
 //!
-//! A publication travels as a *record*, whose end its receiver finds. So records for one destination that
-//! follow each other in a queue cost one frame, and one entry in the receiver's mailbox.
+//! A publication is encoded as a self-delimiting *record*. So consecutive records for one
+//! destination can share one frame, and one entry in the receiver's mailbox.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -10,18 +10,22 @@ use crate::interface::declaration::is_publication;
 use crate::types::Serial;
 use crate::wire::{self, AppHeader, Destination, MIN_FRAME_LIMIT};
 
-/// The bytes of the length with which each frame begins.
+/// The size of a frame's length prefix.
 const LENGTH_FIELD: usize = size_of::<u32>();
 
-/// Knows the last frame of records in a buffer of encoded frames. For drivers.
+/// Tracks the last frame of publications in a driver's write buffer, so that more can be appended
+/// to it.
 ///
-/// Replace it with the default when the buffer is cleared or taken, or when a frame is queued outside of it.
+/// Reset it to the default when the buffer is cleared or taken, or when a frame is queued
+/// elsewhere.
 #[derive(Clone, Debug, Default)]
 pub struct RecordFrame(Option<(Destination, Range<usize>)>);
 
 impl RecordFrame {
-    /// The forwarder for which a message has publications, if it has any. Topics keep no order among
-    /// each other. So a driver may sort a run of such messages by their forwarders, and wake each only once.
+    /// Returns the topic forwarder that a message is addressed to, if the message contains
+    /// publications. Topics are not ordered relative to each other, so a driver may group
+    /// consecutive such messages by forwarder, and wake each forwarder only once.
+    #[doc(alias = "forwarder")]
     #[inline]
     #[must_use]
     pub fn courier(destination: &Destination, payload: &[u8]) -> Option<Serial> {
@@ -31,8 +35,9 @@ impl RecordFrame {
         }
     }
 
-    /// Appends a record to the last frame of `out`, as long as every peer accepts its length. Otherwise it
-    /// begins a frame with the record, and returns `true`.
+    /// Appends a record to the last frame in `out`, if that has the same destination and stays
+    /// within the frame size that every peer accepts. Otherwise starts a new frame and returns
+    /// `true`.
     #[inline]
     pub fn put(&mut self, header: &AppHeader, record: &[u8], out: &mut Vec<u8>) -> bool {
         if let Some((destination, frame)) = &mut self.0

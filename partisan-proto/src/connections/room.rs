@@ -1,8 +1,9 @@
-//! Which frames the node may send on a lane.
+//! Backpressure on lanes: decides which frames the node may send.
 //!
-//! The driver reports which shares are full, but only after a step. In one step the node could send all
-//! that has waited, up to 64 MiB of acknowledged messages, and all other shares would wait behind that.
-//! So a flush pauses after the size of one share, and a timer continues it.
+//! The driver reports which traffic classes ([`Share`]) are full, but only between steps of the
+//! node. In one step the node could flush its whole backlog, up to 64 MiB of acknowledged messages,
+//! and all other classes would queue behind it. So a flush pauses after one class's quota, and a
+//! timer resumes it.
 
 use super::Connections;
 use crate::interface::{Context, Room, Share, Timer};
@@ -11,7 +12,7 @@ use crate::types::{ConnectionId, Duration};
 use crate::wire::Frame;
 
 impl Connections {
-    /// Takes the report of the driver. Returns whether a share has room again.
+    /// Applies the driver's capacity report. Returns whether any traffic class has capacity again.
     pub(crate) fn set_room(&mut self, id: ConnectionId, room: Room) -> bool {
         let Some(connection) = self.table.get_mut(&id) else { return false };
         let before = connection.full | connection.paused;
@@ -20,28 +21,30 @@ impl Connections {
         room == Room::ALL || before & !room.full != 0
     }
 
-    /// Ends the pause of a flush. Returns whether there was one.
-    pub(crate) fn end_pause(&mut self, id: ConnectionId) -> bool {
+    /// Resumes a paused flush. Returns whether one was paused.
+    pub(crate) fn resume_flush(&mut self, id: ConnectionId) -> bool {
         self.table.get_mut(&id).is_some_and(|lane| core::mem::take(&mut lane.paused) != 0)
     }
 
-    /// Begins or ends a flush: the frames in between have waited for room.
+    /// Marks the start or end of a flush, which sends frames that were under backpressure.
     pub(crate) fn set_flushing(&mut self, is_flushing: bool) {
         self.flushed = is_flushing.then_some(0);
     }
 
-    /// Whether frames of any share may wait for this lane.
+    /// Whether any traffic class is under backpressure on this lane.
     pub(crate) fn is_congested(&self, id: ConnectionId) -> bool {
         self.table.get(&id).is_none_or(|lane| lane.full | lane.paused != 0)
     }
 
-    /// How many messages this lane has carried lately; the greatest number when the share is full.
+    /// Returns the lane's recent message count for load balancing, or `usize::MAX` if `share` is
+    /// under backpressure there.
     pub(crate) fn load(&self, id: ConnectionId, share: Share) -> usize {
         let lane = self.table.get(&id).filter(|lane| (lane.full | lane.paused) & share.bit() == 0);
         lane.map_or(usize::MAX, |lane| lane.sent as usize)
     }
 
-    /// Counts another frame on a lane. Returns `false` if its share is full, or the lane is not open.
+    /// Admits a frame to a lane and counts it. Returns `false` if its traffic class is under
+    /// backpressure or the lane is not open.
     pub(crate) fn admit_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -56,7 +59,8 @@ impl Connections {
             *flushed = flushed.saturating_add(frame.payload_frame_len() as u32);
             if *flushed >= u32::from(lane.share_kib) << 10 {
                 lane.paused |= share;
-                // A timer that is due at once would fire before the driver could report.
+                // With a zero delay, the timer would fire before the driver could report its
+                // capacity.
                 cx.set_timer(Timer::Flush(id), Duration::from_nanos(1));
             }
         }

@@ -1,4 +1,4 @@
-//! Counts of round trips by how long they took.
+//! A histogram of round-trip times.
 
 use crate::types::Duration;
 
@@ -12,25 +12,24 @@ const fn micros<const N: usize>(bounds: [u64; N]) -> [Duration; N] {
     all
 }
 
-/// How many round trips to connected peers took how long, from a ping on the membership connection
-/// to its answer.
+/// A histogram of round-trip times to connected peers, from a ping on the membership connection to
+/// its pong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RoundTrips {
-    /// For each bound, how many took no longer than it, but longer than the bound before. The last
-    /// count is that of longer ones.
+    /// One count per bucket, plus one for round trips above the last bound.
     counts: [u64; Self::BOUNDS.len() + 1],
     total: Duration,
 }
 
 impl RoundTrips {
-    /// The spans by which round trips are counted.
+    /// The inclusive upper bounds of the buckets.
     pub const BOUNDS: [Duration; 15] = micros([
         100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
         1_000_000, 2_500_000, 5_000_000,
     ]);
 
-    /// For each of [`BOUNDS`](Self::BOUNDS), how many round trips took no longer than it, but longer
-    /// than the bound before. The last count is that of round trips beyond all bounds.
+    /// The number of round trips in each bucket of [`BOUNDS`](Self::BOUNDS), not cumulative. An
+    /// additional last element counts those above all bounds.
     #[must_use]
     pub fn counts(&self) -> &[u64] {
         &self.counts
@@ -53,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_round_trip_counts_for_the_least_bound_that_holds_it() {
+    fn a_round_trip_is_counted_in_the_smallest_bucket_that_fits() {
         let mut round_trips = RoundTrips::default();
         for micros in [0, 100, 101, 5_000_000, 5_000_001] {
             round_trips.add(Duration::from_micros(micros));

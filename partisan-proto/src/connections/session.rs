@@ -1,12 +1,13 @@
-//! Sessions: how they begin, open their lanes, and end.
+//! The lifecycle of a session: how it starts, opens its lanes and closes.
 //!
-//! A session has the channels that both nodes have, each with the smaller parallelism. The
-//! membership channel has one lane, since more would need an order between them. The side whose
-//! crossing dial is refused pings at once, so a session that only one side believes in ends after
-//! one ping timeout.
+//! A session has the channels that both nodes have, each with the smaller of the two parallelism
+//! settings. The membership channel has one lane, because control messages need a single order.
 //!
-//! After a goodbye, or news that a peer left or was removed, nothing more is sent to it. Its
-//! connections stay open until it closes them or a deadline passes, so that its last messages
+//! If a dial races with an existing session, the node pings the peer immediately. So a half-open
+//! session, which only one side still has, closes after one ping timeout.
+//!
+//! After a peer says goodbye, leaves or is removed, this node sends nothing more to it. The
+//! connections stay open until the peer closes them or a deadline passes, so that its last messages
 //! arrive.
 
 use alloc::boxed::Box;
@@ -16,8 +17,8 @@ use alloc::vec::Vec;
 use super::handshake::Step;
 use super::keep_alive::KeepAlive;
 use super::{
-    Connection, ConnectionInfo, Connections, Lanes, OpenConnection, Origin, Peer, PeerRoutes, Slot,
-    Stage, Standing,
+    Connection, ConnectionInfo, Connections, Lanes, OpenConnection, Origin, OverlayState, Peer,
+    PeerRoutes, Slot, Stage,
 };
 use crate::interface::{self, Action, Change, Context, DialError, Notification, Timer};
 use crate::types::{
@@ -34,21 +35,22 @@ use crate::wire::{
 pub(super) struct Session {
     pub(super) instance: Instance,
     /// This node's incarnation, as the peer knows it.
-    pub(super) own: Incarnation,
+    pub(super) local_incarnation: Incarnation,
     pub(super) epoch: Epoch,
     /// Whether this side dialed the membership connection. If so, it dials the lanes, too.
-    pub(super) dialled: bool,
+    pub(super) is_connector: bool,
     pub(super) began: Instant,
     pub(super) round_trip: Option<Duration>,
     /// The membership connection first, then every negotiated lane by channel and number.
     pub(super) lanes: Vec<Lane>,
     /// Whether every lane is open.
     was_complete: bool,
-    /// The peer said goodbye. This node still accepts what the peer sent before, and sends nothing
-    /// anymore.
+    /// Set once the session is closing, usually because the peer said goodbye. This node still
+    /// receives what the peer sent earlier, but sends nothing more.
     pub(super) goodbye: Option<CloseReason>,
-    pub(super) standing: Standing,
-    /// Whether a holder of leases has dialed its voter on demand. No bound counts such a session.
+    pub(super) overlay_state: OverlayState,
+    /// Whether this is a session on demand between a lease holder and a voter, which is exempt from
+    /// `max_sessions`.
     pub(super) is_for_leases: bool,
 }
 
@@ -64,7 +66,7 @@ pub(super) struct Lane {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaneState {
     Missing,
-    Dialling(ConnectionId),
+    Dialing(ConnectionId),
     Open(ConnectionId),
 }
 
@@ -96,7 +98,7 @@ impl Lane {
     pub(super) const fn connection(&self) -> Option<ConnectionId> {
         match self.state {
             LaneState::Open(id) => Some(id),
-            LaneState::Missing | LaneState::Dialling(_) => None,
+            LaneState::Missing | LaneState::Dialing(_) => None,
         }
     }
 }
@@ -104,9 +106,9 @@ impl Lane {
 impl Peer {
     pub(super) fn new(spec: Arc<NodeSpec>, instance: Instance) -> Self {
         Self {
-            kept: false,
-            probed: false,
-            lanes: false,
+            is_persistent: false,
+            is_probed: false,
+            wants_lanes: false,
             spec,
             fallback_addresses: None,
             moved_to: None,
@@ -114,7 +116,7 @@ impl Peer {
             last_epoch: Epoch(0),
             secret: 0,
             session: None,
-            dialling: None,
+            dialing: None,
             dial_kind: 0,
             failures: 0,
             last_failure: None,
@@ -142,15 +144,15 @@ fn negotiate(ours: &Channels, theirs: &NodeSpec) -> Vec<(ChannelId, u8)> {
         let found = theirs.channels().iter().find(|channel| channel.name == *name);
         let theirs = found.map_or(0, |channel| channel.parallelism);
         // The membership channel always has one lane: its connection is already open.
-        let least = u8::from(id == ChannelId::MEMBERSHIP);
-        (id, options.parallelism.min(theirs).max(least))
+        let min_lanes = u8::from(id == ChannelId::MEMBERSHIP);
+        (id, options.parallelism.min(theirs).max(min_lanes))
     };
     ours.iter().map(lanes).collect()
 }
 
 impl Connections {
-    /// The handshake of the membership connection is over: the session begins. `first` is the hello of the
-    /// connector.
+    /// Starts a session after its membership connection has completed the handshake. `first` is the
+    /// connector's hello, and `theirs` is the peer's.
     pub(super) fn begin_session(
         &mut self,
         cx: &mut Context<'_>,
@@ -164,33 +166,39 @@ impl Connections {
         };
         let instance = theirs.instance();
         let node = instance.node;
-        self.end_session(cx, node, CloseReason::Replaced);
+        self.close_session(cx, node, CloseReason::Replaced);
         let fallback_addresses = self.fallback_addresses(&spec, origin);
-        let is_outside = first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some();
-        let contact = self.settle_dials(cx, &spec, (id, origin), is_outside);
-        let every_lane = is_outside || contact.is_some_and(|(_, lanes)| lanes);
+        let is_outside_overlay = first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some();
+        let contact = self.cancel_other_dials(cx, &spec, (id, origin), is_outside_overlay);
+        let every_lane = is_outside_overlay || contact.is_some_and(|(_, lanes)| lanes);
         let contact = contact.map(|(contact, _)| contact);
 
-        let secret = self.shown(id).map_or(0, |shown| shown.secret);
+        let secret = self.auth(id).map_or(0, |auth| auth.secret);
         let fresh = || Box::new(Peer::new(spec.clone(), instance));
         let peer = self.peers.get_or_insert_with(node, fresh);
-        (peer.incarnation, peer.secret, peer.dial_kind) = (instance.incarnation, secret, 0);
-        (peer.spec, peer.fallback_addresses) = (spec.clone(), fallback_addresses);
-        (peer.last_epoch, peer.probed) = (epoch, peer.probed && is_outside);
-        peer.lanes = peer.kept || every_lane;
-        let dialled = origin != Origin::Accepted;
+        peer.incarnation = instance.incarnation;
+        peer.secret = secret;
+        peer.dial_kind = 0;
+        peer.spec = spec.clone();
+        peer.fallback_addresses = fallback_addresses;
+        peer.last_epoch = epoch;
+        peer.is_probed = peer.is_probed && is_outside_overlay;
+        peer.wants_lanes = peer.is_persistent || every_lane;
+        let is_connector = origin != Origin::Accepted;
         let counts = negotiate(&cx.config.channels, &spec);
+        let overlay_state =
+            if is_outside_overlay { OverlayState::Outside } else { OverlayState::Inside };
         peer.session = Some(Session {
             instance,
-            own: cx.me.instance.incarnation,
+            local_incarnation: cx.me.instance.incarnation,
             epoch,
-            dialled,
+            is_connector,
             began: cx.now,
             round_trip: None,
             lanes: lanes(&counts),
             was_complete: false,
             goodbye: None,
-            standing: if is_outside { Standing::Outside } else { Standing::Inside },
+            overlay_state,
             is_for_leases: first.dials(DIALS_VOTER),
         });
         self.counters.sessions += 1;
@@ -203,44 +211,50 @@ impl Connections {
             channels: Lanes::none_open(counts.iter().map(|(_, count)| *count)),
         };
         cx.routes.up(routes, theirs.features);
-        self.become_open(cx, id, Slot::membership(node), instance);
-        if is_outside {
+        self.mark_established(cx, id, Slot::membership(node), instance);
+        if is_outside_overlay {
             cx.routes.set_overlay(node, false);
             cx.on_demand(interface::Step::Up(interface::Peer { instance, spec, epoch }));
         } else {
             cx.notify(Notification::NodeUp { instance, spec: spec.clone(), epoch });
             cx.change(Change::PeerUp { instance, spec, epoch, contact });
         }
-        self.lane_opened(cx, Slot::membership(node), id);
+        self.on_lane_opened(cx, Slot::membership(node), id);
         self.dial_missing_lanes(cx, node);
         self.on_session_begun(cx, node);
     }
 
-    /// The handshake of a lane is over.
+    /// Adds a lane to its session after the lane's handshake has completed.
     pub(super) fn begin_lane(&mut self, cx: &mut Context<'_>, id: ConnectionId, slot: Slot) {
         let peer = self.peers.get_mut(slot.node);
         let Some(session) = peer.and_then(|peer| peer.session.as_mut()) else {
             return;
         };
         let instance = session.instance;
-        let held = session.lane(slot).and_then(Lane::connection);
-        if let Some(old) = held {
+        let existing = session.lane(slot).and_then(Lane::connection);
+        if let Some(old) = existing {
             // The dialing side would not dial a lane that it still has, so the old connection must
             // be dead.
             self.close(cx, old, CloseReason::Replaced, false);
         }
-        self.become_open(cx, id, slot, instance);
-        self.lane_opened(cx, slot, id);
+        self.mark_established(cx, id, slot, instance);
+        self.on_lane_opened(cx, slot, id);
     }
 
-    fn become_open(&mut self, cx: &mut Context<'_>, id: ConnectionId, slot: Slot, from: Instance) {
+    fn mark_established(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ConnectionId,
+        slot: Slot,
+        from: Instance,
+    ) {
         let watch = self.watch(cx, slot);
         let Some(connection) = self.table.get_mut(&id) else {
             return;
         };
         let config = &cx.config.connections.keep_alive;
         let keep_alive = KeepAlive::new(cx.now, id.is_dialled(), watch);
-        let first = keep_alive.quiet_until(config);
+        let first = keep_alive.idle_deadline(config);
         let incarnation = from.incarnation;
         if let Stage::Handshaking(handshaking) = &connection.stage {
             self.rtt.add_sample(handshaking.round_trip);
@@ -254,7 +268,7 @@ impl Connections {
         self.counters.established += 1;
     }
 
-    fn lane_opened(&mut self, cx: &mut Context<'_>, slot: Slot, id: ConnectionId) {
+    fn on_lane_opened(&mut self, cx: &mut Context<'_>, slot: Slot, id: ConnectionId) {
         let Slot { node, channel, lane } = slot;
         let peer = self.peers.get_mut(node);
         let Some(session) = peer.and_then(|peer| peer.session.as_mut()) else {
@@ -272,7 +286,7 @@ impl Connections {
         }
         cx.routes.set_lane(node, channel, lane, Some(id));
         cx.change(Change::LaneOpened { node });
-        let is_inside = session.standing == Standing::Inside;
+        let is_inside = session.overlay_state == OverlayState::Inside;
         if first && is_inside {
             cx.notify(Notification::ChannelUp { node, channel });
         }
@@ -288,8 +302,8 @@ impl Connections {
         }
     }
 
-    /// An open connection ended.
-    pub(super) fn lane_ended(
+    /// Handles the close of an established connection.
+    pub(super) fn on_lane_closed(
         &mut self,
         cx: &mut Context<'_>,
         connection: ConnectionId,
@@ -302,34 +316,38 @@ impl Connections {
         };
         let said_goodbye = session.goodbye;
         if slot.is_membership() && said_goodbye.is_none() {
-            return self.end_session(cx, slot.node, reason);
+            return self.close_session(cx, slot.node, reason);
         }
-        let dialled = session.dialled;
+        let is_connector = session.is_connector;
         mark_lost(cx, session, slot);
-        if said_goodbye.is_none() && self.ends_with_session(cx, slot.node, connection) {
+        if said_goodbye.is_none() && self.defer_lane_close(cx, slot.node, connection) {
             return;
         }
         cx.change(Change::LaneClosed { node: slot.node, connection });
         match said_goodbye {
-            Some(_) => self.end_if_drained(cx, slot.node),
-            None if dialled => self.dial_later(cx, slot, 0),
+            Some(_) => self.close_if_drained(cx, slot.node),
+            None if is_connector => self.dial_later(cx, slot, 0),
             None => {}
         }
     }
 
-    /// Ends a session after its goodbye, once no connection can bring another message.
-    pub(super) fn end_if_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    /// Closes a session after its goodbye, once no connection is left that could deliver a message.
+    pub(super) fn close_if_drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(session) = self.peers.get(node).and_then(|peer| peer.session.as_ref())
             && let Some(reason) = session.goodbye
             && session.lanes.iter().all(|lane| lane.state == LaneState::Missing)
         {
-            self.end_session(cx, node, reason);
+            self.close_session(cx, node, reason);
         }
     }
 
-    /// Ends the session with a node, if there is one: closes its connections and tells the other
-    /// parts.
-    pub(super) fn end_session(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
+    /// Closes the session with a node, if there is one, and notifies the other components.
+    pub(super) fn close_session(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        reason: CloseReason,
+    ) {
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
@@ -343,7 +361,7 @@ impl Connections {
             let lane = &session.lanes[index];
             let slot = Slot { node, channel: lane.channel, lane: lane.number };
             cx.timers.cancel(slot.timer());
-            if let LaneState::Open(id) | LaneState::Dialling(id) = lane.state
+            if let LaneState::Open(id) | LaneState::Dialing(id) = lane.state
                 && self.remove(cx, id).is_some()
             {
                 let reason = if slot.is_membership() { reason } else { CloseReason::SessionOver };
@@ -355,7 +373,7 @@ impl Connections {
         let instance = session.instance;
         let epoch = session.epoch;
         let is_agreed = self.on_session_ended(cx, &session);
-        if session.standing != Standing::Inside {
+        if session.overlay_state != OverlayState::Inside {
             let peer = interface::Peer { instance, spec, epoch };
             cx.on_demand(interface::Step::Down(peer, (!is_agreed).then_some(reason)));
             return self.after_session_outside(cx, node);
@@ -365,7 +383,7 @@ impl Connections {
         self.after_session(cx, node, &session, reason);
     }
 
-    /// Dials the peer again after a session, or forgets it.
+    /// Schedules a redial after a session has closed, or removes the peer if it is not persistent.
     fn after_session(
         &mut self,
         cx: &mut Context<'_>,
@@ -377,7 +395,7 @@ impl Connections {
             return;
         };
         peer.last_failure = Some(DialError::Closed(reason));
-        if !peer.kept {
+        if !peer.is_persistent {
             self.peers.remove(node);
             cx.routes.forget(node);
             return;
@@ -389,15 +407,14 @@ impl Connections {
         let failures = peer.failures;
         match reason {
             CloseReason::Replaced => {}
-            // The next dial waits after a session that one side ended on purpose. Repeated short
-            // sessions back off: each counts as a failed dial, so the next attempt waits longer.
-            // Some peers accept a connection and close it at once, for example because they run
-            // another membership manager.
+            // Back off after a deliberate close, and after repeated short sessions, each of which
+            // counts as a failed dial. Some peers accept a connection and close it immediately, for
+            // example because they run a different membership manager.
             _ if reason.is_on_purpose() || failures > 0 => {
                 self.dial_later(cx, Slot::membership(node), failures + 1);
             }
-            _ if session.dialled => self.dial_later(cx, Slot::membership(node), 0),
-            // The other side dialed this session, and gets some time to dial again.
+            _ if session.is_connector => self.dial_later(cx, Slot::membership(node), 0),
+            // The peer dialed this session, so give it time to redial first.
             _ => cx.set_timer(Slot::membership(node).timer(), config.dial_grace),
         }
         if let Some(peer) = self.peers.get_mut(node) {
@@ -405,8 +422,13 @@ impl Connections {
         }
     }
 
-    /// Tells a peer that the session ends, and closes it after everything queued has been sent.
-    pub(super) fn say_goodbye(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
+    /// Sends a goodbye, and closes the session after its queued frames have been written.
+    pub(super) fn close_with_goodbye(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        reason: CloseReason,
+    ) {
         let goodbye = match reason {
             CloseReason::Left => GoodbyeReason::Left,
             CloseReason::Removed => GoodbyeReason::Removed,
@@ -419,18 +441,19 @@ impl Connections {
         if let Some(connection) = session.and_then(Session::membership_connection) {
             cx.send_on(connection, Frame::Control(ControlMessage::Goodbye(goodbye)));
         }
-        self.end_session(cx, node, reason);
+        self.close_session(cx, node, reason);
     }
 
-    /// The peer runs another membership manager. Ends the session and tells the peer why.
+    /// Closes the session with a peer that runs a different membership manager, and sends it that
+    /// reason.
     pub(crate) fn has_other_manager(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.counters.misbehaved += 1;
         let misbehaviour = Misbehaviour::OtherManager;
         cx.notify(Notification::PeerMisbehaved { node: Some(node), misbehaviour });
-        self.say_goodbye(cx, node, CloseReason::OTHER_MANAGER);
+        self.close_with_goodbye(cx, node, CloseReason::OTHER_MANAGER);
     }
 
-    /// The peer ends the session on purpose.
+    /// Handles a peer's graceful close of the session.
     pub(super) fn on_goodbye(&mut self, cx: &mut Context<'_>, node: NodeId, why: GoodbyeReason) {
         let reason = match why {
             GoodbyeReason::Left => CloseReason::Left,
@@ -441,12 +464,12 @@ impl Connections {
             GoodbyeReason::OtherManager => CloseReason::OTHER_MANAGER,
         };
         let wait = cx.config.connections.handshake_timeout;
-        self.await_end(cx, node, reason, wait);
+        self.drain_session(cx, node, reason, wait);
     }
 
-    /// Sends nothing more to a peer, and waits until it has closed its connections, or until the
-    /// time is over. Messages that it sent before may still be on their way on any of them.
-    pub(super) fn await_end(
+    /// Stops sending to a peer, and waits up to `wait` for it to close its connections, because its
+    /// earlier messages may still be in flight on any of them.
+    pub(super) fn drain_session(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -458,22 +481,22 @@ impl Connections {
             return;
         };
         session.goodbye = Some(reason);
-        let dialling = session.lanes.iter().filter_map(|lane| match lane.state {
-            LaneState::Dialling(id) => Some(id),
+        let dialing = session.lanes.iter().filter_map(|lane| match lane.state {
+            LaneState::Dialing(id) => Some(id),
             LaneState::Open(_) | LaneState::Missing => None,
         });
-        let dialling: Vec<_> = dialling.collect();
+        let dialing: Vec<_> = dialing.collect();
         cx.routes.down(node);
         cx.set_timer(Timer::EndGoodbye(node), wait);
-        for id in dialling {
+        for id in dialing {
             if !self.may_be_open_at_peer(id) {
                 self.close(cx, id, CloseReason::SessionOver, false);
             }
         }
     }
 
-    /// Whether a dialed connection lacks only the last step of its handshake. The acceptor opens a
-    /// lane first, so its messages may be right behind that step.
+    /// Whether a dialed connection only waits for `Accept`. The acceptor considers the lane open
+    /// once it has sent `Accept`, so its messages may follow directly behind.
     fn may_be_open_at_peer(&self, id: ConnectionId) -> bool {
         let stage = self.table.get(&id).map(|connection| &connection.stage);
         matches!(stage, Some(Stage::Handshaking(it)) if matches!(it.step, Step::ExpectAccept(..)))
@@ -483,12 +506,13 @@ impl Connections {
     pub(super) fn on_goodbye_timeout(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
         if let Some(reason) = session.and_then(|session| session.goodbye) {
-            self.say_goodbye(cx, node, reason);
+            self.close_with_goodbye(cx, node, reason);
         }
     }
 
-    /// This node leaves, was removed, or stops: ends all sessions and dials of this incarnation.
-    pub(super) fn end_everything(&mut self, cx: &mut Context<'_>, reason: CloseReason) {
+    /// Closes all sessions and dials of this incarnation, because this node leaves, was removed or
+    /// stops.
+    pub(super) fn close_all(&mut self, cx: &mut Context<'_>, reason: CloseReason) {
         while let Some((contact, _)) = self.contacts.first_key_value() {
             let contact = *contact;
             self.drop_contact(cx, contact);
@@ -498,11 +522,11 @@ impl Connections {
         }
         let nodes: Vec<_> = self.peers.keys().copied().collect();
         for node in nodes {
-            self.end_peer(cx, node, reason);
+            self.remove_peer(cx, node, reason);
         }
-        self.end_demands(cx);
+        self.fail_demands(cx);
         self.stop_identifying(cx, reason);
-        // Only timers of claims are left. The handshakes of their claimants have just ended.
+        // The only remaining dial timers belong to name claims, whose handshakes were closed above.
         let timers = cx.timers.iter().map(|(_, timer)| timer);
         let claims: Vec<_> = timers.filter(|timer| matches!(timer, Timer::Dial(..))).collect();
         for timer in claims {
@@ -534,7 +558,7 @@ fn mark_lost(cx: &mut Context<'_>, session: &mut Session, slot: Slot) {
     }
     session.was_complete = false;
     cx.routes.set_lane(node, channel, number, None);
-    if was_open && !session.is_open(channel) && session.standing == Standing::Inside {
+    if was_open && !session.is_open(channel) && session.overlay_state == OverlayState::Inside {
         cx.notify(Notification::ChannelDown { node, channel });
     }
 }

@@ -1,12 +1,13 @@
-//! How the kinds of frames share one lane.
+//! Fair sharing of one lane between traffic classes. Each class is a [`Share`].
 //!
-//! Frames are written in the order in which they were queued, so no order changes. Fairness comes from
-//! admission. While the queue is below its limit, every [`Share`] may add frames. Above it, only a
-//! share that holds less than an equal part may. So one kind alone gets the whole queue, busy kinds get
-//! about equal parts of the link, and a frame of a quiet kind is queued at once.
+//! Frames are written in FIFO order, so fairness comes from admission control and nothing is
+//! reordered. While the queue is below its limit, every class may add frames. Above the limit, only
+//! a class that holds less than its *quota* may: the limit divided by the number of active classes.
+//! So a single class can use the whole queue, busy classes get about equal bandwidth, and a frame
+//! of a quiet class is queued immediately.
 //!
-//! The price: a share that filled the queue before others came keeps its frames there. With all eight
-//! shares, the queue holds less than 2.8 times its limit, and one more frame of each.
+//! The tradeoff is that a class that filled the queue first keeps its frames there. With all eight
+//! classes, the queue holds less than 2.8 times its limit, plus one frame per class.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -14,12 +15,14 @@ use core::mem;
 use crate::interface::{Room, Share};
 use crate::types::Instant;
 
-/// Counts the bytes of each share in the queue of a connection, and knows which shares are full.
+/// Tracks the bytes of each traffic class ([`Share`]) in a connection's send queue, and which
+/// classes are full.
 ///
-/// For drivers. A driver adds a frame of its own only while the share is not full, and serves the
-/// senders that wait for one share in order. It passes each [`LaneShares::report`] to the node, whose
-/// frames it never refuses.
-// The fields that each message changes come first: a driver with threads keeps them near its lock.
+/// A driver queues a frame of its own only while that class is not full, and serves the waiting
+/// senders of a class in FIFO order. It passes each [`LaneShares::report`] to the node, and never
+/// rejects the node's frames.
+// The fields that every message updates come first, so that they are near a multithreaded driver's
+// lock in memory.
 #[derive(Clone, Debug)]
 #[repr(C)]
 pub struct LaneShares {
@@ -33,13 +36,14 @@ pub struct LaneShares {
     full: u8,
     reported: u8,
     limit: usize,
-    /// The frames before those of `last`, oldest first. Neighbors of one share are one entry.
+    /// The frames ahead of those of `last`, oldest first. Consecutive frames of one share are
+    /// merged into one entry.
     earlier: VecDeque<(Share, usize)>,
     idle_since: Option<Instant>,
 }
 
 impl LaneShares {
-    /// For an empty queue with this limit, in bytes.
+    /// Creates the state for an empty queue with this limit, in bytes.
     #[must_use]
     pub const fn new(limit: usize) -> Self {
         Self {
@@ -78,7 +82,7 @@ impl LaneShares {
     pub fn reserve(&mut self, share: Share, bytes: usize) {
         self.load += bytes;
         self.loads[share as usize] += bytes;
-        if self.load >= self.limit && self.loads[share as usize] >= self.part() {
+        if self.load >= self.limit && self.loads[share as usize] >= self.quota() {
             self.full |= share.bit();
         }
     }
@@ -89,7 +93,7 @@ impl LaneShares {
         self.resume();
     }
 
-    /// The first `bytes` of the queue are written.
+    /// Records that the first `bytes` of the queue have been written.
     pub fn on_written(&mut self, mut bytes: usize) {
         self.idle_since.take_if(|_| bytes > 0);
         while bytes > 0
@@ -108,7 +112,7 @@ impl LaneShares {
         self.release(self.last, written);
     }
 
-    /// Whether [`LaneShares::report`] has something.
+    /// Whether [`LaneShares::report`] would return a report.
     #[inline]
     #[must_use]
     pub const fn has_report(&self) -> bool {
@@ -119,26 +123,26 @@ impl LaneShares {
     pub fn report(&mut self) -> Option<Room> {
         let full = self.full;
         (mem::replace(&mut self.reported, full) != full).then(|| {
-            let share_kib = u16::try_from(self.part().div_ceil(1 << 10)).unwrap_or(u16::MAX);
+            let share_kib = u16::try_from(self.quota().div_ceil(1 << 10)).unwrap_or(u16::MAX);
             Room { full, share_kib }
         })
     }
 
-    /// The shares that were full at the last report and have room now, one bit for each.
+    /// A bit for each share that was full at the last report and has capacity now.
     pub(crate) const fn freed(&self) -> u8 {
         self.reported & !self.full
     }
 
-    /// Since when frames have waited and none was written. `None` if the queue is empty.
+    /// Returns since when queued frames have made no progress, or `None` if the queue is empty.
     ///
-    /// The time counts from the first question after the last write. So a lane that nobody asks about
-    /// needs no clock.
+    /// The time is measured from the first call of this method after the last write, so that writes
+    /// need not read the clock.
     pub fn idle_since(&mut self, now: Instant) -> Option<Instant> {
         (self.last_bytes > 0).then(|| *self.idle_since.get_or_insert(now))
     }
 
-    /// The equal part of each share that has frames, in bytes.
-    fn part(&self) -> usize {
+    /// The quota of each share that has queued frames, in bytes.
+    fn quota(&self) -> usize {
         self.limit / self.loads.iter().filter(|load| **load > 0).count().max(1)
     }
 
@@ -148,14 +152,15 @@ impl LaneShares {
         self.load -= bytes;
     }
 
-    /// A full share goes on at half of its part, so that its senders do not wake for little room.
+    /// Resumes full shares that have drained to half their quota. This hysteresis avoids waking
+    /// senders for little capacity.
     fn resume(&mut self) {
         if self.full == 0 {
             return;
         }
-        let low = if self.load <= self.limit / 2 { self.load } else { self.part() / 2 };
-        for (place, _) in self.loads.iter().enumerate().filter(|(_, load)| **load <= low) {
-            self.full &= !(1 << place);
+        let low = if self.load <= self.limit / 2 { self.load } else { self.quota() / 2 };
+        for (index, _) in self.loads.iter().enumerate().filter(|(_, load)| **load <= low) {
+            self.full &= !(1 << index);
         }
     }
 }
@@ -173,7 +178,7 @@ mod tests {
     };
 
     #[test]
-    fn one_share_fills_the_queue_and_goes_on_at_half_of_it() {
+    fn a_single_share_can_fill_the_queue_and_resumes_at_half() {
         let mut shares = LaneShares::new(1000);
         shares.on_queued(Share::Calls, 999);
         assert_eq!(shares.report(), None);
@@ -197,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_is_idle_from_the_first_question_after_its_last_write() {
+    fn idle_time_starts_at_the_first_check_after_the_last_write() {
         let mut shares = LaneShares::new(1000);
         let at = |n| Instant::ZERO + Duration::from_secs(n);
         assert_eq!(shares.idle_since(at(1)), None);
@@ -209,7 +214,7 @@ mod tests {
 
     proptest! {
             #[test]
-            fn busy_shares_get_similar_parts_of_a_bounded_queue(
+            fn busy_shares_get_similar_throughput_and_the_queue_stays_bounded(
                 sizes in prop::collection::vec(10_usize..200, 1..=Share::COUNT),
                 step in 1_usize..2_000,
             ) {

@@ -1,4 +1,4 @@
-//! The connections of a node, by number.
+//! The table of a node's connections, by identifier.
 
 use alloc::vec::Vec;
 
@@ -12,15 +12,14 @@ use crate::types::compact::{give_back, make_room};
 /// Up to this many connections are found by a linear search.
 const MAX_LINEAR: usize = 32;
 
-/// The connections of a node, looked up by number and never iterated.
+/// A node's connections, looked up by identifier and never iterated.
 ///
-/// Few connections are stored in vectors. Their numbers fill only one or two cache lines, so
-/// that a linear search is fast. This suits partial views: such a node has about a dozen
-/// connections, and a simulator runs a hundred thousand such nodes. More connections are stored in
-/// a hash table.
+/// A small table uses vectors. Its identifiers fill only one or two cache lines, so a linear search
+/// is fast. This suits partial views, where a node has about a dozen connections and a simulator
+/// runs a hundred thousand nodes. A larger table uses a hash map.
 #[derive(Debug)]
 pub(super) enum Table {
-    /// The numbers, and in the same order their connections.
+    /// The identifiers, and their connections in the same order.
     Linear(Vec<ConnectionId>, Vec<Connection>),
     Hashed(HashMap<ConnectionId, Connection, FixedState>),
 }
@@ -41,14 +40,14 @@ impl Table {
 
     pub(super) fn get(&self, id: &ConnectionId) -> Option<&Connection> {
         match self {
-            Self::Linear(ids, connections) => Some(&connections[place(ids, *id)?]),
+            Self::Linear(ids, connections) => Some(&connections[position(ids, *id)?]),
             Self::Hashed(map) => map.get(id),
         }
     }
 
     pub(super) fn get_mut(&mut self, id: &ConnectionId) -> Option<&mut Connection> {
         match self {
-            Self::Linear(ids, connections) => Some(&mut connections[place(ids, *id)?]),
+            Self::Linear(ids, connections) => Some(&mut connections[position(ids, *id)?]),
             Self::Hashed(map) => map.get_mut(id),
         }
     }
@@ -57,7 +56,7 @@ impl Table {
         self.get(id).is_some()
     }
 
-    /// Adds a connection. Its number must be free.
+    /// Adds a connection. Its identifier must be unused.
     pub(super) fn insert(&mut self, id: ConnectionId, connection: Connection) {
         debug_assert!(!self.contains_key(&id), "{id:?} is taken");
         match self {
@@ -81,9 +80,9 @@ impl Table {
     pub(super) fn remove(&mut self, id: &ConnectionId) -> Option<Connection> {
         match self {
             Self::Linear(ids, connections) => {
-                let place = place(ids, *id)?;
-                ids.swap_remove(place);
-                let removed = connections.swap_remove(place);
+                let position = position(ids, *id)?;
+                ids.swap_remove(position);
+                let removed = connections.swap_remove(position);
                 give_back(ids);
                 give_back(connections);
                 Some(removed)
@@ -102,7 +101,7 @@ impl Table {
 }
 
 /// Searches from the end: new connections are there, and a handshake looks its connection up often.
-fn place(ids: &[ConnectionId], id: ConnectionId) -> Option<usize> {
+fn position(ids: &[ConnectionId], id: ConnectionId) -> Option<usize> {
     ids.iter().rposition(|other| *other == id)
 }
 
@@ -122,20 +121,20 @@ mod tests {
     }
 
     proptest! {
-        /// Compares the table with an ordered map. The steps suffice to become a hash table and
-        /// vectors again.
+        /// Compares the table with an ordered map, over enough steps to switch from vectors to a
+        /// hash map and back.
         #[test]
         fn behaves_like_a_map(steps in proptest::collection::vec((0..80u64, 0..100u32), 0..400)) {
             let mut table = Table::default();
             let mut map = BTreeMap::new();
-            for (step, (key, dice)) in (0..).zip(steps) {
+            for (step, (key, roll)) in (0..).zip(steps) {
                 let id = ConnectionId::dialled(key);
                 // The table mostly grows for 100 steps, then mostly shrinks for 100 steps.
                 let grow = if step / 100 % 2 == 0 { 80 } else { 20 };
-                if dice < grow && !map.contains_key(&id) {
+                if roll < grow && !map.contains_key(&id) {
                     table.insert(id, Connection::opening(Origin::ForContact(ContactId(step))));
                     map.insert(id, step);
-                } else if dice >= grow {
+                } else if roll >= grow {
                     let removed = table.remove(&id).map(|connection| number(&connection));
                     prop_assert_eq!(removed, map.remove(&id));
                 }

@@ -1,5 +1,5 @@
-//! Many broadcasts in one step. A driver needs none of this, but saves most of the work for each
-//! message with it.
+//! Batch processing of broadcasts. It is optional for a driver, but avoids most of the per-message
+//! overhead.
 
 use alloc::sync::Arc;
 
@@ -10,8 +10,8 @@ use crate::types::{ConnectionId, Instant};
 use crate::wire::{BroadcastMessage, Frame};
 
 impl Node {
-    /// Handles broadcasts that have arrived one after the other on a connection. The effect is that of
-    /// an [`Event::Received`](crate::Event::Received) for each of them.
+    /// Handles consecutive broadcasts from one connection. This is equivalent to an
+    /// [`Event::Received`](crate::Event::Received) for each of them.
     pub fn receive_broadcasts(
         &mut self,
         now: Instant,
@@ -22,7 +22,7 @@ impl Node {
         let Some(first) = messages.first() else { return };
         self.now = self.now.max(now);
         self.run(out, None, |parts, cx| {
-            // The connection judges all of them as it judges the first.
+            // Validate only the first frame, because the result is the same for all of them.
             let first = Frame::Broadcast(first.clone());
             if let Some((source, _)) = parts.transport.connections.received(cx, connection, first) {
                 parts.broadcast.receive_messages(cx, source.peer, messages);
@@ -31,8 +31,8 @@ impl Node {
         out.wake_at = self.timers.next();
     }
 
-    /// How the next broadcasts of this node should be sent. The answer holds until the next command,
-    /// frame or timer.
+    /// Returns how this node's next broadcasts should be sent. The result is valid until the next
+    /// command, frame or timer.
     #[must_use]
     pub fn broadcast_pace(&self, now: Instant) -> Pace {
         self.broadcast.pace(self.now.max(now), self.me.instance, &self.config, &self.routes)

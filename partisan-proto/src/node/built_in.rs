@@ -1,7 +1,7 @@
-//! The functions that every node provides. They are called like functions of the application, under
-//! reserved names, with arguments and answers in the postcard format.
+//! The functions that every node provides. They are called like application functions, under
+//! reserved names. Arguments and replies are encoded with postcard.
 //!
-//! | function | argument | answer |
+//! | Function | Argument | Reply |
 //! |---|---|---|
 //! | [`WHEREIS`] | [`ProcessName`] | `Option<ProcessId>` |
 //! | [`IS_ALIVE`] | [`ProcessId`] | `bool` |
@@ -14,7 +14,7 @@
 //! | [`FULL_OVERVIEW`] | `()` | the same and more, for [`Overview::read`](crate::processes::overview::Overview::read) |
 //! | `partisan.previous_run`, for topic servers | `()` | the stored [`Incarnation`](crate::Incarnation) at the start |
 //!
-//! A driver gives each request for a reserved name to [`serve`].
+//! A driver passes each request for a reserved name to [`serve`].
 
 use alloc::boxed::Box;
 use alloc::string::ToString;
@@ -33,12 +33,12 @@ use crate::types::{
     Serial, SpecError, Tag, read_whole, write_whole,
 };
 
-/// The built-in function that returns the incarnation in the state with which a node has started,
-/// or [`Incarnation::NONE`]. Its argument is `()`.
+/// Returns the incarnation in the snapshot that the node started from, or [`Incarnation::NONE`]
+/// without one. Its argument is `()`.
 pub(crate) const PREVIOUS_RUN: &str = "partisan.previous_run";
 /// Finds the process that has a name (`whereis/1`).
 pub const WHEREIS: &str = "partisan.whereis";
-/// Says whether a process runs (`is_process_alive/1`).
+/// Returns whether a process is alive (`is_process_alive/1`).
 pub const IS_ALIVE: &str = "partisan.is_alive";
 /// Describes a process (`process_info/1`).
 pub const PROCESS_INFO: &str = "partisan.process_info";
@@ -46,16 +46,17 @@ pub const PROCESS_INFO: &str = "partisan.process_info";
 pub const PROCESSES: &str = "partisan.processes";
 /// Spawns a program that the node has registered (`spawn/4`).
 pub const SPAWN: &str = "partisan.spawn";
-/// Returns the present tags of the node.
+/// Returns the node's current tags.
 pub const TAGS: &str = "partisan.tags";
-/// Returns the node's part of a broadcast tree.
+/// Returns the node's eager and lazy links in a broadcast tree.
 pub const BROADCAST_TREE: &str = "partisan.broadcast_tree";
-/// Returns what the application does on the node.
+/// Returns an overview of the application's activity on the node.
 pub const OVERVIEW: &str = "partisan.overview";
-/// As [`OVERVIEW`], with what nodes tell since 0.1.3.
+/// Like [`OVERVIEW`], with the additional data that nodes report since 0.1.3.
 pub const FULL_OVERVIEW: &str = "partisan.full_overview";
 
-/// The number of the monitor that a held process has on its spawner. Processes count from 1.
+/// The number of the monitor that a suspended process has on its spawner. It is free because
+/// processes number their own monitors from 1.
 const SPAWNER_MONITOR: u64 = 0;
 
 /// The tags of one node, sorted.
@@ -66,15 +67,15 @@ pub type Tags = Bounded<Tag, MAX_TAGS>;
 pub enum Served {
     /// Reply with this.
     Answer(Bytes),
-    /// Spawn a process, as [`RemoteSpawn`] says.
+    /// Spawn a process, as described in [`RemoteSpawn`].
     Spawn(SpawnRequest),
     /// Reply with the [`Overview`](crate::processes::overview::Overview) of the node, as
     /// [`Overview::write`](crate::processes::overview::Overview::write) encodes it.
     Overview,
 }
 
-/// Runs a built-in function. `tags` are the present tags of the node, and `waiting` counts the messages
-/// and requests in the mailbox of a process.
+/// Runs a built-in function. `tags` are the node's current tags, and `waiting` returns the number
+/// of messages and requests in a process's mailbox.
 ///
 /// # Errors
 /// [`Failure::NoFunction`], [`Failure::NotUnderstood`]. The driver replies with the failure.
@@ -110,7 +111,7 @@ pub fn serve(
     answer.map(Served::Answer).map_err(|_| Failure::AnswerTooLarge)
 }
 
-/// Sorts tags and removes repeated ones.
+/// Sorts and deduplicates tags.
 ///
 /// # Errors
 /// [`SpecError::TooManyTags`].
@@ -124,13 +125,13 @@ pub fn tags(tags: impl IntoIterator<Item = Tag>) -> Result<Tags, SpecError> {
     Ok(Bounded::from_first(tags))
 }
 
-/// The event by which a node itself answers a request.
+/// Returns the event with which the node itself replies to a request.
 #[must_use]
 pub fn reply(reply_to: ReplyTo, result: Result<Bytes, Failure>) -> Event {
     act(Serial::NODE, ProcessAct::Reply { reply_to, result })
 }
 
-/// The answer of [`PROCESS_INFO`].
+/// The reply of [`PROCESS_INFO`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     /// The process.
@@ -167,12 +168,12 @@ impl Description {
     }
 }
 
-/// A node's part of the tree by which the broadcasts of another one travel.
+/// One node's links in the Plumtree broadcast tree of a given root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreePart {
-    /// The neighbors to which it passes them on.
+    /// The neighbors to which the node forwards full messages (eager push).
     pub eager: Vec<NodeId>,
-    /// The neighbors to which it only announces them.
+    /// The neighbors to which the node sends only announcements (lazy push).
     pub lazy: Vec<NodeId>,
 }
 
@@ -189,12 +190,12 @@ pub struct SpawnRequest {
     pub trap_exit: bool,
     /// The limits of its mailbox, in messages and in bytes. `None` for the node's default.
     pub mailbox: Option<(u64, u64)>,
-    /// Whether it waits for permission to start: see [`RemoteSpawn`].
+    /// Whether it starts suspended, until the spawner releases it: see [`RemoteSpawn`].
     pub held: bool,
 }
 
 impl SpawnRequest {
-    /// Asks for a process with the default options.
+    /// Creates a request for a process with the default options.
     #[must_use]
     pub const fn new(spawnable: ProcessName, argument: Vec<u8>) -> Self {
         Self { spawnable, argument, name: None, trap_exit: false, mailbox: None, held: false }
@@ -217,13 +218,13 @@ impl SpawnRequest {
     }
 }
 
-/// The start of a process that another node has asked for.
+/// The state of a spawn that another node has requested.
 ///
-/// A held process exists but does not run yet, so that its spawner can link to it or monitor it first.
-/// It starts when the spawner sends it the exit signal `normal`. That signal arrives after the link or
-/// the monitor, because it uses the same channel. Any other exit signal ends the process, and so does
-/// the end of the spawner. Until its start the process traps exits, so that the driver sees these
-/// signals.
+/// A *held* process is suspended: it exists but does not run yet, so that its spawner can link to
+/// it or monitor it first. It starts when the spawner sends it the exit signal `normal`. That
+/// signal arrives after the link or monitor, because it uses the same channel. Any other exit
+/// signal terminates the process, and so does the spawner's exit. The process traps exits until it
+/// starts, so that the driver sees these signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteSpawn {
     reply_to: ReplyTo,
@@ -234,9 +235,9 @@ pub struct RemoteSpawn {
 /// What a signal does to a held process.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Release {
-    /// Give the node these events, and run the process.
+    /// Pass these events to the node, and then run the process.
     Start([Event; 2]),
-    /// End the process.
+    /// Terminate the process with this reason.
     End(ExitReason),
 }
 
@@ -247,14 +248,14 @@ impl RemoteSpawn {
         Self { reply_to, trap_exit: request.trap_exit, is_held: request.held }
     }
 
-    /// Whether the driver must give the signals of the process to [`RemoteSpawn::on_signal`] instead
-    /// of running it.
+    /// Whether the driver must give the signals of the process to [`RemoteSpawn::on_signal`]
+    /// instead of running it.
     #[must_use]
     pub const fn is_held(&self) -> bool {
         self.is_held
     }
 
-    /// The node has spawned the process. Returns the events to give it next.
+    /// Returns the events to pass to the node after it has spawned the process.
     pub fn on_spawned(&self, process: ProcessId) -> impl Iterator<Item = Event> + use<> {
         let answer = write_whole(&process).map_err(|_| Failure::AnswerTooLarge);
         let number = SPAWNER_MONITOR;
@@ -265,13 +266,13 @@ impl RemoteSpawn {
         [reply(self.reply_to, answer)].into_iter().chain(monitor)
     }
 
-    /// The process cannot be spawned. Returns the event that tells the spawner.
+    /// Returns the event that reports a failed spawn to the spawner.
     #[must_use]
     pub fn on_refused(&self, error: &dyn Display) -> Event {
         reply(self.reply_to, Err(Failure::Exited(ExitReason::from_text(&error.to_string()))))
     }
 
-    /// Handles a signal to the held process. With `None` it goes on waiting.
+    /// Handles a signal to the held process. Returns `None` if the process stays suspended.
     #[must_use]
     pub fn on_signal(&self, process: Serial, signal: &Signal) -> Option<Release> {
         match signal {

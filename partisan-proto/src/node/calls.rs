@@ -1,5 +1,5 @@
-//! Applies the rules of calls within one step of a node: frames, requests and outcomes become
-//! actions, and the first deadline becomes a timer.
+//! Connects the call logic ([`Calls`]) to the node: frames, requests and results become actions,
+//! and the earliest deadline becomes a timer.
 
 use core::ops::DerefMut;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::Node;
 use super::parts::Parts;
-use super::services::OptionalParts;
+use super::services::OptionalComponents;
 use crate::config::Config;
 use crate::connections::Connections;
 use crate::interface::{Action, Change, Context, Lane, Request, Send, Share, Signal, Timer};
@@ -19,21 +19,23 @@ use crate::types::{
 };
 use crate::wire::{Frame, ServerAt};
 
-/// The calls of a node. A caller needs no handle, since the address of its call names its process.
+/// A node's call state. The table stores `()` for each caller, because a call's reply address
+/// already identifies the process.
 #[derive(Debug)]
 pub(super) struct NodeCalls {
     pub(super) table: CallTable<()>,
     /// The incarnation that the node was started in.
     birth: Incarnation,
-    /// The call with the first deadline, for which a timer is set.
+    /// The earliest deadline and its call, for which a timer is set.
     timer: Option<(Instant, RequestId)>,
-    /// The frames in the actions before this index do not overtake the calls that wait.
+    /// The index of the first action that `keep_order` has not yet checked. Frames before it cannot
+    /// overtake queued calls.
     pub(super) ordered: usize,
-    /// The trace context of the call that the present event makes.
+    /// The trace context of the call that the current event makes.
     pub(super) trace: Option<TraceParent>,
 }
 
-/// The node during one step, as the rules of calls see it.
+/// The node's [`CallDriver`] for the duration of one step.
 pub(super) struct Step<'a, 'b> {
     cx: &'a mut Context<'b>,
     connections: &'a mut Connections,
@@ -49,7 +51,7 @@ impl NodeCalls {
 }
 
 impl Node {
-    /// Whether signals for this peer have room behind the calls that wait.
+    /// Whether more signals for this peer can be queued behind the calls that are waiting.
     pub(crate) fn has_room_for_signals(&self, peer: NodeId) -> bool {
         let Some(parts) = self.services.get() else { return true };
         let table = &parts.calls.table;
@@ -58,8 +60,8 @@ impl Node {
             && table.blocked_routes().filter(|route| route.peer == peer).all(has_room)
     }
 
-    /// Whether a process is a server of the library, or its helper. For drivers that keep a
-    /// [`CallTable`] of their own.
+    /// Whether a process is one of Partisan's built-in servers, or a helper of one. For drivers
+    /// that have their own [`CallTable`].
     #[must_use]
     #[cfg_attr(not(api_check), doc(hidden))]
     pub fn is_library_process(&self, process: Serial) -> bool {
@@ -68,7 +70,7 @@ impl Node {
 }
 
 impl Parts<'_> {
-    /// Whether a message has room behind the calls that wait for its lane.
+    /// Whether a message can be queued behind the calls that are waiting for its lane.
     pub(super) fn has_room_behind_calls(&self, cx: &Context<'_>, send: &Send) -> bool {
         let table = self.services.get().map(|parts| &parts.calls.table);
         let Some(table) = table.filter(|table| table.blocked_routes().next().is_some()) else {
@@ -81,7 +83,7 @@ impl Parts<'_> {
         lane.is_none_or(|connection| table.has_room_behind(CallRoute { peer, connection }, share))
     }
 
-    /// Applies a rule of calls.
+    /// Runs an operation on the call state, creating the optional components if necessary.
     pub(super) fn calls(
         &mut self,
         cx: &mut Context<'_>,
@@ -91,7 +93,7 @@ impl Parts<'_> {
     }
 }
 
-impl OptionalParts {
+impl OptionalComponents {
     /// Passes a change to the calls.
     pub(super) fn change_calls(
         &mut self,
@@ -118,7 +120,8 @@ impl OptionalParts {
         });
     }
 
-    /// Takes back the new frames of other parts that must [follow](Calls::follow) the calls that wait.
+    /// Preserves FIFO order: moves newly sent frames that would overtake queued calls out of the
+    /// actions, and queues them [behind](Calls::follow) those calls.
     pub(super) fn keep_order(&mut self, cx: &mut Context<'_>, connections: &mut Connections) {
         let Self { processes, calls, .. } = self;
         if calls.table.blocked_routes().next().is_none() {
@@ -130,17 +133,17 @@ impl OptionalParts {
                 continue;
             };
             let route = connections.peer_of(connection).map(|peer| CallRoute { peer, connection });
-            let left = match route {
+            let sendable = match route {
                 Some(route) => {
                     Calls(Step { cx, connections, processes, calls }).follow(route, frame)
                 }
                 None => Some(frame),
             };
-            left.into_iter().for_each(|frame| cx.send_on(connection, frame));
+            sendable.into_iter().for_each(|frame| cx.send_on(connection, frame));
         }
     }
 
-    /// Applies a rule of calls, and then sets the timer for the first deadline.
+    /// Runs an operation on the call state, and then updates the timer for the earliest deadline.
     pub(super) fn apply_to_calls(
         &mut self,
         cx: &mut Context<'_>,

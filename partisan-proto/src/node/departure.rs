@@ -1,14 +1,17 @@
-//! The hand-over of shards and leases, before a node leaves its cluster or stops.
+//! The handover of shards and leases before a node leaves its cluster or stops.
 //!
-//! 1. The routers of keyed servers give up their shards. All other processes still run, because a last
-//!    handler may need them. Each shard ends within the grace of its kind. [`Command::HandOver`] ends
-//!    here; the rest of a stop is up to [`Stop`](crate::processes::host::Stop).
-//! 2. The holders of leases are asked to end, and are killed after the grace of processes. The lease server
-//!    gives no new leases. The routers wait until their peers know that the node leaves.
-//! 3. The votes are given back, and the answers that wait for room leave.
-//! 4. The node leaves, and its routers may take shards again.
+//! 1. The routers of keyed servers release their shards, each within the grace period of its server
+//!    kind. All other processes keep running, because a final handler may need them.
+//!    [`Command::HandOver`] completes here, and [`Stop`](crate::processes::host::Stop) performs the
+//!    rest of a graceful shutdown.
+//! 2. Lease holders are asked to exit, and are killed after the process grace period. The lease
+//!    server grants no new leases. The routers wait until their peers know that the node is
+//!    leaving.
+//! 3. The lease server returns the votes, and queued replies are flushed.
+//! 4. The node leaves the cluster, and its routers may acquire shards again.
 //!
-//! A node looks at its progress at short intervals. So nothing else has to tell it of ends and of new holders.
+//! The node polls its progress at short intervals, so other components need not report exits or new
+//! holders to this module.
 
 use alloc::vec::Vec;
 use core::hash::Hash;
@@ -25,23 +28,24 @@ use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Ticket, TimerId};
 use crate::wire::StableHasher;
 
-/// The time between two looks at the progress.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// The time that the lease server has to give back the votes of the last holder.
-const GIVE_BACK_TIME: Duration = Duration::from_millis(100);
-/// The most commands that wait for a hand-over. One more ends it at once.
+/// How often the node checks the progress of a handover.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long the lease server gets to return the last holder's votes.
+const VOTE_RETURN_DELAY: Duration = Duration::from_millis(100);
+/// The maximum number of commands that wait for a handover. Exceeding it completes the handover
+/// immediately.
 const MAX_COMMANDS: usize = 1_024;
 
-/// The hand-over of one node.
+/// The state of a node's handover.
 #[derive(Debug, Default)]
 pub(super) struct Departure {
-    /// `None` while no hand-over is under way.
+    /// `None` while no handover is in progress.
     phase: Option<Phase>,
     /// The routers that have not confirmed the last notice.
     unconfirmed: OrderedSet<Serial>,
-    /// The holders that were asked to end.
+    /// The lease holders that have been asked to exit.
     asked: OrderedSet<Serial>,
-    /// Whether the node stops, and so takes no shards again.
+    /// Whether the node is shutting down, and so will not acquire shards again.
     is_final: bool,
     /// [`Command::Leave`] and the commands that must follow it.
     commands: Vec<(Ticket, Command)>,
@@ -55,7 +59,7 @@ enum Phase {
 }
 
 impl Node {
-    /// Whether the node waits for its keyed servers to end: see [`Command::HandOver`].
+    /// Whether the node is waiting for its keyed servers to exit: see [`Command::HandOver`].
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         let phase = self.services.get().and_then(|parts| parts.departure.phase);
@@ -84,19 +88,23 @@ impl Parts<'_> {
     /// Handles [`Command::Leave`], and the removal of this node itself.
     pub(super) fn leave(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         let has_peers = cx.routes.peers().next().is_some();
-        if self.is_leaving() || has_peers && !self.servers(true).is_empty() {
+        let has_servers = || {
+            let with_leases = true;
+            !self.servers(with_leases).is_empty()
+        };
+        if self.is_leaving() || has_peers && has_servers() {
             self.wait_for_leave(cx, ticket, command);
         } else {
-            self.end(cx, ticket, command);
+            self.run_closing_command(cx, ticket, command);
         }
     }
 
-    /// Whether a [`Command::Leave`] waits for the hand-over.
+    /// Whether a [`Command::Leave`] is waiting for the handover.
     pub(super) fn is_leaving(&self) -> bool {
         self.services.get().is_some_and(|parts| !parts.departure.commands.is_empty())
     }
 
-    /// Carries out a command when the hand-over is complete.
+    /// Queues a command until the handover is complete, and starts the handover if necessary.
     pub(super) fn wait_for_leave(
         &mut self,
         cx: &mut Context<'_>,
@@ -121,7 +129,7 @@ impl Parts<'_> {
         self.continue_departure(cx);
     }
 
-    /// Takes the steps that are due.
+    /// Advances the handover to its next phase if the current one is complete.
     pub(super) fn continue_departure(&mut self, cx: &mut Context<'_>) {
         let parts = self.services.get_or_create(cx);
         let departure = &mut parts.departure;
@@ -130,7 +138,8 @@ impl Parts<'_> {
         departure.unconfirmed.retain(|router| processes.lives(*router));
         let is_confirmed = departure.unconfirmed.is_empty();
         let next = match phase {
-            // A process that only has the name of a router never confirms.
+            // The deadline is needed because a process that merely has a router's name never
+            // confirms. It does not apply while this node still has shards.
             Phase::Shards { until }
                 if !is_confirmed && (cx.now < until || processes.has_shards()) =>
             {
@@ -138,18 +147,19 @@ impl Parts<'_> {
             }
             Phase::Shards { .. } if !self.is_leaving() => return self.finish_departure(cx),
             Phase::Shards { .. } => {
-                self.tell(cx, Notice::Leaving);
+                self.notify_servers(cx, Notice::Leaving);
                 Phase::Holders { until: cx.now + self.services.grace }
             }
             Phase::Holders { until } => {
                 let is_late = cx.now >= until;
-                let is_done = self.end_holders(cx, is_late) && is_confirmed;
+                let is_done = self.stop_holders(cx, is_late) && is_confirmed;
                 if is_done || is_late { Phase::Flushing { since: cx.now } } else { phase }
             }
             Phase::Flushing { since } => {
-                let time = if self.has_unsent(cx) { UNSENT_TIME } else { GIVE_BACK_TIME };
-                // A request for a lease may have been decided after the notice.
-                if !self.end_holders(cx, cx.now >= since + UNSENT_TIME) || cx.now < since + time {
+                let time = if self.has_unsent(cx) { UNSENT_TIME } else { VOTE_RETURN_DELAY };
+                // Check for holders again, because a lease request may have been granted after the
+                // notice was sent.
+                if !self.stop_holders(cx, cx.now >= since + UNSENT_TIME) || cx.now < since + time {
                     phase
                 } else {
                     return self.finish_departure(cx);
@@ -157,10 +167,10 @@ impl Parts<'_> {
             }
         };
         self.services.get_or_create(cx).departure.phase = Some(next);
-        cx.timers.set(Timer::HandOver, cx.now + LOOK_INTERVAL);
+        cx.timers.set(Timer::HandOver, cx.now + POLL_INTERVAL);
     }
 
-    /// Ends a hand-over that is under way, and carries out the commands that wait for it.
+    /// Completes the handover in progress, and runs the commands that were waiting for it.
     pub(super) fn finish_departure(&mut self, cx: &mut Context<'_>) {
         let Some(parts) = self.services.get_mut() else { return };
         let is_final = parts.departure.is_final;
@@ -169,11 +179,11 @@ impl Parts<'_> {
         cx.timers.cancel(Timer::HandOver);
         let has_left = !commands.is_empty();
         for (ticket, command) in commands {
-            self.end(cx, ticket, command);
-            self.pass_changes(cx);
+            self.run_closing_command(cx, ticket, command);
+            self.propagate_changes(cx);
         }
         if has_left && !is_final {
-            self.tell(cx, Notice::Left);
+            self.notify_servers(cx, Notice::Left);
         }
     }
 
@@ -182,12 +192,12 @@ impl Parts<'_> {
         let phase = &mut self.services.get_or_create(cx).departure.phase;
         if phase.is_none() {
             *phase = Some(Phase::Shards { until });
-            self.tell(cx, Notice::HandOver);
+            self.notify_servers(cx, Notice::HandOver);
         }
         self.continue_departure(cx);
     }
 
-    fn tell(&mut self, cx: &mut Context<'_>, notice: Notice) {
+    fn notify_servers(&mut self, cx: &mut Context<'_>, notice: Notice) {
         let node = cx.me.instance.node;
         let birth = self.services.birth();
         for process in self.servers(notice != Notice::HandOver) {
@@ -199,23 +209,26 @@ impl Parts<'_> {
             cx.act(Action::Deliver(notice.to(ProcessId { node, birth, serial: process })));
         }
         if notice != Notice::Left {
-            let routers = self.servers(false).into_iter().collect();
+            let with_leases = false;
+            let routers = self.servers(with_leases).into_iter().collect();
             self.services.get_or_create(cx).departure.unconfirmed = routers;
         }
     }
 
-    /// Returns the servers that hand over, and on request the lease server.
+    /// Returns the servers that hand over shards, and also the lease server if `with_leases` is
+    /// set.
     fn servers(&self, with_leases: bool) -> Vec<Serial> {
         let names = self.services.get().into_iter().flat_map(|parts| parts.processes.names());
-        let is_meant = |name: &str| {
+        let is_selected = |name: &str| {
             Declaration::of_server(name)
                 .is_some_and(|service| service.hands_over || with_leases && service.receives_votes)
         };
-        names.filter(|(name, _)| is_meant(name.as_str())).map(|(_, process)| process).collect()
+        names.filter(|(name, _)| is_selected(name.as_str())).map(|(_, process)| process).collect()
     }
 
-    /// Asks each holder once to end, or kills it. Returns whether there was none.
-    fn end_holders(&mut self, cx: &mut Context<'_>, is_late: bool) -> bool {
+    /// Asks each lease holder once to exit, or kills it if `is_late` is set. Returns `true` if
+    /// there were no holders.
+    fn stop_holders(&mut self, cx: &mut Context<'_>, is_late: bool) -> bool {
         let parts = self.services.get_or_create(cx);
         let holders = parts.processes.holders();
         for &holder in &holders {
@@ -228,8 +241,8 @@ impl Parts<'_> {
         holders.is_empty()
     }
 
-    /// Whether frames may wait for room or for a session. A driver with threads keeps its own calls, so a
-    /// congested connection counts too.
+    /// Whether frames may still be waiting for queue capacity or for a session. A congested
+    /// connection counts too, because a multithreaded driver queues its own calls outside the node.
     fn has_unsent(&self, cx: &Context<'_>) -> bool {
         let mut connections = cx.routes.sessions().flat_map(|peer| peer.connections());
         self.services.has_unsent()

@@ -1,4 +1,9 @@
-//! The node: it owns the parts, passes events to them, and runs each step to its end.
+//! [`Node`], the state machine that owns all components and dispatches events to them.
+//!
+//! Each event or expired timer is one *step*. The node passes it to one component, which may emit
+//! actions and record changes, such as "peer up". The node then passes each change to all
+//! components in a fixed order, until no changes are left. So when [`Node::handle`] returns, the
+//! event is fully processed.
 
 mod broadcasts;
 pub mod built_in;
@@ -18,7 +23,7 @@ use core::hash::{Hash, Hasher};
 use core::panic::AssertUnwindSafe;
 
 use self::parts::Parts;
-use self::services::{OptionalParts, Services};
+use self::services::{OptionalComponents, Services};
 use self::transport::NodeTransport;
 use crate::config::{Config, Encryption, Secret};
 use crate::connections::{ConnectionInfo, Connections, Counters, PeerInfo};
@@ -40,8 +45,8 @@ use crate::wire::{BroadcastMessage, Destination, PartitionId, StableHasher};
 /// A node of a cluster. All events go through one method, [`Node::handle`].
 ///
 /// See [`driver`](crate::driver) for how to drive it.
-// The order of the fields in memory matters: the fields that every event needs come first and share
-// cache lines. That counts in processes with very many nodes.
+// Field order matters: the fields that every event needs come first and share cache lines, which
+// helps when one OS process runs very many nodes.
 #[derive(Debug)]
 #[repr(C)]
 #[doc(alias("sans-io", "state machine"))]
@@ -112,13 +117,13 @@ impl Node {
     ///
     /// Appends to `out.actions` what the driver must do, in order. Sets `out.wake_at` to the latest
     /// time at which the driver must call the node again. Never fails, whatever a peer sent. A
-    /// `now` before that of the last call counts as that of the last call.
+    /// `now` that goes backward is clamped to the previous value.
     pub fn handle(&mut self, now: Instant, event: Event, out: &mut Outbox) {
         self.handle_event(now, event, None, out);
     }
 
-    /// As [`Node::handle`], for a driver that drops the messages for destinations without a mailbox. The
-    /// node acknowledges only the messages that `receivers` accepts.
+    /// Like [`Node::handle`], for a driver that drops messages for destinations without a mailbox.
+    /// The node acknowledges only the messages that `receivers` accepts.
     pub fn handle_with(
         &mut self,
         now: Instant,
@@ -148,24 +153,24 @@ impl Node {
         out.wake_at = self.timers.next();
     }
 
-    /// Tells the node that its driver can speak TLS. New connections then turn to TLS where the peer
-    /// can do so, too ([`Event::Secured`]). Call it again to change the keys.
+    /// Enables TLS, which the driver must implement. New connections then upgrade to TLS if the
+    /// peer supports it too ([`Event::Secured`]). Call this again to rotate the keys.
     pub fn encrypt(&mut self, encryption: Encryption) {
         self.connections.encrypt(encryption);
     }
 
-    /// Sets the time in which the holders of leases must end when the node
+    /// Sets the grace period in which lease holders must exit when the node
     /// [leaves](crate::Command::Leave). The default is
     /// [`PROCESS_GRACE`](crate::processes::host::PROCESS_GRACE).
     pub const fn set_process_grace(&mut self, grace: Duration) {
         self.services.grace = grace;
     }
 
-    /// Replaces the shared secrets for new connections. Open connections stay. A driver that speaks TLS
-    /// also calls [`Node::encrypt`] with the keys of these secrets.
+    /// Replaces the shared secrets for new connections. Existing connections stay open. A driver
+    /// that uses TLS must also call [`Node::encrypt`] with the keys of these secrets.
     ///
     /// # Errors
-    /// [`ConfigError`] for a secret that is too short. Nothing has changed then.
+    /// [`ConfigError`] if a secret is too short. The node is then unchanged.
     pub fn change_secrets(
         &mut self,
         secret: Option<Secret>,
@@ -210,7 +215,7 @@ impl Node {
         let first = cx.actions.len();
         step(&mut parts, &mut cx);
         parts.finish(&mut cx);
-        if cx.config.on_demand.enabled && parts.take_address_news(&mut cx, first) {
+        if cx.config.on_demand.enabled && parts.take_address_broadcasts(&mut cx, first) {
             parts.finish(&mut cx);
         }
     }
@@ -221,7 +226,7 @@ impl Node {
         self.me.instance
     }
 
-    /// The spec that this node tells its peers.
+    /// The spec that this node advertises to its peers.
     #[must_use]
     pub const fn spec(&self) -> &Arc<NodeSpec> {
         &self.me.spec
@@ -245,8 +250,8 @@ impl Node {
         self.manager.member(node)
     }
 
-    /// The joins that are under way, the oldest first. Each goes on until it succeeds or the
-    /// application ends it.
+    /// The joins in progress, oldest first. Each is retried until it succeeds or the application
+    /// cancels it.
     #[must_use]
     pub fn joins(&self) -> Vec<JoinInfo> {
         self.manager.joins()
@@ -296,7 +301,7 @@ impl Node {
         self.connections.rtt.clone()
     }
 
-    /// Counters of what happened since the start.
+    /// The node's cumulative counters since it started.
     #[must_use]
     pub fn counters(&self) -> Counters {
         let services = self.services.get();
@@ -312,29 +317,31 @@ impl Node {
         }
     }
 
-    /// The time from which this node votes on [leases](crate::processes::leases). A driver reports the node
-    /// as not ready before it. `None` if no node counts its votes, or if it runs no lease server.
+    /// The time from which this node votes on [leases](crate::processes::leases). A driver reports
+    /// the node as not ready before it. `None` if no node counts its votes, or if it runs no lease
+    /// server.
     #[must_use]
     pub fn votes_from(&self) -> Option<Instant> {
         self.services.get()?.processes.lease_condition()?.votes_from
     }
 
-    /// Whether this node can hold [leases](crate::processes::leases). `None` if it runs no lease server.
+    /// Whether this node can hold [leases](crate::processes::leases). `None` if it runs no lease
+    /// server.
     #[must_use]
     pub fn lease_status(&self) -> Option<&crate::interface::LeaseStatus> {
         Some(&self.services.get()?.processes.lease_condition()?.status)
     }
 
-    /// The links of this node in the tree that broadcasts of `root` take at present
+    /// This node's current links in the broadcast tree of `root`
     /// (`partisan_plumtree_broadcast:debug_get_tree/2`).
     #[must_use]
     pub fn broadcast_tree(&self, root: NodeId) -> BroadcastTree {
         self.broadcast.tree(root)
     }
 
-    /// What [`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast) has to deliver to processes:
-    /// the message for each process that subscribed to its handler. A process whose mailbox is full
-    /// misses it.
+    /// Returns the deliveries for an [`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast):
+    /// one for each process that subscribes to the message's handler. A process whose mailbox is
+    /// full misses the message.
     pub fn broadcast_deliveries(
         &self,
         message: &BroadcastMessage,
@@ -352,7 +359,7 @@ impl Node {
         })
     }
 
-    /// The exchanges under way (`partisan_plumtree_broadcast:exchanges/0`).
+    /// The anti-entropy exchanges in progress (`partisan_plumtree_broadcast:exchanges/0`).
     #[must_use]
     pub fn exchanges(&self) -> Vec<ExchangeInfo> {
         self.broadcast.exchanges()
@@ -366,8 +373,8 @@ impl Node {
         serials.map(move |serial| ProcessId { node, birth, serial })
     }
 
-    /// The identifier under which the node itself calls and monitors. Those of its processes differ only
-    /// in their numbers.
+    /// The process identifier that the node itself uses for calls and monitors. The identifiers of
+    /// its processes differ from it only in their serial number.
     #[must_use]
     pub const fn own_process(&self) -> ProcessId {
         let node = self.me.instance.node;
@@ -375,7 +382,8 @@ impl Node {
         ProcessId { node, birth, serial: Serial::NODE }
     }
 
-    /// The signal by which a node that stops asks a process to end. `None` if it does not trap exits.
+    /// The signal that asks a process to exit during a graceful shutdown. `None` if the process
+    /// does not trap exits.
     #[must_use]
     pub fn shutdown_signal(&self, process: Serial) -> Option<Signal> {
         let signal = Signal::Exit { from: self.own_process(), reason: ExitReason::Shutdown };
@@ -402,7 +410,7 @@ impl Node {
         self.services.get().into_iter().flat_map(|parts| parts.processes.names())
     }
 
-    /// The numbers of processes, and of monitors, links and other things that belong to them.
+    /// Counts the processes, and their monitors, links and other resources.
     #[must_use]
     pub fn process_counts(&self) -> ProcessCounts {
         self.services.get().map(|parts| parts.processes.counts()).unwrap_or_default()
@@ -415,21 +423,22 @@ impl Node {
         self.services.get().map(|parts| parts.deliveries.counts()).unwrap_or_default()
     }
 
-    /// How many calls of this node wait for answers, and how many requests wait to be answered
-    /// here.
+    /// Returns the number of outgoing calls that await a reply, and the number of incoming requests
+    /// that await one.
     #[must_use]
     pub fn calls(&self) -> (usize, usize) {
         self.services.get().map(|parts| parts.calls.table.counts()).unwrap_or_default()
     }
 
-    /// The lanes on which requests or answers wait for room. A driver that sends messages without the
-    /// node must hold them back there, or they would overtake those that wait.
+    /// The lanes on which requests or replies are queued under backpressure. A driver that bypasses
+    /// the node must pause its messages on these lanes, or they would overtake the queued ones.
     pub fn lanes_with_waiting_calls(&self) -> impl Iterator<Item = crate::ConnectionId> {
         let routes = self.services.get().map(|parts| parts.calls.table.blocked_routes());
         routes.into_iter().flatten().map(|route| route.connection)
     }
 
-    /// Whether requests or answers wait for room on their lanes, or anything for a session on demand.
+    /// Whether requests or replies are queued under backpressure, or anything is waiting for a
+    /// session on demand.
     #[must_use]
     pub fn has_unsent_calls(&self) -> bool {
         self.services.has_unsent()
@@ -440,7 +449,7 @@ impl Node {
         self.timers.iter()
     }
 
-    /// Whether the node was told to stop.
+    /// Whether the node has received [`Command::Stop`](crate::Command::Stop).
     #[must_use]
     pub const fn is_stopping(&self) -> bool {
         self.me.stopping
@@ -460,7 +469,7 @@ impl Node {
         self.neighbors.hash(&mut hasher);
         hasher.write_u64(self.manager.fingerprint());
         self.services.inspect(&self.config, |parts| {
-            let OptionalParts {
+            let OptionalComponents {
                 relay,
                 partitions,
                 processes,

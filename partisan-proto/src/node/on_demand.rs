@@ -1,7 +1,8 @@
-//! What waits for a [session on demand](crate::config::OnDemandConfig), and what needs such a session.
+//! Queues traffic while a [session on demand](crate::config::OnDemandConfig) opens, and reports
+//! which sessions are in use.
 //!
-//! Messages, signals and calls for one node wait in one queue, so they keep their order. The session opens
-//! for other senders in the step in which that queue leaves.
+//! Messages, signals and calls for one node share one FIFO queue. The node flushes that queue in
+//! the same step in which it opens the session to other senders, so nothing can overtake it.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,7 +11,7 @@ use core::hash::{Hash, Hasher};
 use bytes::Bytes;
 
 use super::parts::Parts;
-use super::services::{OptionalParts, Services};
+use super::services::{OptionalComponents, Services};
 use crate::connections::{Need, Users};
 use crate::interface::declaration::is_publication;
 use crate::interface::{
@@ -24,22 +25,24 @@ use crate::types::{
 };
 use crate::wire::{ADDRESS_HANDLER, AddressNews, Frame, ProcessMessage};
 
-/// The node takes no more messages for a node while so many bytes wait for its session, or for all sessions.
-const NODE_BYTES_MAX: usize = 256 << 10;
-const TOTAL_BYTES_MAX: usize = 16 << 20;
-/// The bytes with which an entry counts besides its payload.
+/// The maximum bytes queued for one node. Further messages fail with `QueueFull`.
+const MAX_BYTES_PER_NODE: usize = 256 << 10;
+/// The maximum bytes queued for all nodes together.
+const MAX_TOTAL_BYTES: usize = 16 << 20;
+/// The overhead that each entry counts in addition to its payload.
 const ENTRY_BYTES: usize = 64;
-/// The time between two looks at the sessions that leases and acknowledged messages wait for.
-const RETRY: Duration = Duration::from_millis(100);
+/// How often the node retries the sessions that leases and acknowledged messages need.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// All that waits for sessions.
+/// The traffic that is waiting for sessions to open.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     /// The queue of each node, and its bytes.
     queues: OrderedMap<NodeId, (VecDeque<Entry>, usize)>,
     bytes: usize,
-    /// Causal messages, with the time of their commands. Each depends on those before it, and its stamp
-    /// names the incarnation of its receiver. So all wait behind one whose receiver has no session.
+    /// Causal messages, each with the time of its command. They share one queue, because each
+    /// depends on the earlier ones and cannot be stamped until its receiver's incarnation is known.
+    /// So one receiver without a session blocks all later messages.
     causal: VecDeque<(Instant, Ticket, SendReliable)>,
     causal_bytes: usize,
 }
@@ -48,13 +51,13 @@ pub(super) struct Waiting {
 enum Entry {
     Message(Send),
     Signal(Lane, ProcessMessage),
-    /// The next request or answer that the table of calls keeps for this node.
+    /// A placeholder for the next request or reply that the call table has queued for this node.
     Call,
 }
 
 impl Waiting {
     pub(super) fn has_room(&self, node: NodeId) -> bool {
-        self.queues.get(&node).is_none_or(|(_, bytes)| *bytes < NODE_BYTES_MAX)
+        self.queues.get(&node).is_none_or(|(_, bytes)| *bytes < MAX_BYTES_PER_NODE)
     }
 
     pub(super) fn fingerprint(&self, hasher: &mut impl Hasher) {
@@ -77,7 +80,7 @@ impl Waiting {
     }
 
     /// Drops the signals of the monitors and links that have ended with a session.
-    fn forget_signals(&mut self, node: NodeId) {
+    fn drop_signals(&mut self, node: NodeId) {
         if let Some((queue, _)) = self.queues.get_mut(&node) {
             queue.retain(|entry| match entry {
                 Entry::Signal(_, signal) => {
@@ -90,9 +93,9 @@ impl Waiting {
 }
 
 impl Services {
-    /// Whether anything waits for a session, or a frame of a call for room.
+    /// Whether anything is waiting for a session, or a call frame is queued under backpressure.
     pub(super) fn has_unsent(&self) -> bool {
-        self.get().is_some_and(|OptionalParts { waiting, calls, .. }| {
+        self.get().is_some_and(|OptionalComponents { waiting, calls, .. }| {
             !waiting.queues.is_empty() || calls.table.has_unsent()
         })
     }
@@ -100,12 +103,14 @@ impl Services {
 
 impl Users for Services {
     fn need(&self, node: NodeId) -> bool {
-        self.get().is_some_and(|OptionalParts { processes, calls, deliveries, waiting, .. }| {
-            processes.needs_session(node)
-                || deliveries.needs_session(node)
-                || waiting.queues.contains_key(&node)
-                || calls.table.has_calls_with(node)
-        })
+        self.get().is_some_and(
+            |OptionalComponents { processes, calls, deliveries, waiting, .. }| {
+                processes.needs_session(node)
+                    || deliveries.needs_session(node)
+                    || waiting.queues.contains_key(&node)
+                    || calls.table.has_calls_with(node)
+            },
+        )
     }
 
     fn is_voter(&self, node: NodeId) -> bool {
@@ -119,7 +124,7 @@ impl Parts<'_> {
         let Self { transport, broadcast, services } = self;
         match step {
             Step::Knock { connection, is_for_leases, can_relay } => {
-                transport.connections.on_demand_knock(
+                transport.connections.on_demand_request(
                     cx,
                     *services,
                     *connection,
@@ -164,10 +169,10 @@ impl Parts<'_> {
                 );
             }
             Step::Replaced(node) => transport.connections.release_unless_used(cx, *services, *node),
-            Step::Outdated(known) => transport.connections.tell_outdated(cx, *known),
+            Step::Outdated(known) => transport.connections.notify_outdated(cx, *known),
             Step::Poll(node) => transport.connections.poll(cx, *services, *node),
-            Step::Opened(node) => self.end_wait(cx, *node, None),
-            Step::Failed(node, reason) => self.end_wait(cx, *node, Some(*reason)),
+            Step::Opened(node) => self.complete_demand(cx, *node, None),
+            Step::Failed(node, reason) => self.complete_demand(cx, *node, Some(*reason)),
             Step::Wanted(node) => self.demand(cx, *node, Need::Required),
             Step::Crowded(node) => self.relay_waiting(cx, *node),
             Step::Call(node) => self.wait(cx, *node, Entry::Call, Need::Required),
@@ -175,12 +180,13 @@ impl Parts<'_> {
                 self.wait(cx, *node, Entry::Signal(*lane, signal.clone()), Need::Required)
             }
             Step::Address(instance, spec) => {
-                _ = transport.connections.note_address(cx, *instance, spec)
+                _ = transport.connections.cache_address(cx, *instance, spec)
             }
         }
     }
 
-    /// Handles a [`report_death`](crate::processes::host::report_death), which travels as a timer.
+    /// Handles a [`report_death`](crate::processes::host::report_death), which the process encodes
+    /// as a timer.
     pub(super) fn on_death_report(&mut self, cx: &mut Context<'_>, timer: TimerId, report: &[u8]) {
         let processes = self.services.processes(cx);
         if processes.lives(timer.owner) {
@@ -193,7 +199,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Begins the wait for a session, if a sender would wait for it.
+    /// Requests a session on demand with a node, if senders to it would otherwise block.
     pub(super) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId, need: Need) {
         if !cx.routes.awaits_session(node) {
             return;
@@ -203,15 +209,17 @@ impl Parts<'_> {
             self.transport.manager.member(node).filter(|_| !cx.routes.is_paused(node))
         {
             let instance = Instance { node, incarnation: member.incarnation };
-            connections.note_address(cx, instance, &member.spec);
+            connections.cache_address(cx, instance, &member.spec);
         }
         connections.demand(cx, node, need);
     }
 
-    /// How much a message needs the session that it lacks. `None` if it is relayed at once.
+    /// Returns how much a message needs the missing session, or `None` if it should be relayed
+    /// immediately.
     pub(super) fn need_of(&self, cx: &Context<'_>, send: &Send) -> Option<Need> {
         if send.relay {
-            // A watermark must not overtake the publications that it counts.
+            // Queue a relayed message behind waiting publications for the same destination, because
+            // a topic's watermark must not overtake the publications that it counts.
             let (queue, _) = self.services.get()?.waiting.queues.get(&send.to)?;
             let is_ahead = |entry: &Entry| {
                 matches!(entry, Entry::Message(it)
@@ -225,9 +233,9 @@ impl Parts<'_> {
         }
     }
 
-    /// Relays the publications whose session has no room.
+    /// Relays the queued publications for a node, because no session slot is free for it.
     fn relay_waiting(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        if !self.transport.connections.end_crowded_wait(cx, node) {
+        if !self.transport.connections.abandon_preferred_demand(cx, node) {
             return;
         }
         for entry in self.services.get_or_create(cx).waiting.take(node) {
@@ -239,7 +247,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Keeps a message until there is a session with its target.
+    /// Queues a message until the session with its target opens.
     pub(super) fn send_later(
         &mut self,
         cx: &mut Context<'_>,
@@ -247,7 +255,7 @@ impl Parts<'_> {
         need: Need,
     ) -> Result<Answer, CommandError> {
         let waiting = &self.services.get_or_create(cx).waiting;
-        if !waiting.has_room(send.to) || waiting.bytes >= TOTAL_BYTES_MAX {
+        if !waiting.has_room(send.to) || waiting.bytes >= MAX_TOTAL_BYTES {
             self.demand(cx, send.to, need);
             return Err(CommandError::QueueFull(send.to));
         }
@@ -255,7 +263,8 @@ impl Parts<'_> {
         Ok(Answer::Done)
     }
 
-    /// Sends an acknowledged message, or keeps a causal one behind those that wait.
+    /// Sends an acknowledged message. A causal one is queued if it lacks a session, or if earlier
+    /// causal messages are queued.
     pub(super) fn send_reliable(
         &mut self,
         cx: &mut Context<'_>,
@@ -293,16 +302,17 @@ impl Parts<'_> {
         }
     }
 
-    fn end_wait(&mut self, cx: &mut Context<'_>, node: NodeId, failure: Option<ReachError>) {
-        // The session may have ended, or begun to, since this change was left.
+    fn complete_demand(&mut self, cx: &mut Context<'_>, node: NodeId, failure: Option<ReachError>) {
+        // Ignore a stale change: since it was recorded, the session may have closed or started to
+        // close, or the demand may have completed.
         let is_gone = failure.is_none() && cx.routes.session(node).is_none();
-        let is_over = failure.is_some() && !cx.routes.is_paused(node);
-        if is_gone || is_over || self.transport.connections.is_ending(node) {
+        let is_already_complete = failure.is_some() && !cx.routes.is_paused(node);
+        if is_gone || is_already_complete || self.transport.connections.is_closing(node) {
             return;
         }
-        let is_news = self.transport.connections.end_wait(cx, node, failure);
+        let is_first_failure = self.transport.connections.complete_demand(cx, node, failure);
         if let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) {
-            if is_news && !cx.me.stopping {
+            if is_first_failure && !cx.me.stopping {
                 cx.notify(Notification::Unreachable { node, reason });
                 self.services.processes(cx).tell_of_loss(cx, node);
             }
@@ -321,13 +331,14 @@ impl Parts<'_> {
         }
     }
 
-    /// Sends or fails what has waited for a node.
+    /// Flushes a node's queue: sends each entry, or fails it if there is no session.
     fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let mut dropped = 0;
         for entry in self.services.get_or_create(cx).waiting.take(node) {
             match entry {
                 Entry::Message(Send { channel, key, destination, payload, .. }) => {
-                    // The node has accepted it, so it passes a full lane and a receiver that holds.
+                    // Bypass backpressure from the lane and the receiver, because the node has
+                    // already accepted this message.
                     let frame = Frame::App { destination, payload };
                     match cx.routes.lane(node, channel, key, frame.payload_frame_len(), |_| 0) {
                         Ok(lane) => cx.send_on(lane, frame),
@@ -364,11 +375,12 @@ impl Parts<'_> {
 
     fn want_sessions_soon(&self, cx: &mut Context<'_>) {
         if cx.timers.due(Timer::WantSessions).is_none() && !cx.me.stopping {
-            cx.set_timer(Timer::WantSessions, RETRY);
+            cx.set_timer(Timer::WantSessions, RETRY_INTERVAL);
         }
     }
 
-    /// Begins the waits that outlast a failure: for voters, and for the receivers of acknowledged messages.
+    /// Requests the sessions that are retried after failures: those with voters, and with the
+    /// receivers of acknowledged messages.
     pub(super) fn want_sessions(&mut self, cx: &mut Context<'_>) {
         let Some(parts) = self.services.get() else { return };
         let wanted = parts.processes.voters().iter().copied().chain(parts.deliveries.wanted());
@@ -383,15 +395,19 @@ impl Parts<'_> {
         missing.into_iter().for_each(|node| self.demand(cx, node, Need::Required));
     }
 
-    /// Handles the broadcasts about addresses among the actions from `first` on. No driver gets them.
-    pub(super) fn take_address_news(&mut self, cx: &mut Context<'_>, first: usize) -> bool {
+    /// Removes the address broadcasts from `cx.actions[first..]` and handles them, so that the
+    /// driver never sees them. Returns whether there were any.
+    pub(super) fn take_address_broadcasts(&mut self, cx: &mut Context<'_>, first: usize) -> bool {
         let is_broadcast = |action: &Action| matches!(action, Action::DeliverBroadcast(_));
         if !cx.actions.get(first..).is_some_and(|actions| actions.iter().any(is_broadcast)) {
             return false;
         }
         let handler = HandlerId::of_library(ADDRESS_HANDLER);
-        let is_news = |action: &mut Action| matches!(action, Action::DeliverBroadcast(it) if it.handler == handler);
-        let all: Vec<Action> = cx.actions.extract_if(first.., is_news).collect();
+        let is_address = |action: &mut Action| match action {
+            Action::DeliverBroadcast(message) => message.handler == handler,
+            _ => false,
+        };
+        let all: Vec<Action> = cx.actions.extract_if(first.., is_address).collect();
         if let Some(parts) = self.services.get_mut() {
             parts.calls.ordered = cx.actions.len();
         }
@@ -400,15 +416,15 @@ impl Parts<'_> {
                 && message.id.origin.node != cx.me.instance.node
                 && let Ok(news) = postcard::from_bytes::<AddressNews>(&message.payload)
             {
-                self.transport.connections.on_address_news(cx, message.id.origin, &news);
+                self.transport.connections.on_address_broadcast(cx, message.id.origin, &news);
             }
         }
         !all.is_empty()
     }
 
-    pub(super) fn tell_address(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn broadcast_address(&mut self, cx: &mut Context<'_>) {
         let broadcasts = &mut *self.broadcast;
-        self.transport.connections.tell_address(cx, |cx, news| {
+        self.transport.connections.broadcast_address(cx, |cx, news| {
             let handler = HandlerId::of_library(ADDRESS_HANDLER);
             let payload = write_whole(news).unwrap_or_default();
             broadcasts.send(cx, Broadcast { handler, key: Bytes::new(), payload }).is_ok()
@@ -416,14 +432,15 @@ impl Parts<'_> {
     }
 }
 
-impl OptionalParts {
-    /// A session of either kind may have been lost.
+impl OptionalComponents {
+    /// When a session is lost, drops the queued signals of its monitors and links, and requests the
+    /// sessions that are still needed.
     pub(super) fn change_waiting(&mut self, cx: &mut Context<'_>, change: &Change) {
         if let Change::PeerDown { instance, .. } = change
             && cx.config.on_demand.enabled
             && !cx.me.stopping
         {
-            self.waiting.forget_signals(instance.node);
+            self.waiting.drop_signals(instance.node);
             cx.set_timer(Timer::WantSessions, Duration::ZERO);
         }
     }

@@ -1,4 +1,4 @@
-//! Passes each event, message, command and timer to the part that handles it.
+//! Dispatches each event, message, command and timer to the component that handles it.
 
 use alloc::format;
 
@@ -20,7 +20,7 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, Destination, FlowMessage, Frame, ProcessMessage, RelayedFrame};
 
-/// The parts of a node during one step.
+/// The components of a node, borrowed for one step.
 pub(super) struct Parts<'a> {
     pub(super) transport: NodeTransport<'a>,
     pub(super) broadcast: &'a mut Broadcasts,
@@ -28,16 +28,16 @@ pub(super) struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    /// Ends a step: handles its changes, and puts its frames in order with the calls that wait.
+    /// Finishes a step: propagates its changes, and keeps its frames from overtaking queued calls.
     pub(super) fn finish(&mut self, cx: &mut Context<'_>) {
-        self.pass_changes(cx);
+        self.propagate_changes(cx);
         if let Some(optional) = self.services.get_mut() {
             optional.keep_order(cx, self.transport.connections);
         }
     }
 
-    /// Passes each change to every part, until none is left.
-    pub(super) fn pass_changes(&mut self, cx: &mut Context<'_>) {
+    /// Passes each change to every component, until none is left.
+    pub(super) fn propagate_changes(&mut self, cx: &mut Context<'_>) {
         while let Some(change) = cx.changes.pop_front() {
             self.change(cx, &change);
         }
@@ -59,7 +59,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Passes an event to the part that handles it.
+    /// Passes an event to the component that handles it.
     pub(super) fn dispatch(&mut self, cx: &mut Context<'_>, event: Event) {
         match event {
             Event::Accepted { connection } => {
@@ -78,7 +78,7 @@ impl Parts<'_> {
             Event::Received { connection, frame } => {
                 let received = self.transport.connections.received(cx, connection, frame);
                 if let Some((source, frame)) = received {
-                    self.received(cx, source, frame);
+                    self.on_frame(cx, source, frame);
                 }
             }
             Event::Heard { connection } => self.transport.connections.heard(cx, connection),
@@ -89,18 +89,22 @@ impl Parts<'_> {
             Event::Drained { connection } => self.on_room(cx, connection, Room::ALL),
             Event::Room { connection, room } => self.on_room(cx, connection, room),
             Event::ReceiverFull { node, receiver } => {
-                self.transport.connections.tell_flow(cx, node, FlowMessage::Hold(receiver));
+                self.transport.connections.send_flow_control(cx, node, FlowMessage::Hold(receiver));
             }
             Event::ReceiverReady { node, receiver } => {
-                self.transport.connections.tell_flow(cx, node, FlowMessage::Resume(receiver));
+                self.transport.connections.send_flow_control(
+                    cx,
+                    node,
+                    FlowMessage::Resume(receiver),
+                );
             }
             Event::Reseeded { seed } => {
                 self.transport.connections.reseed(&seed);
                 self.services.reseed(seed);
             }
-            Event::Process { process, act } => self.act(cx, process, *act),
-            Event::Command { ticket, command } => self.command(cx, ticket, command),
-            Event::Answered { id, response } => self.answered(cx, id, response),
+            Event::Process { process, act } => self.on_process_act(cx, process, *act),
+            Event::Command { ticket, command } => self.on_command(cx, ticket, command),
+            Event::Answered { id, response } => self.on_response(cx, id, response),
             Event::SessionWanted { node } => self.demand(cx, node, Need::Required),
             Event::SessionPreferred { node } => self.demand(cx, node, Need::Preferred),
             Event::Wake => {}
@@ -114,7 +118,7 @@ impl Parts<'_> {
         }
     }
 
-    /// Sends what has waited for room on a connection.
+    /// Sends the frames that were under backpressure on a connection.
     fn flush(&mut self, cx: &mut Context<'_>, connection: ConnectionId) {
         let Some(node) = self.transport.connections.peer_of(connection) else { return };
         self.drained(cx, node);
@@ -125,7 +129,7 @@ impl Parts<'_> {
         }
     }
 
-    /// The way to this peer, or to one of its receivers, has room again: sends what waited for it.
+    /// Resumes sending to a peer, because one of its lanes or receivers has capacity again.
     pub(super) fn drained(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(services) = self.services.get_mut() {
             self.transport.connections.set_flushing(true);
@@ -135,8 +139,8 @@ impl Parts<'_> {
         }
     }
 
-    /// Passes an answer of the application to the part that asked.
-    fn answered(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
+    /// Passes the application's response to the component that sent the query.
+    fn on_response(&mut self, cx: &mut Context<'_>, id: QuestionId, response: Response) {
         match response {
             Response::Cost(_) => self.transport.manager.answered(cx, id, &response),
             Response::Merge(_)
@@ -146,13 +150,13 @@ impl Parts<'_> {
         }
     }
 
-    /// Passes a received frame to the part that handles it.
-    fn received(&mut self, cx: &mut Context<'_>, source: Source, frame: Frame) {
+    /// Passes a received frame to the component that handles it.
+    fn on_frame(&mut self, cx: &mut Context<'_>, source: Source, frame: Frame) {
         let Source { peer, connection, channel } = source;
         let route = CallRoute { peer: peer.node, connection };
         let Self { transport, broadcast, services } = self;
         match frame {
-            Frame::Control(message) => self.control(cx, peer, message),
+            Frame::Control(message) => self.on_control_message(cx, peer, message),
             Frame::App { destination, payload } => {
                 let from = peer.node;
                 let relayed = false;
@@ -173,7 +177,8 @@ impl Parts<'_> {
                 services.deliveries(cx).receive_newest(cx, (peer, channel), *header, payload);
             }
             Frame::Reliable { header, payload } => {
-                services.deliveries(cx).receive(cx, (peer, channel, false), *header, payload);
+                let is_relayed = false;
+                services.deliveries(cx).receive(cx, (peer, channel, is_relayed), *header, payload);
             }
             Frame::Signal(message) => match *message {
                 ProcessMessage::Down { monitor, reason } => {
@@ -185,7 +190,8 @@ impl Parts<'_> {
                 ProcessMessage::Settle { number } => {
                     transport.connections.on_end_marker(cx, peer.node, number);
                 }
-                // After its goodbye a peer has no routes, and its last signals still arrive.
+                // A peer's last signals can arrive after its goodbye has removed its routes, so
+                // accept them without a session too.
                 signal
                     if cx.routes.orders_signals(peer.node)
                         || cx.routes.session(peer.node).is_none() =>
@@ -195,13 +201,18 @@ impl Parts<'_> {
                 }
                 _ => transport.connections.misbehaved(cx, connection, Misbehaviour::WrongChannel),
             },
-            // The connections keep the frames of the handshake to themselves.
+            // Never reached, because `Connections` consumes handshake frames.
             Frame::Hello(_) | Frame::Refuse(_) => {}
         }
     }
 
-    /// Passes a control message to the part that handles it.
-    fn control(&mut self, cx: &mut Context<'_>, from: Instance, message: ControlMessage) {
+    /// Passes a control message to the component that handles it.
+    fn on_control_message(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: Instance,
+        message: ControlMessage,
+    ) {
         let transport = &mut self.transport;
         match message {
             ControlMessage::Plumtree(message) => self.broadcast.receive(cx, from, message),
@@ -213,7 +224,12 @@ impl Parts<'_> {
                 self.services.processes(cx).receive(cx, transport, from, *message);
             }
             ControlMessage::Lease(message) => {
-                transport.connections.on_votes(cx, self.services, from.node, message.is_answer);
+                transport.connections.on_lease_traffic(
+                    cx,
+                    self.services,
+                    from.node,
+                    message.is_answer,
+                );
                 self.services.processes(cx).on_lease_message(cx, from.node, *message);
             }
             ControlMessage::Silent { node } => transport.connections.on_silence(cx, node),
@@ -228,8 +244,9 @@ impl Parts<'_> {
             ControlMessage::OnDemand(message) => {
                 transport.connections.on_demand_message(cx, self.services, from.node, *message);
             }
-            // The peer sent it before it learned that the session has left the overlay.
-            _ if transport.connections.is_outside(from.node) => {}
+            // Drop a manager message that the peer sent before it learned that the session had left
+            // the overlay.
+            _ if transport.connections.is_outside_overlay(from.node) => {}
             of_manager => {
                 if transport.manager.receive(cx, from, of_manager).is_err() {
                     transport.connections.has_other_manager(cx, from.node);
@@ -238,7 +255,7 @@ impl Parts<'_> {
         }
     }
 
-    fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+    fn on_command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         if cx.me.stopping {
             return cx.reply(ticket, Err(CommandError::Stopping));
         }
@@ -306,20 +323,26 @@ impl Parts<'_> {
             Command::HandOver => self.hand_over(cx, ticket),
             Command::Leave => self.leave(cx, ticket, command),
             Command::Remove(node) if node == cx.me.instance.node => self.leave(cx, ticket, command),
-            Command::Remove(_) => self.end(cx, ticket, command),
+            Command::Remove(_) => self.run_closing_command(cx, ticket, command),
             Command::Stop => {
                 self.finish_departure(cx);
-                self.end(cx, ticket, command);
+                self.run_closing_command(cx, ticket, command);
             }
-            // Not the joins that wait for an answer: discovery gives them, and must end with the leave.
+            // Defer only plain joins. Joins that await a result come from discovery, and the leave
+            // must cancel them.
             Command::Join(_) if self.is_leaving() => self.wait_for_leave(cx, ticket, command),
             _ => self.transport.manager.command(cx, ticket, command),
         }
     }
 
-    /// Handles the commands that end sessions. Acknowledges all received messages first, since the
-    /// peers would otherwise take them for lost.
-    pub(super) fn end(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
+    /// Runs a command that closes sessions. Acknowledges all received messages first, because the
+    /// peers would otherwise consider them lost.
+    pub(super) fn run_closing_command(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        command: Command,
+    ) {
         if let Some(services) = self.services.get_mut() {
             services.deliveries.acknowledge_all(cx);
             if matches!(command, Command::Stop) {
@@ -356,7 +379,7 @@ impl Parts<'_> {
             SendPath::Lane => {}
         }
         let connected = match send.relay {
-            // There may be no lane: a peer that is only probed has the membership connection alone.
+            // Check for a lane, because a probed peer has only the membership connection.
             true => cx.routes.lane(to, channel, send.key, 0, |_| 0).map(|_| ()),
             false => cx.routes.check(to).map(|_| ()).map_err(|error| cx.routes.explain(error)),
         };
@@ -418,12 +441,12 @@ impl Parts<'_> {
             }
             Timer::Lease => self.services.processes(cx).on_lease_timer(cx, &mut self.transport),
             Timer::Flush(connection) => {
-                if self.transport.connections.end_pause(connection) {
+                if self.transport.connections.resume_flush(connection) {
                     self.flush(cx, connection);
                 }
             }
             Timer::OnDemand(node) => self.transport.connections.poll(cx, self.services, node),
-            Timer::Addresses => self.tell_address(cx),
+            Timer::Addresses => self.broadcast_address(cx),
             Timer::WantSessions if cx.config.on_demand.enabled => self.want_sessions(cx),
             Timer::WantSessions => self.services.processes(cx).find_voters(cx),
             Timer::HandOver => self.continue_departure(cx),
@@ -432,7 +455,7 @@ impl Parts<'_> {
     }
 
     /// Handles an action of a process.
-    fn act(&mut self, cx: &mut Context<'_>, process: Serial, act: ProcessAct) {
+    fn on_process_act(&mut self, cx: &mut Context<'_>, process: Serial, act: ProcessAct) {
         match act {
             ProcessAct::Reply { reply_to, result } => {
                 self.calls(cx, |calls| calls.reply(reply_to, result));

@@ -1,8 +1,8 @@
-//! Whether a node has met its cluster, and so is ready for the traffic of its application.
+//! Readiness: whether a node has reached its cluster, and so can serve application traffic.
 //!
-//! Ready means that the node has met its cluster, because a node that is ready and alone gets traffic
-//! and lets a rolling restart go on. The price: a first cluster cannot start while its name server
-//! fails.
+//! An isolated node must not report itself as ready, because it would receive traffic and let a
+//! rolling restart continue. The tradeoff is that a new cluster cannot bootstrap while its
+//! discovery source, such as DNS, is failing.
 
 use alloc::string::String;
 
@@ -13,12 +13,13 @@ use crate::interface::{LeaseStatus, Notification};
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, Duration, Incarnation, Instant};
 
-/// Decides whether a node is alone, and whether it is ready.
+/// Decides whether a node is isolated, and whether it is ready.
 ///
-/// A node *expects others* while it has other members, joins a contact, remembers a cluster or runs a
-/// discovery that is not settled. Such a node is ready once it has had a session, or once all its
-/// discoveries have named only the node itself, so that a first cluster can start. It then stays
-/// ready until it begins to stop. A lookup that fails or does not end never makes a node ready.
+/// A node *expects peers* while it has other members, is joining a contact, remembers a cluster or
+/// runs a discovery that has not settled. Such a node becomes ready once it has had a session, or
+/// once all its discoveries have returned only the node itself, so that a new cluster can
+/// bootstrap. It then stays ready until it starts to shut down. A lookup that fails or hangs never
+/// makes a node ready.
 ///
 /// The driver passes every notification to [`Readiness::on_notification`], and the result of every
 /// lookup to [`Readiness::on_finding`].
@@ -27,17 +28,18 @@ use crate::types::{CloseReason, Duration, Incarnation, Instant};
 pub struct Readiness {
     has_met_peer: bool,
     is_stopping: bool,
-    /// Whether all discoveries have named only this node, at one time.
-    is_founder: bool,
-    /// The incarnation that lost a peer without a leave, or that remembers others from before its
-    /// start. A partial view forgets unreachable members, so the members alone do not tell.
+    /// Whether, at some point, all discoveries returned only this node.
+    is_bootstrap_node: bool,
+    /// The local incarnation that lost a peer that had not left, or that started from a snapshot
+    /// with other members. The member list alone cannot show this, because a partial view evicts
+    /// unreachable members.
     lost_in: Option<Incarnation>,
-    /// The running discoveries. `None` until the first lookup has ended.
+    /// The latest finding of each running discovery, or `None` until its first lookup completes.
     discoveries: OrderedMap<DiscoveryId, Option<Finding>>,
     next_discovery: u64,
 }
 
-/// Identifies one discovery of a node: one source that is asked for the nodes of the cluster.
+/// Identifies one of a node's discoveries: a source that is queried for the cluster's nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DiscoveryId(u64);
 
@@ -45,15 +47,17 @@ pub struct DiscoveryId(u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NotReady {
-    /// The node expects others, and has met none.
+    /// The node expects peers, but has connected to none.
     Alone,
-    /// The node is alone, and a discovery has only failed so far, last for this reason.
+    /// The node is isolated, and all lookups of one discovery have failed. Contains the latest
+    /// error.
     NotDiscovered(String),
-    /// The node is a voter of leases, and votes only after this time.
+    /// The node is a lease voter, and starts to vote only after this delay.
     NotVoting(Duration),
-    /// The lease options may be wrong: [`LeaseStatus::OtherOptions`] or [`LeaseStatus::MissingVoters`].
+    /// The lease options may be wrong: [`LeaseStatus::OtherOptions`] or
+    /// [`LeaseStatus::MissingVoters`].
     Leases(LeaseStatus),
-    /// The node has begun to stop.
+    /// The node is shutting down.
     Stopping,
 }
 
@@ -67,14 +71,14 @@ impl Readiness {
         Self {
             has_met_peer: false,
             is_stopping: false,
-            is_founder: false,
+            is_bootstrap_node: false,
             lost_in: remembers.then_some(me.incarnation),
             discoveries: OrderedMap::new(),
             next_discovery: 0,
         }
     }
 
-    /// Takes in a notification of the node.
+    /// Updates the state from one of the node's notifications.
     pub fn on_notification(&mut self, node: &Node, notification: &Notification) {
         match notification {
             Notification::NodeUp { .. } => (self.has_met_peer, self.lost_in) = (true, None),
@@ -87,12 +91,12 @@ impl Readiness {
         }
     }
 
-    /// The node begins its orderly stop.
+    /// Records that the node has started a graceful shutdown.
     pub const fn on_stop(&mut self) {
         self.is_stopping = true;
     }
 
-    /// A discovery begins. Begin all discoveries before the first one reports a finding.
+    /// Registers a discovery. Register all of them before the first one reports a finding.
     pub fn begin_discovery(&mut self) -> DiscoveryId {
         let id = DiscoveryId(self.next_discovery);
         self.next_discovery += 1;
@@ -100,7 +104,7 @@ impl Readiness {
         id
     }
 
-    /// A lookup has ended, or the node has learned more about the nodes that it names.
+    /// Records the result of a lookup, or an update about the nodes that it returned.
     pub fn on_finding(&mut self, discovery: DiscoveryId, finding: Finding) {
         let Some(last) = self.discoveries.get_mut(&discovery) else {
             return;
@@ -109,13 +113,13 @@ impl Readiness {
         if !(has_answer && matches!(finding, Finding::Failed(_))) {
             *last = Some(finding);
         }
-        self.check_founder();
+        self.update_bootstrap_flag();
     }
 
-    /// A discovery has ended. Its findings count no longer.
+    /// Unregisters a discovery, so that its findings no longer count.
     pub fn end_discovery(&mut self, discovery: DiscoveryId) {
         self.discoveries.remove(&discovery);
-        self.check_founder();
+        self.update_bootstrap_flag();
     }
 
     /// Whether the node is ready, at the time `now` of its clock.
@@ -126,7 +130,7 @@ impl Readiness {
         if self.is_stopping {
             return Err(NotReady::Stopping);
         }
-        if !self.has_met_peer && !self.is_founder {
+        if !self.has_met_peer && !self.is_bootstrap_node {
             self.check_company(node)?;
         }
         if let Some(status @ (LeaseStatus::OtherOptions(_) | LeaseStatus::MissingVoters(_))) =
@@ -136,7 +140,8 @@ impl Readiness {
         }
         match node.votes_from() {
             Some(from) if from > now => Err(NotReady::NotVoting(from.since(now))),
-            // The wait is over, but the lease server has yet to say whether voters are missing.
+            // The startup delay has passed, but the lease server has not yet reported whether
+            // voters are missing.
             _ if matches!(node.lease_status(), Some(LeaseStatus::Waiting(_))) => {
                 Err(NotReady::NotVoting(Duration::ZERO))
             }
@@ -144,10 +149,11 @@ impl Readiness {
         }
     }
 
-    /// Whether the node is connected to a peer at present, or expects none.
+    /// Checks that the node is not isolated: it is connected to a peer now, or expects none.
     ///
     /// # Errors
     /// [`NotReady`] `Alone` or `NotDiscovered`.
+    #[doc(alias = "check_not_isolated")]
     pub fn check_company(&self, node: &Node) -> Result<(), NotReady> {
         if node.routes().peers().next().is_some() {
             return Ok(());
@@ -158,29 +164,31 @@ impl Readiness {
         });
         match failure {
             Some(reason) => Err(NotReady::NotDiscovered(reason)),
-            None if self.has_leads(node) || node.members().len() > 1 => Err(NotReady::Alone),
+            None if self.expects_unlisted_peers(node) || node.members().len() > 1 => {
+                Err(NotReady::Alone)
+            }
             None => Ok(()),
         }
     }
 
-    /// Whether the node has never had a session, and looks for a cluster whose members it does not
-    /// list.
+    /// Whether the node is still bootstrapping: it has never had a session, and is looking for a
+    /// cluster that is not in its member list.
     #[must_use]
     pub fn is_seeking(&self, node: &Node) -> bool {
-        !self.has_met_peer && self.has_leads(node)
+        !self.has_met_peer && self.expects_unlisted_peers(node)
     }
 
-    /// Whether anything but the list of members says that other nodes may exist.
-    fn has_leads(&self, node: &Node) -> bool {
+    /// Whether anything other than the member list suggests that other nodes exist.
+    fn expects_unlisted_peers(&self, node: &Node) -> bool {
         let is_settled = |finding| matches!(finding, &Some(Finding::OnlyItself | Finding::Known));
-        let has_lost_company = node.config().manager.has_partial_view()
+        let has_lost_peer = node.config().manager.has_partial_view()
             && self.lost_in == Some(node.instance().incarnation);
-        has_lost_company || !self.discoveries.values().all(is_settled) || !node.joins().is_empty()
+        has_lost_peer || !self.discoveries.values().all(is_settled) || !node.joins().is_empty()
     }
 
-    fn check_founder(&mut self) {
+    fn update_bootstrap_flag(&mut self) {
         let is_only_itself = |finding| matches!(finding, &Some(Finding::OnlyItself));
-        self.is_founder |=
+        self.is_bootstrap_node |=
             !self.discoveries.is_empty() && self.discoveries.values().all(is_only_itself);
     }
 }
@@ -209,7 +217,8 @@ mod tests {
         Finding::Failed("no answer".into())
     }
 
-    /// The verdict after each of these findings, each of one of two discoveries.
+    /// Starts `discoveries` discoveries, and returns the readiness after each finding. A finding is
+    /// paired with the index of its discovery.
     fn verdicts(discoveries: usize, findings: &[(usize, Finding)]) -> Vec<Result<(), NotReady>> {
         let (node, mut readiness) = start();
         let ids: Vec<_> = (0..discoveries).map(|_| readiness.begin_discovery()).collect();

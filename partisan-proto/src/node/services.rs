@@ -1,7 +1,7 @@
-//! The parts that applications need besides membership, plain messages and broadcasts.
+//! The optional components: everything besides membership, plain messages and broadcasts.
 //!
-//! They are allocated together when one of them is first needed. New ones ignore every change, and
-//! have the fingerprint of none, so nobody can tell when they were made.
+//! They are allocated lazily, all together. Fresh components ignore every change and have the same
+//! fingerprint as absent ones, so the time of their creation is unobservable.
 
 use alloc::boxed::Box;
 
@@ -20,23 +20,23 @@ use crate::processes::Processes;
 use crate::processes::host::PROCESS_GRACE;
 use crate::types::{Duration, Incarnation, Instant, ProcessName, Seed, Serial};
 
-/// Creates the optional parts together when one of them is first needed. Many nodes never need
-/// them: in a large overlay such a node stores only a pointer.
+/// Creates the optional components on first use. Many nodes in a large overlay never need them, and
+/// store only a pointer.
 #[derive(Debug)]
 pub(super) struct Services {
     /// The incarnation that the node was started in.
     birth: Incarnation,
-    parts: Option<Box<OptionalParts>>,
-    /// The last fresh seed, kept until the parts are created.
+    parts: Option<Box<OptionalComponents>>,
+    /// The latest seed from `reseed`, stored until the components are created.
     seed: Option<Box<Seed>>,
-    /// The time in which holders of leases must end when the node leaves.
+    /// The grace period in which lease holders must exit when the node leaves.
     pub(super) grace: Duration,
 }
 
-/// The optional parts. New parts do nothing on any [`Change`], nor when a connection has room
-/// again, so it is safe to create them late.
+/// The optional components. It is safe to create them late, because fresh ones do nothing on a
+/// [`Change`] or when a connection drains.
 #[derive(Debug)]
-pub(super) struct OptionalParts {
+pub(super) struct OptionalComponents {
     pub(super) relay: Relay,
     pub(super) partitions: Partitions,
     pub(super) processes: Processes,
@@ -46,7 +46,7 @@ pub(super) struct OptionalParts {
     pub(super) waiting: Waiting,
 }
 
-impl OptionalParts {
+impl OptionalComponents {
     fn reseed(&mut self, seed: &Seed) {
         self.deliveries.reseed(seed);
         self.relay.skip(SKIPPED);
@@ -63,22 +63,22 @@ impl Services {
         self.birth
     }
 
-    /// The parts, if they were created.
-    pub(super) fn get(&self) -> Option<&OptionalParts> {
+    /// The components, if they have been created.
+    pub(super) fn get(&self) -> Option<&OptionalComponents> {
         self.parts.as_deref()
     }
 
-    /// The parts, if they were created.
-    pub(super) fn get_mut(&mut self) -> Option<&mut OptionalParts> {
+    /// The components, if they have been created.
+    pub(super) fn get_mut(&mut self) -> Option<&mut OptionalComponents> {
         self.parts.as_deref_mut()
     }
 
-    /// The parts; creates them if necessary.
-    pub(super) fn get_or_create(&mut self, cx: &Context<'_>) -> &mut OptionalParts {
+    /// Returns the components, creating them if necessary.
+    pub(super) fn get_or_create(&mut self, cx: &Context<'_>) -> &mut OptionalComponents {
         let birth = self.birth;
         let seed = &mut self.seed;
         self.parts.get_or_insert_with(|| {
-            let mut parts = Box::new(OptionalParts::new(birth, cx.config));
+            let mut parts = Box::new(OptionalComponents::new(birth, cx.config));
             if let Some(seed) = seed.take() {
                 parts.reseed(&seed);
             }
@@ -87,7 +87,7 @@ impl Services {
     }
 
     /// Mixes fresh randomness into numbers that must never repeat. Needed when a virtual machine
-    /// has returned to an earlier snapshot.
+    /// is restored from a snapshot.
     pub(super) fn reseed(&mut self, seed: Seed) {
         match &mut self.parts {
             Some(parts) => parts.reseed(&seed),
@@ -95,32 +95,32 @@ impl Services {
         }
     }
 
-    /// Creates the parts if necessary.
+    /// Returns the relay, creating the components if necessary.
     pub(super) fn relay(&mut self, cx: &Context<'_>) -> &mut Relay {
         &mut self.get_or_create(cx).relay
     }
 
-    /// Creates the parts if necessary.
+    /// Returns the injected partitions, creating the components if necessary.
     pub(super) fn partitions(&mut self, cx: &Context<'_>) -> &mut Partitions {
         &mut self.get_or_create(cx).partitions
     }
 
-    /// Creates the parts if necessary.
+    /// Returns the process table, creating the components if necessary.
     pub(super) fn processes(&mut self, cx: &Context<'_>) -> &mut Processes {
         &mut self.get_or_create(cx).processes
     }
 
-    /// Creates the parts if necessary.
+    /// Returns the delivery state, creating the components if necessary.
     pub(super) fn deliveries(&mut self, cx: &Context<'_>) -> &mut Deliveries {
         &mut self.get_or_create(cx).deliveries
     }
 
-    /// Calls `inspect` with the parts, or with new ones if they were not created. So nodes do not
-    /// differ only because one has created them.
-    pub(super) fn inspect(&self, config: &Config, inspect: impl FnOnce(&OptionalParts)) {
+    /// Calls `inspect` with the components, or with temporary fresh ones if there are none, so that
+    /// lazy creation does not affect a node's fingerprint.
+    pub(super) fn inspect(&self, config: &Config, inspect: impl FnOnce(&OptionalComponents)) {
         match &self.parts {
             Some(parts) => inspect(parts),
-            None => inspect(&OptionalParts::new(self.birth, config)),
+            None => inspect(&OptionalComponents::new(self.birth, config)),
         }
     }
 }
@@ -137,7 +137,7 @@ impl Node {
     }
 }
 
-impl OptionalParts {
+impl OptionalComponents {
     fn new(birth: Incarnation, config: &Config) -> Self {
         Self {
             relay: Relay::default(),
@@ -150,7 +150,7 @@ impl OptionalParts {
         }
     }
 
-    /// Passes a change to each part.
+    /// Passes a change to each component.
     pub(super) fn change(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Access to connections and members for the parts that send payloads.
+//! Gives the components that send payloads access to connections and members.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
 
-/// The connections and the membership manager. Parts that send payloads get a reference to it.
+/// The node's [`Transport`]: its connections and its membership manager.
 pub(super) struct NodeTransport<'a> {
     pub(super) connections: &'a mut Connections,
     pub(super) manager: &'a mut dyn Manager,

@@ -1,12 +1,14 @@
-//! Claims: a node asks for a session, but another node with its name is connected. Also handles
-//! reports that a connected node has a later incarnation.
+//! Name claims: a node (the *claimant*) requests a session while a node with the same name (the
+//! *holder*) is connected. This module also handles reports that a connected node has a newer
+//! incarnation.
 //!
-//! Either the connected node was restarted and its end has not been noticed, or two nodes have the
-//! same name by mistake. Incarnations cannot tell these cases apart, since a restarted node may
-//! even have its old one. So the node pings the connected node and pauses the claimant's handshake.
-//! If the connected node answers, the claimant is refused. If it is silent for [`ANSWER_TIMEOUT`],
-//! the claimant takes its place. So a working node is not displaced, and a restarted one need not
-//! wait for the keep-alive.
+//! Either the holder has restarted and its old session is not yet detected as dead, or two nodes
+//! share a name by mistake. Incarnations cannot distinguish these cases, because a restarted node
+//! may even reuse its old one. So this node pauses the claimant's handshake and pings the holder:
+//!
+//! - If the holder replies, the claimant is refused. A healthy node is not displaced.
+//! - If the holder is silent for [`HOLDER_PING_TIMEOUT`], the claimant replaces it. A restarted
+//!   node does not have to wait for the keep-alive timeout.
 
 use alloc::vec::Vec;
 
@@ -18,40 +20,37 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, Frame, Hello, Role};
 
-/// How long a connected node may take to answer before a claimant takes its place, unless its round
-/// trips are long. A restarted node waits for this time twice: at its contact, and then at all
-/// members that it learns of there.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The wait in round trips, if that is longer than [`ANSWER_TIMEOUT`].
-const ROUND_TRIPS: u32 = 4;
+/// How long the holder has to reply to the ping, on a network with low latency. A restarted node
+/// waits this long twice: at its contact, and then at all members that it learns of there.
+const HOLDER_PING_TIMEOUT: Duration = Duration::from_millis(500);
+/// The timeout in round trips, which applies if it exceeds [`HOLDER_PING_TIMEOUT`].
+const TIMEOUT_ROUND_TRIPS: u32 = 4;
 /// The interval at which claims are checked.
-const INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A handshake that is paused until the connected node has answered, or has been silent for too
-/// long.
+/// A handshake that is paused until the holder of the name replies or times out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::connections) struct Claim {
-    /// When the connected node has been silent for too long.
+    /// When the ping to the holder times out.
     until: Instant,
     /// The step of the handshake at which the frame arrived.
     step: Step,
     frame: Frame,
 }
 
-/// The timer for the claims of a name. It uses the dial timer of lane 1 of the membership channel,
-/// which has only lane 0.
+/// The timer that polls the claims on a name. It reuses the dial timer of membership lane 1, which
+/// is free because that channel has only lane 0.
 const fn claims_timer(node: NodeId) -> Timer {
     Timer::Dial(node, ChannelId::MEMBERSHIP, 1)
 }
 
-/// The timer by which a connected node must have answered if other nodes know a later incarnation
-/// of it.
+/// The ping timeout for a connected node of which others report a newer incarnation.
 const fn outdated_timer(node: NodeId) -> Timer {
     Timer::Dial(node, ChannelId::MEMBERSHIP, 2)
 }
 
-/// Whether the timer of a dial is one of these two.
-pub(in crate::connections) const fn is_claim(slot: Slot) -> bool {
+/// Whether this slot's dial timer is really `claims_timer` or `outdated_timer`.
+pub(in crate::connections) const fn is_claim_timer(slot: Slot) -> bool {
     matches!(slot, Slot { channel: ChannelId::MEMBERSHIP, lane: 1.., .. })
 }
 
@@ -66,7 +65,7 @@ impl Connections {
         frame: &Frame,
     ) -> Option<NodeId> {
         let theirs = claimant(step, frame).filter(|theirs| self.is_claimed(theirs))?;
-        let sound = match (step, frame) {
+        let is_valid = match (step, frame) {
             (Step::ExpectConfirm(first, second), Frame::Control(ControlMessage::Confirm(it))) => {
                 let prover = self.prover(cx, id);
                 let slot = slot_of(cx.config, first);
@@ -74,17 +73,17 @@ impl Connections {
                     && slot.is_ok_and(|slot| slot.is_membership())
             }
             (Step::ExpectHello(_), _) => {
-                let slot = self.dialled_slot(id, theirs);
+                let slot = self.dialed_slot(id, theirs);
                 check_hello(cx.me, cx.config, theirs).is_ok()
                     && slot.is_ok_and(|slot| slot.is_membership())
             }
             _ => false,
         };
-        sound.then(|| theirs.name.id())
+        is_valid.then(|| theirs.name.id())
     }
 
-    /// Whether a node of this name is connected that may not be the sender of the hello. A sender
-    /// that knows the epoch of the present session, or a later one, is the connected node itself.
+    /// Whether a possibly different node with the sender's name is connected. A sender that knows
+    /// the current session's epoch, or a later one, is the connected node itself.
     pub(super) fn is_claimed(&self, theirs: &Hello) -> bool {
         let peer = self.peers.get(theirs.name.id());
         let peer = peer.filter(|peer| *peer.spec.name() == theirs.name);
@@ -93,7 +92,7 @@ impl Connections {
     }
 
     /// Pauses the handshake of a claimant before `frame` is handled, and pings the connected node.
-    pub(super) fn pause(
+    pub(super) fn pause_for_claim(
         &mut self,
         cx: &mut Context<'_>,
         id: ConnectionId,
@@ -103,43 +102,44 @@ impl Connections {
         let until = cx.now + self.ping_holder(cx, node);
         self.set_step(id, Step::Claiming(Claim { until, step, frame }.into()));
         if cx.timers.due(claims_timer(node)).is_none() {
-            cx.set_timer(claims_timer(node), INTERVAL);
+            cx.set_timer(claims_timer(node), POLL_INTERVAL);
         }
     }
 
-    /// Other nodes know a later incarnation of a connected node. If that node was restarted, the
-    /// present session is dead, and the new incarnation may be waiting for this node to dial.
+    /// Pings a connected node of which others report a newer incarnation. If that node has
+    /// restarted, the session is dead, and the new incarnation may be waiting for this node to
+    /// dial.
     pub(in crate::connections) fn check_outdated(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if cx.timers.due(outdated_timer(node)).is_none() {
-            let patience = self.ping_holder(cx, node);
-            cx.set_timer(outdated_timer(node), patience);
+            let timeout = self.ping_holder(cx, node);
+            cx.set_timer(outdated_timer(node), timeout);
         }
     }
 
-    /// Pings the connected node. Returns how long it may take to answer.
+    /// Pings the holder of a name. Returns the timeout for its reply.
     fn ping_holder(&mut self, cx: &mut Context<'_>, node: NodeId) -> Duration {
-        // One ping serves all claims. Otherwise more claims could delay the decision forever.
-        let asked = [claims_timer(node), outdated_timer(node)]
+        // All claims share one ping. Otherwise new claims could postpone the decision forever.
+        let is_ping_pending = [claims_timer(node), outdated_timer(node)]
             .iter()
             .any(|it| cx.timers.due(*it).is_some());
-        let peer = self.peers.get_mut(node).filter(|_| !asked);
+        let peer = self.peers.get_mut(node).filter(|_| !is_ping_pending);
         let Some(session) = peer.and_then(|peer| peer.session.as_mut()) else {
-            return ANSWER_TIMEOUT;
+            return HOLDER_PING_TIMEOUT;
         };
-        let patience = answer_timeout(cx, session.round_trip.take());
+        let timeout = holder_ping_timeout(cx, session.round_trip.take());
         self.measure(cx, node);
-        patience
+        timeout
     }
 
-    /// A timer of this module has fired.
+    /// Handles `claims_timer` (lane 1) and `outdated_timer` (lane 2).
     pub(in crate::connections) fn on_claim_timer(&mut self, cx: &mut Context<'_>, slot: Slot) {
         match slot.lane {
             1 => self.decide_claims(cx, slot.node),
-            _ => self.end_if_outdated(cx, slot.node),
+            _ => self.close_if_outdated(cx, slot.node),
         }
     }
 
-    fn end_if_outdated(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    fn close_if_outdated(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(peer) = self.peers.get(node) else {
             return;
         };
@@ -148,16 +148,15 @@ impl Connections {
             outdated && session.goodbye.is_none() && session.round_trip.is_none()
         });
         if is_silent {
-            let kept = peer.kept;
-            self.end_session(cx, node, CloseReason::PingTimeout);
-            if kept {
+            let is_persistent = peer.is_persistent;
+            self.close_session(cx, node, CloseReason::PingTimeout);
+            if is_persistent {
                 cx.set_timer(Slot::membership(node).timer(), Duration::ZERO);
             }
         }
     }
 
-    /// Decides on the claims of a name once the connected node has answered, is gone, or has been
-    /// silent for too long.
+    /// Resolves the claims on a name once the holder has replied, disconnected or timed out.
     fn decide_claims(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let claimants = self.claimants(node);
         let session = self.peers.get(node).and_then(|peer| peer.session.as_ref());
@@ -167,7 +166,7 @@ impl Connections {
         let silent = claimants.iter().any(|(_, until)| *until <= cx.now);
         if held.is_some() && !answered && !silent {
             if !claimants.is_empty() {
-                cx.set_timer(claims_timer(node), INTERVAL);
+                cx.set_timer(claims_timer(node), POLL_INTERVAL);
             }
             return;
         }
@@ -191,20 +190,20 @@ impl Connections {
                 continue;
             }
             successor = Some(instance);
-            // An accepted claimant has proven that it knows the secret. A dialed one has not yet,
-            // and replaces the session only when it has.
+            // A claimant that dialed this node has already proved the secret. One that this node
+            // dialed has not, so it replaces the session only when its handshake completes.
             if let Step::ExpectConfirm(..) = step {
-                self.end_session(cx, node, CloseReason::PingTimeout);
+                self.close_session(cx, node, CloseReason::PingTimeout);
             }
-            self.proceed(cx, id, step, frame);
+            self.advance_handshake(cx, id, step, frame);
         }
     }
 
     /// The paused handshakes that claim this name, each with its deadline.
     fn claimants(&self, node: NodeId) -> Vec<(ConnectionId, Instant)> {
         let accepted = self.pending.keys();
-        let of_contacts = self.contacts.values().filter_map(|dial| dial.dialling);
-        let of_peer = self.peers.get(node).and_then(|peer| peer.dialling);
+        let of_contacts = self.contacts.values().filter_map(|dial| dial.dialing);
+        let of_peer = self.peers.get(node).and_then(|peer| peer.dialing);
         let all = accepted.chain(of_contacts).chain(of_peer);
         let claims = all.filter_map(|id| match &self.table.get(&id)?.stage {
             Stage::Handshaking(handshaking) => match &handshaking.step {
@@ -220,14 +219,15 @@ impl Connections {
     }
 }
 
-/// How long a node may take to answer when another one seems to have its place.
-pub(in crate::connections) fn answer_timeout(
+/// Returns the ping timeout for the holder of a name, given its `usual` round-trip time.
+pub(in crate::connections) fn holder_ping_timeout(
     cx: &Context<'_>,
     usual: Option<Duration>,
 ) -> Duration {
-    let most = cx.config.connections.handshake_timeout / 2;
-    let round_trips = usual.map_or(3 * ANSWER_TIMEOUT, |usual| usual.saturating_mul(ROUND_TRIPS));
-    ANSWER_TIMEOUT.max(round_trips).min(most)
+    let max_timeout = cx.config.connections.handshake_timeout / 2;
+    let round_trips =
+        usual.map_or(3 * HOLDER_PING_TIMEOUT, |usual| usual.saturating_mul(TIMEOUT_ROUND_TRIPS));
+    HOLDER_PING_TIMEOUT.max(round_trips).min(max_timeout)
 }
 
 impl Claim {

@@ -1,7 +1,8 @@
-//! Where other nodes listen, and when this node asks the cluster for that.
+//! The address book for sessions on demand, and address lookups.
 //!
-//! A question is a broadcast, and so is its answer. Each carries the address of its sender, and all nodes
-//! remember it. So the number of broadcasts grows with the nodes, and not with the pairs that talk.
+//! Lookups and their replies are both broadcasts. Each carries its sender's address, which every
+//! node caches. So the number of broadcasts grows with the number of nodes, and not with the number
+//! of communicating pairs.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -14,37 +15,38 @@ use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Bounded, Duration, Epoch, Instance, Instant, NodeId, NodeSpec};
 use crate::wire::{AddressNews, MAX_SOUGHT};
 
-/// The time from one broadcast of this node to its next. Questions in between share one.
-const BROADCAST_PAUSE: Duration = Duration::from_millis(100);
-/// For this time, a question or an answer is taken to be on its way. The pause between the questions of
-/// this node for one node doubles from here.
-const UNDER_WAY: Duration = Duration::from_millis(500);
-const QUESTION_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The minimum interval between this node's address broadcasts. Lookups in between are batched.
+const MIN_BROADCAST_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a lookup or reply is assumed to be in flight. Also the base of the exponential backoff
+/// between lookups of one node.
+const IN_FLIGHT_TIME: Duration = Duration::from_millis(500);
+const MAX_LOOKUP_BACKOFF: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     entries: OrderedMap<NodeId, Entry>,
-    /// The same nodes, the oldest first.
+    /// The keys of `entries`, oldest first, for eviction.
     order: VecDeque<NodeId>,
     /// The nodes that the next broadcast asks for.
     sought: OrderedSet<NodeId>,
-    is_answer_due: bool,
+    is_reply_due: bool,
     last_broadcast: Option<Instant>,
 }
 
-/// What this node remembers of another.
+/// The address book's entry for one node.
 #[derive(Debug, Default)]
 pub(super) struct Entry {
     pub(super) known: Option<(Instance, Arc<NodeSpec>)>,
-    /// The epoch of the last session. Mailboxes tell sessions apart by it, so the next one must be later.
+    /// The epoch of the last session. The next one must be higher, because mailboxes distinguish
+    /// sessions by epoch.
     pub(super) epoch: Option<Epoch>,
-    /// When any node last asked for it.
-    pub(super) asked_at: Option<Instant>,
-    /// How often this node has asked since the last news of it.
-    questions: u32,
-    /// How many waits for it have failed since then.
+    /// When any node last broadcast a lookup for this node.
+    pub(super) last_lookup: Option<Instant>,
+    /// How many lookups the local node has sent since the last session or cache eviction.
+    lookups: u32,
+    /// How many attempts to open a session have failed since the node's last sign of life.
     pub(super) failures: u32,
-    /// Whether the directory has declared it dead since then.
+    /// Whether the directory has declared the node dead since its last sign of life.
     pub(super) is_dead: bool,
 }
 
@@ -53,7 +55,7 @@ impl Addresses {
         self.entries.get(&node)
     }
 
-    /// The entry of a node. A new one may replace the oldest.
+    /// Returns a node's entry, creating it if necessary. At capacity, evicts the oldest entry.
     pub(super) fn entry(&mut self, config: &Config, node: NodeId) -> &mut Entry {
         if !self.entries.contains_key(&node) {
             if self.order.len() >= config.on_demand.max_addresses
@@ -72,34 +74,36 @@ impl Addresses {
         *self.entry(config, instance.node) = Entry { known, epoch, ..Entry::default() };
     }
 
-    /// Asks for a node, unless a question is too recent. Returns when it may be asked for again.
-    pub(super) fn ask(&mut self, cx: &mut Context<'_>, node: NodeId) -> Instant {
+    /// Schedules a lookup of a node, unless the last one is too recent. Returns when the next
+    /// lookup is allowed.
+    pub(super) fn look_up(&mut self, cx: &mut Context<'_>, node: NodeId) -> Instant {
         let entry = self.entry(cx.config, node);
-        let pause = |asked: u32| (UNDER_WAY * (1 << asked.min(5))).min(QUESTION_PAUSE_MAX);
-        let next = entry.asked_at.map(|at| at + pause(entry.questions));
+        let delay = |asked: u32| (IN_FLIGHT_TIME * (1 << asked.min(5))).min(MAX_LOOKUP_BACKOFF);
+        let next = entry.last_lookup.map(|at| at + delay(entry.lookups));
         if let Some(next) = next.filter(|next| *next > cx.now) {
             return next;
         }
         if cx.neighbors.is_empty() {
-            return cx.now + BROADCAST_PAUSE;
+            return cx.now + MIN_BROADCAST_INTERVAL;
         }
-        (entry.asked_at, entry.questions) = (Some(cx.now), entry.questions.saturating_add(1));
-        let next = cx.now + pause(entry.questions);
+        (entry.last_lookup, entry.lookups) = (Some(cx.now), entry.lookups.saturating_add(1));
+        let next = cx.now + delay(entry.lookups);
         self.sought.insert(node);
         self.broadcast_soon(cx);
         next
     }
 
     fn broadcast_soon(&self, cx: &mut Context<'_>) {
-        let at = self.last_broadcast.map_or(cx.now, |last| cx.now.max(last + BROADCAST_PAUSE));
+        let at =
+            self.last_broadcast.map_or(cx.now, |last| cx.now.max(last + MIN_BROADCAST_INTERVAL));
         cx.timers.set(Timer::Addresses, at);
     }
 }
 
 impl Connections {
-    /// Notes the address of a node, unless that of a later incarnation is known to work. Returns whether
-    /// it is new.
-    pub(crate) fn note_address(
+    /// Stores a node's address, and returns whether the entry changed. An older incarnation
+    /// replaces a newer one only if sessions with the newer one have failed to open.
+    pub(crate) fn cache_address(
         &mut self,
         cx: &mut Context<'_>,
         instance: Instance,
@@ -122,37 +126,39 @@ impl Connections {
         is_new
     }
 
-    /// Handles the broadcast of another node.
-    pub(crate) fn on_address_news(
+    /// Handles another node's address broadcast: caches its address, and replies if it looks up
+    /// this node.
+    pub(crate) fn on_address_broadcast(
         &mut self,
         cx: &mut Context<'_>,
         from: Instance,
         news: &AddressNews,
     ) {
-        if !self.note_address(cx, from, &news.spec) {
+        if !self.cache_address(cx, from, &news.spec) {
             self.on_sign_of_life(cx, from.node);
         }
         let Some(state) = &mut self.on_demand else { return };
         let addresses = &mut state.addresses;
         let me = cx.me.instance.node;
         for node in news.sought.iter().filter(|node| **node != me) {
-            addresses.entry(cx.config, *node).asked_at = Some(cx.now);
+            addresses.entry(cx.config, *node).last_lookup = Some(cx.now);
             addresses.sought.remove(node);
         }
         if !news.sought.contains(&me) {
             return;
         }
         if cx.me.spec.addresses().is_empty() {
-            // No node can dial this one.
+            // This node has no address, so it replies by dialing the sender.
             cx.on_demand(Step::Wanted(from.node));
-        } else if addresses.last_broadcast.is_none_or(|last| cx.now.since(last) >= UNDER_WAY) {
-            addresses.is_answer_due = true;
+        } else if addresses.last_broadcast.is_none_or(|last| cx.now.since(last) >= IN_FLIGHT_TIME) {
+            addresses.is_reply_due = true;
             addresses.broadcast_soon(cx);
         }
     }
 
-    /// Broadcasts the questions and the answer that are due. `broadcast` returns whether it could.
-    pub(crate) fn tell_address(
+    /// Broadcasts the pending lookups and this node's address. `broadcast` returns whether it
+    /// succeeded.
+    pub(crate) fn broadcast_address(
         &mut self,
         cx: &mut Context<'_>,
         broadcast: impl FnOnce(&mut Context<'_>, &AddressNews) -> bool,
@@ -160,29 +166,29 @@ impl Connections {
         let Some(state) = &mut self.on_demand else { return };
         let addresses = &mut state.addresses;
         let sought: Vec<NodeId> = addresses.sought.iter().copied().take(MAX_SOUGHT).collect();
-        if sought.is_empty() && !addresses.is_answer_due {
+        if sought.is_empty() && !addresses.is_reply_due {
             return;
         }
         let news = AddressNews { spec: cx.me.spec.clone(), sought: Bounded::from_first(sought) };
         if broadcast(cx, &news) {
             state.counters.broadcasts += 1;
-            (addresses.is_answer_due, addresses.last_broadcast) = (false, Some(cx.now));
+            (addresses.is_reply_due, addresses.last_broadcast) = (false, Some(cx.now));
             news.sought.iter().for_each(|node| _ = addresses.sought.remove(node));
         }
         addresses.sought.retain(|node| state.demands.contains_key(node));
-        if addresses.is_answer_due || !addresses.sought.is_empty() {
-            cx.set_timer(Timer::Addresses, BROADCAST_PAUSE);
+        if addresses.is_reply_due || !addresses.sought.is_empty() {
+            cx.set_timer(Timer::Addresses, MIN_BROADCAST_INTERVAL);
         }
     }
 
-    /// The epoch of the last session with a node that the connections have forgotten.
+    /// Returns the cached epoch of the last session with a node, which outlives its `Peer` entry.
     pub(in crate::connections) fn remembered_epoch(&self, node: NodeId) -> Epoch {
         let entry = self.on_demand.as_ref().and_then(|state| state.addresses.get(node));
         entry.and_then(|entry| entry.epoch).unwrap_or(Epoch(0))
     }
 
-    /// Makes senders wait only briefly for a node that the directory has declared dead. They still get
-    /// one lookup and one dial, because the node may have restarted.
+    /// Makes senders wait only briefly for a node that the directory has declared dead. They still
+    /// get one lookup and one dial, because the node may have restarted.
     pub(crate) fn on_declared_dead(&mut self, cx: &mut Context<'_>, dead: Instance) {
         let Some(state) = &mut self.on_demand else { return };
         let entry = state.addresses.entry(cx.config, dead.node);
@@ -191,19 +197,20 @@ impl Connections {
         }
         entry.is_dead = true;
         if let Some(demand) = state.demands.get_mut(&dead.node) {
-            demand.doubts_address = true;
+            demand.needs_lookup = true;
             cx.on_demand(Step::Poll(dead.node));
         }
     }
 
-    /// A node has shown that it runs, so earlier failures mean nothing.
+    /// Resets the failure state and backoff of a node that has shown that it is alive.
     fn on_sign_of_life(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(state) = &mut self.on_demand else { return };
         state.addresses.sought.remove(&node);
         let entry = state.addresses.entry(cx.config, node);
         entry.failures = 0;
         entry.is_dead = false;
-        // A peer that is alive may still be full, and each further dial would make it evict a session.
+        // Keep the backoff for a peer at its session limit, because each further dial would make it
+        // evict a session.
         if cx.routes.is_crowded(node) {
             return;
         }
@@ -226,25 +233,25 @@ mod tests {
     use crate::interface::testing::id;
 
     #[test]
-    fn the_questions_for_one_node_become_rarer() {
+    fn lookups_of_one_node_back_off_exponentially() {
         let mut node = Environment::numbered(0, &Config::default());
         let mut addresses = Addresses::default();
         node.neighbors = Neighbors::of([id(1)]);
-        let mut pauses = Vec::new();
+        let mut delays = Vec::new();
         for _ in 0..6 {
-            let next = addresses.ask(&mut node.context(), id(2));
+            let next = addresses.look_up(&mut node.context(), id(2));
             assert!(addresses.sought.remove(&id(2)));
             assert_eq!(
-                (addresses.ask(&mut node.context(), id(2)), addresses.sought.len()),
+                (addresses.look_up(&mut node.context(), id(2)), addresses.sought.len()),
                 (next, 0)
             );
-            pauses.push(next.since(core::mem::replace(&mut node.now, next)).as_secs());
+            delays.push(next.since(core::mem::replace(&mut node.now, next)).as_secs());
         }
-        assert_eq!(pauses, [1, 2, 4, 8, 10, 10]);
+        assert_eq!(delays, [1, 2, 4, 8, 10, 10]);
     }
 
     #[test]
-    fn the_oldest_address_makes_room() {
+    fn the_oldest_address_is_evicted_at_capacity() {
         let mut config = Config::default();
         let mut addresses = Addresses::default();
         config.on_demand.max_addresses = 2;

@@ -1,15 +1,20 @@
-//! [Sessions on demand](crate::config::OnDemandConfig): sessions that no manager knows of.
+//! [Sessions on demand](crate::config::OnDemandConfig): direct sessions between nodes that are not
+//! neighbors. Managers do not see them.
 //!
-//! | module | subject |
+//! When a sender needs a node that has no session, this node records a *demand*, looks up the
+//! address and dials. Senders wait until the session opens or the demand times out. An idle session
+//! closes only when both nodes agree.
+//!
+//! | Module | Responsibility |
 //! |---|---|
-//! | `addresses` | where other nodes listen, and when to ask the cluster |
-//! | `opening` | the wait for a session: its dials and its deadline |
-//! | `bound` | which sessions count toward `max_sessions`, and who gets the next one |
-//! | `overlay` | how a session moves into and out of the overlay |
-//! | `ending` | the end of an idle session, by agreement |
+//! | `addresses` | The address book and address lookups |
+//! | `opening` | Dials, retries and the deadline of a demand |
+//! | `bound` | The `max_sessions` limit and the backlog of incoming handshakes |
+//! | `overlay` | Moving a session into and out of the overlay |
+//! | `ending` | Closing an idle session by agreement |
 //!
-//! The node calls [`Connections::poll`] for a peer after each change and at [`Timer::OnDemand`]. Only the
-//! node knows what uses a session, and tells it by [`Users`].
+//! The node calls [`Connections::poll`] for a peer after each change, and when [`Timer::OnDemand`]
+//! fires. Only the node knows which components use a session, and reports that through [`Users`].
 
 mod addresses;
 mod bound;
@@ -17,14 +22,14 @@ mod ending;
 mod opening;
 mod overlay;
 
-pub(super) use self::overlay::Standing;
+pub(super) use self::overlay::OverlayState;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use self::addresses::Addresses;
-use self::bound::Applicant;
-use self::ending::Use;
+use self::bound::BacklogEntry;
+use self::ending::Usage;
 use self::opening::Demand;
 use super::Connections;
 use super::session::Session;
@@ -33,31 +38,32 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Instance, Instant, Misbehaviour, NodeId, ReachError, Refusal};
 use crate::wire::{ControlMessage, OnDemandMessage};
 
-/// What has happened to sessions on demand since the start.
+/// Cumulative counters of sessions on demand since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct OnDemandCounters {
-    /// Sessions that began on demand, dialed or accepted.
+    /// Sessions opened on demand, whether dialed or accepted.
     pub opened: u64,
-    /// Sessions that went on after the overlay had dropped them.
+    /// Sessions that stayed open after the overlay released them.
     pub released: u64,
-    /// Sessions that ended by agreement, because they were idle.
+    /// Sessions closed by agreement because they were idle.
     pub idle: u64,
-    /// Sessions that ended in another way.
+    /// Sessions closed for any other reason.
     pub lost: u64,
-    /// Waits for a session that failed.
+    /// Failed attempts to open a session.
     pub failed: u64,
     /// Requests of peers that were refused at `max_sessions`.
     pub refused: u64,
-    /// Broadcasts that asked for an address or told one.
+    /// Broadcasts that looked up or announced an address.
     pub broadcasts: u64,
     /// Messages that the node dropped or refused because their session did not open.
     pub dropped: u64,
 }
 
-/// The parts of a node that use sessions.
+/// The components of a node that use sessions.
 pub(crate) trait Users {
-    /// Whether a monitor, a link, a call, a lease or a waiting message needs the session with a node.
+    /// Whether a monitor, a link, a call, a lease or a waiting message needs the session with a
+    /// node.
     fn need(&self, node: NodeId) -> bool;
 
     /// Whether a node is a voter of this node's leases.
@@ -76,14 +82,14 @@ pub(crate) enum Need {
 #[derive(Debug, Default)]
 pub(super) struct OnDemand {
     addresses: Addresses,
-    /// The nodes for which senders wait.
+    /// The nodes for which senders are waiting for a session.
     demands: OrderedMap<NodeId, Demand>,
-    /// The nodes for which senders fail or relay at once, and until when.
+    /// The nodes in backoff, with its expiry. Until then, senders fail or relay immediately.
     failed: OrderedMap<NodeId, Instant>,
-    /// The peers that wait for room, oldest first.
-    backlog: Vec<Applicant>,
+    /// The incoming handshakes that wait for a free session slot, oldest first.
+    backlog: Vec<BacklogEntry>,
     /// The sessions that are or have been outside the overlay.
-    uses: OrderedMap<NodeId, Use>,
+    usages: OrderedMap<NodeId, Usage>,
     /// The earliest time for the next search for idle sessions.
     next_eviction: Instant,
     /// This node has left its cluster, and has had no peer since.
@@ -100,11 +106,11 @@ impl Connections {
         self.on_demand.iter_mut().for_each(|state| state.counters.dropped += messages);
     }
 
-    /// Does what is due for the session with a node, or for the wait for it.
+    /// Advances all on-demand state for a node, and sets the timer for the next poll.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>, users: &impl Users, node: NodeId) {
         let backlog = self.poll_backlog(cx, users, node);
-        let failure = self.poll_failure(cx, node);
-        let session = self.poll_use(cx, users, node);
+        let failure = self.poll_backoff(cx, node);
+        let session = self.poll_usage(cx, users, node);
         let demand = self.poll_demand(cx, users, node);
         let next = [backlog, failure, session, demand].into_iter().flatten().min();
         match next.filter(|_| !cx.me.stopping) {
@@ -122,11 +128,12 @@ impl Connections {
         message: OnDemandMessage,
     ) {
         let connection = self.live_session(node).and_then(Session::membership_connection);
-        let Some(connection) = connection.filter(|_| self.shares_sessions(cx, node)) else {
+        let Some(connection) = connection.filter(|_| self.supports_on_demand(cx, node)) else {
             return;
         };
         match message {
-            // Rounds advance only by `Busy`, which both sides see. They would never agree on an end again.
+            // A future round is a protocol violation, because only `Busy` advances the round and
+            // both nodes see it. With different rounds, they could never agree on a close.
             OnDemandMessage::Ending { round, .. }
             | OnDemandMessage::Drained { round }
             | OnDemandMessage::Busy { round }
@@ -134,9 +141,9 @@ impl Connections {
             {
                 return self.misbehaved(cx, connection, Misbehaviour::OutOfTurn);
             }
-            OnDemandMessage::Knock { known } => self.on_knock(cx, node, known),
+            OnDemandMessage::Knock { known } => self.on_admission_request(cx, node, known),
             OnDemandMessage::Admitted => self.on_admitted(cx, node),
-            OnDemandMessage::Refused(refusal) => self.on_knock_refused(cx, node, refusal),
+            OnDemandMessage::Refused(refusal) => self.on_admission_refused(cx, node, refusal),
             OnDemandMessage::Released => self.leave_overlay(cx, node),
             OnDemandMessage::Lanes => self.open_lanes(cx, node),
             OnDemandMessage::Ending { round, lanes, is_urgent } => {
@@ -151,16 +158,18 @@ impl Connections {
         self.poll(cx, users, node);
     }
 
-    /// Tells a peer of a later incarnation with its name.
-    pub(crate) fn tell_outdated(&self, cx: &mut Context<'_>, known: Instance) {
-        if self.shares_sessions(cx, known.node) {
+    /// Notifies a peer that this node has seen a newer incarnation with the peer's name.
+    pub(crate) fn notify_outdated(&self, cx: &mut Context<'_>, known: Instance) {
+        if self.supports_on_demand(cx, known.node) {
             send(cx, known.node, OnDemandMessage::Outdated(known.incarnation));
         }
     }
 
-    /// Notes a session of either kind that has begun.
+    /// Records a new session, whether inside or outside the overlay.
     pub(super) fn on_session_begun(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let (Some(peer), is_outside) = (self.session_peer(node), self.is_outside(node)) else {
+        let (Some(peer), is_outside_overlay) =
+            (self.session_peer(node), self.is_outside_overlay(node))
+        else {
             return;
         };
         let Some(state) = &mut self.on_demand else { return };
@@ -168,33 +177,36 @@ impl Connections {
         if state.failed.remove(&node).is_some() {
             cx.routes.set_gate(node, None);
         }
-        if is_outside {
+        if is_outside_overlay {
             state.counters.opened += 1;
-            state.uses.insert(node, Use::new(cx.now));
+            state.usages.insert(node, Usage::new(cx.now));
         }
-        state.has_left &= is_outside;
+        state.has_left &= is_outside_overlay;
         cx.on_demand(Step::Poll(node));
-        self.knock(cx, node);
+        self.request_admission(cx, node);
     }
 
-    /// Notes a session of either kind that has ended. Returns whether both sides had agreed on that.
+    /// Records a closed session, whether inside or outside the overlay. Returns whether it closed
+    /// by agreement.
     pub(super) fn on_session_ended(&mut self, cx: &mut Context<'_>, session: &Session) -> bool {
         let Some(state) = &mut self.on_demand else { return false };
         let node = session.instance.node;
-        let is_agreed = state.uses.remove(&node).is_some_and(|it| it.is_over());
+        let is_agreed = state.usages.remove(&node).is_some_and(|it| it.is_close_agreed());
         match state.demands.get_mut(&node) {
             Some(demand) => demand.on_session_ended(cx.now, is_agreed),
             None if cx.routes.is_paused(node) => cx.routes.set_gate(node, None),
             None => {}
         }
         state.counters.idle += u64::from(is_agreed);
-        state.counters.lost += u64::from(!is_agreed && session.standing != Standing::Inside);
+        state.counters.lost +=
+            u64::from(!is_agreed && session.overlay_state != OverlayState::Inside);
         cx.on_demand(Step::Poll(node));
         is_agreed
     }
 
-    /// This node has left its cluster or stops: fails all waits, and forgets the addresses.
-    pub(super) fn end_demands(&mut self, cx: &mut Context<'_>) {
+    /// Fails all demands and clears the address book, because this node has left its cluster or is
+    /// stopping.
+    pub(super) fn fail_demands(&mut self, cx: &mut Context<'_>) {
         let Some(state) = &mut self.on_demand else { return };
         (state.addresses, state.has_left) = (Addresses::default(), true);
         cx.timers.cancel(Timer::Addresses);
@@ -211,7 +223,7 @@ impl Connections {
     }
 }
 
-/// Whether a part of the node or of its driver needs the session with a node.
+/// Whether a component of this node or its driver needs the session with `node`.
 fn has_users(cx: &Context<'_>, users: &impl Users, node: NodeId) -> bool {
     cx.routes.holds_any(node)
         || cx.receivers.as_ref().is_some_and(|driver| driver.has_calls_with(node))

@@ -1,7 +1,8 @@
-//! The wait for a session on demand: its dials and its deadline.
+//! Opens a session on demand: address lookups, dials, retries and the deadline.
 //!
-//! All senders share one wait. After a failure they fail at once for 1 to 4 s. Later waits for that node
-//! end with their first failed dial, so a dead node does not cost each sender the whole timeout.
+//! All senders to one node share one [`Demand`]. After it fails, senders fail immediately for a
+//! backoff of 1 to 4 s. Later demands for that node give up after one failed dial and an unanswered
+//! lookup, so that a dead node does not cost every sender the full timeout.
 
 use alloc::boxed::Box;
 
@@ -11,16 +12,18 @@ use crate::interface::{Action, Context, DialError, Gate, Step};
 use crate::types::{CloseReason, Duration, Instant, NodeId, OpenError, ReachError, Refusal};
 use crate::wire::{DIALS_ON_DEMAND, DIALS_PREFERRED, DIALS_VOTER, OnDemandMessage};
 
-/// The most nodes for which senders wait, and the most whose failure the node remembers.
+/// The maximum number of pending demands, and also of nodes in backoff.
 const MAX_DEMANDS: usize = 4_096;
-/// How long senders fail at once after a first failure. It doubles with the next two.
-const FAILURE_TIME: Duration = Duration::from_secs(1);
-/// How long a wait for a node that has failed before outlasts the last question for it.
-const ANSWER_TIME: Duration = Duration::from_secs(1);
-/// The pause after a first failed dial, and between two looks for room. The first grows up to 128 times this.
-pub(super) const RETRY: Duration = Duration::from_millis(20);
+/// How long senders fail immediately after the first failed demand. It doubles with each of the
+/// next two failures.
+const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
+/// How long to wait for the reply to an address lookup of a node that has failed before.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The initial backoff after a failed dial, which grows by up to 128 times. Also the interval for
+/// polling for a free session slot.
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// The wait for one session.
+/// A pending request for a session with one node, on which senders wait.
 #[derive(Debug)]
 pub(super) struct Demand {
     need: Need,
@@ -29,25 +32,25 @@ pub(super) struct Demand {
     failures: u32,
     /// Why there is no session yet.
     pub(super) reason: ReachError,
-    /// Whether the known address has led to no such node.
-    pub(super) doubts_address: bool,
+    /// Whether the cached address may be stale, so that a new lookup is needed.
+    pub(super) needs_lookup: bool,
     /// Whether the peer was asked to dial the lanes of the present session.
     has_asked_for_lanes: bool,
 }
 
 impl Demand {
     pub(super) const fn dial_at(&mut self, at: Instant) {
-        (self.next_dial, self.doubts_address) = (at, false);
+        (self.next_dial, self.needs_lookup) = (at, false);
     }
 
     pub(super) fn on_session_ended(&mut self, now: Instant, is_agreed: bool) {
         self.has_asked_for_lanes = false;
-        self.dial_at(if is_agreed { now } else { now + RETRY });
+        self.dial_at(if is_agreed { now } else { now + RETRY_DELAY });
     }
 }
 
 impl Connections {
-    /// Begins the wait for a session with a node, unless it has begun or is needless.
+    /// Records a demand for a session with a node, unless one exists or no session is needed.
     pub(crate) fn demand(&mut self, cx: &mut Context<'_>, node: NodeId, need: Need) {
         let Some(state) = &mut self.on_demand else { return };
         if let Some(demand) = state.demands.get_mut(&node) {
@@ -73,16 +76,17 @@ impl Connections {
             next_dial: cx.now,
             failures: 0,
             reason: ReachError::NotFound,
-            doubts_address: false,
+            needs_lookup: false,
             has_asked_for_lanes: false,
         };
         state.demands.insert(node, demand);
-        self.cancel_end(cx, node);
+        self.cancel_close(cx, node);
         cx.on_demand(Step::Poll(node));
     }
 
-    /// Ends the wait for a node, and lets the senders go on or fail. Returns whether a failure is news.
-    pub(crate) fn end_wait(
+    /// Completes the demand for a node, so that its senders resume or fail. Returns `true` for the
+    /// first failure since the node's last sign of life.
+    pub(crate) fn complete_demand(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -96,22 +100,24 @@ impl Connections {
         };
         state.counters.failed += 1;
         let failures = &mut state.addresses.entry(cx.config, node).failures;
-        let is_news = *failures == 0;
-        let pause = FAILURE_TIME * (1 << (*failures).min(2));
+        let is_first_failure = *failures == 0;
+        let delay = FAILURE_BACKOFF * (1 << (*failures).min(2));
         *failures = failures.saturating_add((reason != ReachError::TooManySessions).into());
-        self.suspend_dials(cx, node, Gate::Failed(reason), pause);
-        is_news
+        self.suspend_dials(cx, node, Gate::Failed(reason), delay);
+        is_first_failure
     }
 
-    /// Ends the wait for a session that has no room. Returns `false` if a sender requires it by now.
-    pub(crate) fn end_crowded_wait(&mut self, cx: &mut Context<'_>, node: NodeId) -> bool {
+    /// Drops the demand for a preferred session for which no slot is free. Returns `false` if a
+    /// sender has since made it required, or the session has opened.
+    pub(crate) fn abandon_preferred_demand(&mut self, cx: &mut Context<'_>, node: NodeId) -> bool {
         let Some(state) = &mut self.on_demand else { return false };
         let demand = state.demands.get(&node).filter(|it| it.need == Need::Preferred);
         let Some(demand) = demand.filter(|_| cx.routes.session(node).is_none()) else {
             return false;
         };
         let config = &cx.config.on_demand;
-        // Each further dial would make a full peer of 0.1.3 evict a session.
+        // Back off longer from a peer at its limit, because one that runs 0.1.3 evicts a session on
+        // every dial.
         let backoff = match demand.reason {
             ReachError::PeerIsFull => config.idle.max(config.timeout),
             _ => config.timeout,
@@ -134,8 +140,8 @@ impl Connections {
         cx.on_demand(Step::Poll(node));
     }
 
-    /// Lets senders wait again after a failure. Returns when that is due.
-    pub(super) fn poll_failure(&mut self, cx: &mut Context<'_>, node: NodeId) -> Option<Instant> {
+    /// Clears a node's backoff if it has expired. Otherwise returns when it expires.
+    pub(super) fn poll_backoff(&mut self, cx: &mut Context<'_>, node: NodeId) -> Option<Instant> {
         let failed = &mut self.on_demand.as_mut()?.failed;
         if *failed.get(&node)? <= cx.now {
             failed.remove(&node);
@@ -144,7 +150,7 @@ impl Connections {
         failed.get(&node).copied()
     }
 
-    /// Takes the next step toward a session. Returns when the one after it is due.
+    /// Advances the demand for a node. Returns when to poll again.
     pub(super) fn poll_demand(
         &mut self,
         cx: &mut Context<'_>,
@@ -152,12 +158,12 @@ impl Connections {
         node: NodeId,
     ) -> Option<Instant> {
         let has_session = self.live_session(node).is_some();
-        let is_ending = self.is_ending(node);
+        let is_closing = self.is_closing(node);
         let demand = self.on_demand.as_mut()?.demands.get_mut(&node)?;
         let deadline = demand.deadline;
         let reason = demand.reason;
-        if is_ending {
-            // The end has its own deadline.
+        if is_closing {
+            // The close in progress has its own deadline, so restart the demand's.
             demand.deadline = cx.now + cx.config.on_demand.timeout;
             return None;
         }
@@ -171,8 +177,8 @@ impl Connections {
             }
             return Some(deadline);
         }
-        let is_over = deadline <= cx.now || reason == ReachError::NotEnabled;
-        let next = if is_over { None } else { self.seek(cx, users, node) };
+        let has_failed = deadline <= cx.now || reason == ReachError::NotEnabled;
+        let next = if has_failed { None } else { self.dial_or_look_up(cx, users, node) };
         if next.is_none() {
             let reason = self.on_demand.as_ref()?.demands.get(&node)?.reason;
             cx.on_demand(Step::Failed(node, reason));
@@ -180,33 +186,41 @@ impl Connections {
         next.map(|next| next.min(deadline))
     }
 
-    /// Dials a node, or asks for its address. Returns when to look again, or `None` to give up.
-    fn seek(&mut self, cx: &mut Context<'_>, users: &impl Users, node: NodeId) -> Option<Instant> {
+    /// Dials a node or looks up its address. Returns when to poll again, or `None` if the demand
+    /// has failed.
+    fn dial_or_look_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        users: &impl Users,
+        node: NodeId,
+    ) -> Option<Instant> {
         let peer = self.peers.get(node);
-        let is_busy = peer.is_some_and(|peer| peer.dialling.is_some() || peer.session.is_some());
-        let is_dialing = peer.is_some_and(|peer| peer.dialling.is_some());
+        let is_busy = peer.is_some_and(|peer| peer.dialing.is_some() || peer.session.is_some());
+        let is_dialing = peer.is_some_and(|peer| peer.dialing.is_some());
         let state = self.on_demand.as_mut()?;
         let demand = state.demands.get_mut(&node)?;
         let entry = state.addresses.entry(cx.config, node);
         let can_dial = entry.known.as_ref().is_some_and(|(_, spec)| !spec.addresses().is_empty());
         let mut next = demand.deadline;
-        // Another program may have the address now, and stay silent.
+        // A slow dial also triggers a lookup, because another program may have taken the address
+        // and may never reply.
         let is_slow = is_dialing && demand.deadline <= cx.now + cx.config.on_demand.timeout / 2;
-        if demand.doubts_address || is_slow || !can_dial {
-            next = state.addresses.ask(cx, node);
+        if demand.needs_lookup || is_slow || !can_dial {
+            next = state.addresses.look_up(cx, node);
             let entry = state.addresses.entry(cx.config, node);
             if entry.failures > 0 || entry.is_dead {
                 let rtt = self.rtt.get();
                 // A node without an address answers by dialing this one.
                 let timeout =
-                    if can_dial { rtt.overlay(ANSWER_TIME) } else { rtt.dial(ANSWER_TIME) };
-                let answered = entry.asked_at.map(|at| at + timeout);
+                    if can_dial { rtt.overlay(LOOKUP_TIMEOUT) } else { rtt.dial(LOOKUP_TIMEOUT) };
+                let answered = entry.last_lookup.map(|at| at + timeout);
                 next = next.min(answered.filter(|at| *at > cx.now)?);
             }
         }
         if is_busy || !can_dial {
-            // A dial of the manager may end without news.
-            return Some(next.min(cx.now + 8 * RETRY));
+            // Keep polling, because a dial that the manager requested may end without waking this
+            // demand.
+            return Some(next.min(cx.now + 8 * RETRY_DELAY));
         }
         if demand.next_dial > cx.now {
             return Some(next.min(demand.next_dial));
@@ -219,21 +233,21 @@ impl Connections {
             Need::Required => 0,
         };
         if demand.need == Need::Preferred
-            && (demand.reason == ReachError::PeerIsFull || !self.has_spare_room(cx))
+            && (demand.reason == ReachError::PeerIsFull || !self.has_spare_capacity(cx))
         {
             cx.on_demand(Step::Crowded(node));
-            return Some(cx.now + RETRY);
+            return Some(cx.now + RETRY_DELAY);
         }
         let must_wait = is_required && !self.can_dial_more(cx);
-        if !is_voter && (must_wait || !self.make_room(cx, users)) {
+        if !is_voter && (must_wait || !self.try_free_slot(cx, users)) {
             self.on_demand.as_mut()?.demands.get_mut(&node)?.reason = ReachError::TooManySessions;
-            return Some(cx.now + RETRY);
+            return Some(cx.now + RETRY_DELAY);
         }
         self.dial_on_demand(cx, node, DIALS_ON_DEMAND | purpose);
-        Some(next.min(cx.now + 8 * RETRY))
+        Some(next.min(cx.now + 8 * RETRY_DELAY))
     }
 
-    /// `kind` holds the bits for the hello.
+    /// Dials a node at its cached address. `kind` holds the `DIALS_*` flags for the hello.
     fn dial_on_demand(&mut self, cx: &mut Context<'_>, node: NodeId, kind: u32) {
         let epoch = self.remembered_epoch(node);
         let slot = Slot::membership(node);
@@ -245,41 +259,41 @@ impl Connections {
         if matches!(demand.reason, ReachError::NotFound | ReachError::TooManySessions) {
             demand.reason = ReachError::Open(OpenError::TimedOut);
         }
-        // The node may have either of two secrets.
+        // Alternate between the two secrets, because the peer may have either during a rotation.
         let secret = (demand.failures % 2) as u8;
         let fresh = || Box::new(Peer { secret, ..Peer::new(spec.clone(), instance) });
         let peer = self.peers.get_or_insert_with(node, fresh);
         peer.last_epoch = peer.last_epoch.max(epoch);
         let opened = self.open_to(cx, Origin::For(slot), spec.addresses().into());
-        self.set_dialling(slot, opened.ok());
+        self.set_dialing(slot, opened.ok());
         if let Some(peer) = self.peers.get_mut(node) {
             peer.dial_kind = kind;
         }
         if let Err(error) = opened {
-            self.on_demand_dial_failed(cx, node, DialError::Open(error));
+            self.on_demand_dial_error(cx, node, DialError::Open(error));
         }
     }
 
-    /// Gives up a dial on demand, since its node has another address now.
+    /// Cancels an on-demand dial because the node's address has changed.
     pub(super) fn abandon_dial(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let peer = self.peers.get(node).filter(|peer| peer.dial_kind != 0);
-        let Some(connection) = peer.and_then(|peer| peer.dialling) else { return };
+        let Some(connection) = peer.and_then(|peer| peer.dialing) else { return };
         if self.remove(cx, connection).is_some() {
             cx.act(Action::Close { connection, reason: CloseReason::Surplus, flush: false });
         }
-        self.on_demand_dial_failed(cx, node, DialError::Open(OpenError::TimedOut));
+        self.on_demand_dial_error(cx, node, DialError::Open(OpenError::TimedOut));
     }
 
-    /// A dial on demand has failed. The manager learns nothing of it.
-    pub(in crate::connections) fn on_demand_dial_failed(
+    /// Handles a failed on-demand dial. The manager is not notified.
+    pub(in crate::connections) fn on_demand_dial_error(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         error: DialError,
     ) {
-        self.set_dialling(Slot::membership(node), None);
+        self.set_dialing(Slot::membership(node), None);
         match self.peers.get_mut(node).filter(|peer| peer.session.is_none()) {
-            Some(peer) if peer.kept || peer.probed => self.dial_unless_due(cx, node),
+            Some(peer) if peer.is_persistent || peer.is_probed => self.ensure_dial_timer(cx, node),
             Some(_) => {
                 self.peers.remove(node);
                 cx.routes.forget(node);
@@ -290,37 +304,38 @@ impl Connections {
         let Some(demand) = demand.filter(|it| it.reason != ReachError::NotEnabled) else {
             return cx.on_demand(Step::Poll(node));
         };
-        // A node that has left its cluster does not change its mind within milliseconds.
+        // Back off longer if the peer has left its cluster, because it will not rejoin within
+        // milliseconds.
         let has_left = error == DialError::Closed(CloseReason::Refused(Refusal::NotWanted));
-        let pause = RETRY * (1 << (2 * demand.failures + 6 * u32::from(has_left)).min(7));
-        demand.next_dial = cx.now + pause / 2 + self.random.up_to(pause / 2);
+        let delay = RETRY_DELAY * (1 << (2 * demand.failures + 6 * u32::from(has_left)).min(7));
+        demand.next_dial = cx.now + delay / 2 + self.random.up_to(delay / 2);
         demand.failures += 1;
         demand.reason = reason_of(error);
-        demand.doubts_address = !has_answered(error);
+        demand.needs_lookup = !has_answered(error);
         cx.on_demand(Step::Poll(node));
     }
 
-    /// The hello of a dialed node shows that it takes no session on demand.
+    /// Records that a dialed node's hello does not offer sessions on demand.
     pub(in crate::connections) fn on_not_enabled(&mut self, node: NodeId) {
         if let Some(demand) = self.on_demand.as_mut().and_then(|it| it.demands.get_mut(&node)) {
             demand.reason = ReachError::NotEnabled;
         }
     }
 
-    /// Dials the lanes of a session, or asks the peer for that.
+    /// Dials the lanes of a session, or asks the peer to dial them if it is the connector.
     pub(super) fn open_lanes(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(peer) = self.peers.get_mut(node) else { return };
-        let has_dialed = peer.session.as_ref().is_some_and(|session| session.dialled);
-        peer.lanes = true;
+        let has_dialed = peer.session.as_ref().is_some_and(|session| session.is_connector);
+        peer.wants_lanes = true;
         if has_dialed {
             self.dial_missing_lanes(cx, node);
-        } else if self.shares_sessions(cx, node) {
+        } else if self.supports_on_demand(cx, node) {
             send(cx, node, OnDemandMessage::Lanes);
         }
     }
 }
 
-/// Whether the dialed node itself has ended the attempt, so that its address is right.
+/// Whether the error is a refusal by the dialed node itself, which confirms its address.
 const fn has_answered(error: DialError) -> bool {
     use Refusal::{AlreadyConnected, NoSession, SimultaneousDial, TooMany};
     matches!(

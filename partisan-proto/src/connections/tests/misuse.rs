@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::net::{Keeper, Net, channels};
 use crate::config::Config;
-use crate::connections::proof::{Prover, Shown};
+use crate::connections::proof::{AuthState, Prover};
 use crate::types::{
     CloseReason, ClusterName, ConnectionId, Duration, Epoch, Incarnation, Misbehaviour, NodeName,
     Refusal,
@@ -19,7 +19,7 @@ use crate::wire::{
 use crate::{Action, Event, Notification, Outbox};
 
 /// A node, and a connection to it on which the test sends raw frames.
-struct Raw {
+struct RawPeer {
     net: Net,
     sent: Vec<Frame>,
     closed: Vec<CloseReason>,
@@ -27,7 +27,7 @@ struct Raw {
 
 const CONNECTION: ConnectionId = ConnectionId::accepted(77);
 
-impl Raw {
+impl RawPeer {
     fn new() -> Self {
         let net = Net::with(1, &Config { channels: channels(&[("bulk", 2)]), ..Config::default() });
         let mut raw = Self { net, sent: vec![], closed: vec![] };
@@ -50,7 +50,7 @@ impl Raw {
         }
     }
 
-    fn say(&mut self, frame: Frame) -> &mut Self {
+    fn send_frame(&mut self, frame: Frame) -> &mut Self {
         self.event(Event::Received { connection: CONNECTION, frame });
         self
     }
@@ -84,7 +84,7 @@ impl Raw {
 
     fn open() -> Self {
         let mut raw = Self::new();
-        raw.say(Self::hello_with(|_| {})).say(Self::confirm("raw@h"));
+        raw.send_frame(Self::hello_with(|_| {})).send_frame(Self::confirm("raw@h"));
         assert!(matches!(raw.sent.last(), Some(Frame::Control(ControlMessage::Accept(_)))));
         raw
     }
@@ -96,39 +96,40 @@ fn app() -> Frame {
 
 #[test]
 fn a_peer_that_follows_the_handshake_is_admitted() {
-    let raw = Raw::open();
+    let raw = RawPeer::open();
     assert!(raw.closed.is_empty());
     assert_eq!(raw.net.node(0).counters().sessions, 1);
 }
 
 #[test]
-fn no_session_follows_one_with_the_greatest_epoch() {
-    let knock = |epoch| {
-        let mut raw = Raw::new();
-        raw.say(Raw::hello_with(|h| h.epoch = epoch)).say(Raw::confirm("raw@h"));
+fn a_session_is_refused_when_the_epoch_would_overflow() {
+    let connect_with = |epoch| {
+        let mut raw = RawPeer::new();
+        raw.send_frame(RawPeer::hello_with(|h| h.epoch = epoch))
+            .send_frame(RawPeer::confirm("raw@h"));
         raw
     };
-    let last = knock(Epoch(Epoch::MAX.0 - 1));
+    let last = connect_with(Epoch(Epoch::MAX.0 - 1));
     let Some(Frame::Control(ControlMessage::Accept(accept))) = last.sent.last() else {
         panic!("not accepted: {:?}", last.sent);
     };
     assert_eq!(accept.epoch, Epoch::MAX);
-    let beyond = knock(Epoch::MAX);
+    let beyond = connect_with(Epoch::MAX);
     assert_eq!(beyond.closed, [CloseReason::Refused(Refusal::NoSession)]);
     assert_eq!(beyond.net.node(0).counters().sessions, 0);
 }
 
 #[test]
 fn an_acceptor_cannot_begin_a_session_with_an_old_epoch() {
-    let mut raw = Raw::new();
+    let mut raw = RawPeer::new();
     let contact = crate::Contact::at(super::net::address(7));
     let command = crate::Command::Join(contact);
     raw.event(Event::Command { ticket: crate::Ticket(1), command });
     let connection = ConnectionId::dialled(0);
     raw.event(Event::Opened { connection });
-    let frame = Raw::hello_with(|h| h.role = Role::Acceptor);
+    let frame = RawPeer::hello_with(|h| h.role = Role::Acceptor);
     raw.event(Event::Received { connection, frame });
-    let Frame::Control(ControlMessage::Confirm(confirm)) = Raw::confirm("raw@h") else {
+    let Frame::Control(ControlMessage::Confirm(confirm)) = RawPeer::confirm("raw@h") else {
         panic!("no confirm");
     };
     let accept = Accept { proof: None, spec: confirm.spec, epoch: Epoch(0) };
@@ -143,15 +144,18 @@ fn each_wrong_hello_is_refused_with_its_reason() {
     let cluster = ClusterName::new("other").unwrap();
     let versions = VersionRange { least: 900, most: 901 };
     let cases = [
-        (Raw::hello_with(|h| h.cluster = cluster), Refusal::Cluster),
-        (Raw::hello_with(|h| h.versions = versions), Refusal::Version),
-        (Raw::hello_with(|h| h.expected = Some(Raw::hello().name.id())), Refusal::UnexpectedPeer),
-        (Raw::hello_with(|h| h.channel = "nope".parse().unwrap()), Refusal::UnknownChannel),
-        (Raw::hello_with(|h| h.lane = 1), Refusal::UnknownChannel),
-        (Raw::hello_with(|h| h.channel = "bulk".parse().unwrap()), Refusal::NoSession),
-        (Raw::hello_with(|h| h.name = "node0@h".parse().unwrap()), Refusal::SelfConnection),
+        (RawPeer::hello_with(|h| h.cluster = cluster), Refusal::Cluster),
+        (RawPeer::hello_with(|h| h.versions = versions), Refusal::Version),
         (
-            Raw::hello_with(|h| {
+            RawPeer::hello_with(|h| h.expected = Some(RawPeer::hello().name.id())),
+            Refusal::UnexpectedPeer,
+        ),
+        (RawPeer::hello_with(|h| h.channel = "nope".parse().unwrap()), Refusal::UnknownChannel),
+        (RawPeer::hello_with(|h| h.lane = 1), Refusal::UnknownChannel),
+        (RawPeer::hello_with(|h| h.channel = "bulk".parse().unwrap()), Refusal::NoSession),
+        (RawPeer::hello_with(|h| h.name = "node0@h".parse().unwrap()), Refusal::SelfConnection),
+        (
+            RawPeer::hello_with(|h| {
                 h.name = "node0@h".parse().unwrap();
                 h.incarnation = Incarnation(9);
             }),
@@ -159,8 +163,8 @@ fn each_wrong_hello_is_refused_with_its_reason() {
         ),
     ];
     for (hello, refusal) in cases {
-        let mut raw = Raw::new();
-        raw.say(hello);
+        let mut raw = RawPeer::new();
+        raw.send_frame(hello);
         assert_eq!(raw.sent, [Frame::Refuse(refusal.into())]);
         assert_eq!(raw.closed, [CloseReason::Refused(refusal)]);
         assert_eq!(raw.net.node(0).counters().refused, 1);
@@ -168,23 +172,23 @@ fn each_wrong_hello_is_refused_with_its_reason() {
 }
 
 #[test]
-fn a_frame_out_of_turn_ends_the_handshake() {
+fn an_unexpected_frame_aborts_the_handshake() {
     let ping = || Frame::Control(ControlMessage::Ping { id: 1 });
-    let hello = || Raw::hello_with(|_| {});
-    let acceptor = || Raw::hello_with(|h| h.role = Role::Acceptor);
+    let hello = || RawPeer::hello_with(|_| {});
+    let acceptor = || RawPeer::hello_with(|h| h.role = Role::Acceptor);
     let scripts: Vec<Vec<Frame>> = vec![
         vec![app()],
         vec![ping()],
         vec![acceptor()],
-        vec![Raw::confirm("raw@h")],
+        vec![RawPeer::confirm("raw@h")],
         vec![hello(), hello()],
         vec![hello(), app()],
         vec![hello(), ping()],
     ];
     for script in scripts {
-        let mut raw = Raw::new();
+        let mut raw = RawPeer::new();
         script.into_iter().for_each(|frame| {
-            raw.say(frame);
+            raw.send_frame(frame);
         });
         assert_eq!(raw.closed, [CloseReason::Misbehaved(Misbehaviour::OutOfTurn)]);
         assert!(raw.net.deliveries.is_empty());
@@ -192,33 +196,33 @@ fn a_frame_out_of_turn_ends_the_handshake() {
 }
 
 #[test]
-fn the_spec_of_another_node_is_misbehavior() {
-    let mut raw = Raw::new();
-    raw.say(Raw::hello_with(|_| {})).say(Raw::confirm("else@h"));
+fn sending_the_spec_of_another_node_is_a_protocol_violation() {
+    let mut raw = RawPeer::new();
+    raw.send_frame(RawPeer::hello_with(|_| {})).send_frame(RawPeer::confirm("else@h"));
     assert_eq!(raw.closed, [CloseReason::Misbehaved(Misbehaviour::WrongSpec)]);
 }
 
 #[test]
 fn a_dialer_that_refuses_the_last_step_of_the_handshake_does_not_misbehave() {
-    let mut raw = Raw::open();
-    raw.say(Frame::Refuse(Refusal::NoSession.into()));
+    let mut raw = RawPeer::open();
+    raw.send_frame(Frame::Refuse(Refusal::NoSession.into()));
     assert_eq!(raw.closed, [CloseReason::Refused(Refusal::NoSession)]);
     assert_eq!(raw.net.node(0).counters().misbehaved, 0);
     assert_eq!(raw.net.node(0).routes().peers().count(), 0);
 }
 
 #[test]
-fn each_breach_on_an_open_connection_closes_it() {
+fn each_protocol_violation_closes_an_open_connection() {
     let gossip = || Frame::Control(ControlMessage::Gossip(Gossip::Digest(Default::default())));
     let cases = [
         (app(), Misbehaviour::WrongChannel),
-        (Raw::hello_with(|_| {}), Misbehaviour::HandshakeTwice),
-        (Raw::confirm("raw@h"), Misbehaviour::HandshakeTwice),
+        (RawPeer::hello_with(|_| {}), Misbehaviour::HandshakeTwice),
+        (RawPeer::confirm("raw@h"), Misbehaviour::HandshakeTwice),
         (gossip(), Misbehaviour::OtherManager),
     ];
     for (frame, misbehaviour) in cases {
-        let mut raw = Raw::open();
-        raw.say(frame);
+        let mut raw = RawPeer::open();
+        raw.send_frame(frame);
         assert_eq!(raw.closed, [CloseReason::Misbehaved(misbehaviour)]);
         let notes = raw.net.take_notes(0);
         assert!(notes.iter().any(|note| matches!(note, Notification::PeerMisbehaved { .. })));
@@ -227,18 +231,18 @@ fn each_breach_on_an_open_connection_closes_it() {
 }
 
 #[test]
-fn a_ping_is_answered_and_a_stray_pong_is_counted() {
-    let mut raw = Raw::open();
-    raw.say(Frame::Control(ControlMessage::Ping { id: 5 }));
+fn a_ping_is_answered_and_an_unsolicited_pong_is_counted() {
+    let mut raw = RawPeer::open();
+    raw.send_frame(Frame::Control(ControlMessage::Ping { id: 5 }));
     assert_eq!(raw.sent.last(), Some(&Frame::Control(ControlMessage::Pong { id: 5 })));
-    raw.say(Frame::Control(ControlMessage::Pong { id: 99 }));
+    raw.send_frame(Frame::Control(ControlMessage::Pong { id: 99 }));
     assert_eq!(raw.net.node(0).counters().stray_pongs, 1);
     assert!(raw.closed.is_empty());
 }
 
 #[test]
 fn a_slow_handshake_is_cut_off_at_its_deadline() {
-    let mut raw = Raw::new();
+    let mut raw = RawPeer::new();
     raw.net.now += Duration::from_secs(5);
     raw.event(Event::Wake);
     assert_eq!(raw.closed, [CloseReason::HandshakeTimeout]);
@@ -247,7 +251,7 @@ fn a_slow_handshake_is_cut_off_at_its_deadline() {
 
 #[test]
 fn connections_beyond_the_limit_of_handshakes_are_closed_at_once() {
-    let mut raw = Raw::new();
+    let mut raw = RawPeer::new();
     let limit = Config::default().connections.max_pending as u64;
     for number in 0..limit + 5 {
         raw.event(Event::Accepted { connection: ConnectionId::accepted(1_000 + number) });
@@ -257,12 +261,12 @@ fn connections_beyond_the_limit_of_handshakes_are_closed_at_once() {
 }
 
 #[test]
-fn idle_connections_keep_no_peer_out_and_are_told_of_once() {
-    let mut raw = Raw::new();
+fn idle_connections_do_not_lock_out_peers_and_are_reported_once() {
+    let mut raw = RawPeer::new();
     raw.event(Event::Closed { connection: CONNECTION, reason: CloseReason::ClosedByPeer });
     let limit = Config::default().connections.max_pending as u64;
     let source = [10, 0, 0, 7].into();
-    let idle = |raw: &mut Raw, numbers: core::ops::Range<u64>| {
+    let idle = |raw: &mut RawPeer, numbers: core::ops::Range<u64>| {
         for connection in numbers.map(ConnectionId::accepted) {
             raw.event(Event::AcceptedFrom { connection, source });
         }
@@ -270,7 +274,7 @@ fn idle_connections_keep_no_peer_out_and_are_told_of_once() {
     idle(&mut raw, 1_000..1_000 + limit);
     raw.event(Event::AcceptedFrom { connection: CONNECTION, source: [10, 0, 0, 1].into() });
     idle(&mut raw, 2_000..3_000);
-    raw.say(Raw::hello_with(|_| {})).say(Raw::confirm("raw@h"));
+    raw.send_frame(RawPeer::hello_with(|_| {})).send_frame(RawPeer::confirm("raw@h"));
     assert_eq!((raw.net.node(0).counters().sessions, raw.closed.len()), (1, 1_001));
     let mut notes = raw.net.take_notes(0);
     notes.retain(|note| matches!(note, Notification::TooManyPending { .. }));
@@ -278,18 +282,20 @@ fn idle_connections_keep_no_peer_out_and_are_told_of_once() {
 }
 
 #[test]
-fn a_node_with_certificates_does_not_believe_a_bare_hello_with_its_own_name() {
+fn a_node_with_certificates_does_not_trust_an_unauthenticated_hello_with_its_own_name() {
     for is_certified in [false, true] {
-        let mut raw = Raw::new();
+        let mut raw = RawPeer::new();
         let node = raw.net.nodes[0].as_mut().unwrap();
         if is_certified {
             node.encrypt(crate::config::Encryption::new(true, vec![]));
         }
         let name = node.spec().name().clone();
         let later = node.instance().incarnation.next();
-        raw.say(Raw::hello_with(|hello| (hello.name, hello.incarnation) = (name, later)));
-        let is_told = raw.net.take_notes(0).contains(&Notification::DuplicateName { at: None });
-        assert_eq!(is_told, !is_certified);
+        raw.send_frame(RawPeer::hello_with(|hello| {
+            (hello.name, hello.incarnation) = (name, later)
+        }));
+        let is_notified = raw.net.take_notes(0).contains(&Notification::DuplicateName { at: None });
+        assert_eq!(is_notified, !is_certified);
     }
 }
 
@@ -322,9 +328,9 @@ fn a_stale_incarnation_is_refused_while_a_newer_one_is_known() {
     net.run_for(Duration::from_secs(1));
     net.crash(1);
     net.settle();
-    let mut raw = Raw { net, sent: vec![], closed: vec![] };
+    let mut raw = RawPeer { net, sent: vec![], closed: vec![] };
     raw.event(Event::Accepted { connection: CONNECTION });
-    raw.say(Raw::hello_with(|h| {
+    raw.send_frame(RawPeer::hello_with(|h| {
         h.name = "node1@h".parse().unwrap();
         h.incarnation = Incarnation(4);
     }));
@@ -333,18 +339,18 @@ fn a_stale_incarnation_is_refused_while_a_newer_one_is_known() {
 }
 
 #[test]
-fn a_dial_that_crossed_the_session_waits_until_the_peer_has_answered_a_ping() {
+fn a_dial_that_races_with_a_session_waits_for_the_result_of_a_ping() {
     let second = ConnectionId::accepted(78);
     for answers in [true, false] {
-        let mut raw = Raw::open();
+        let mut raw = RawPeer::open();
         raw.event(Event::Accepted { connection: second });
-        raw.event(Event::Received { connection: second, frame: Raw::hello_with(|_| {}) });
+        raw.event(Event::Received { connection: second, frame: RawPeer::hello_with(|_| {}) });
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         assert!(!raw.sent.contains(&ping), "no ping before the peer has sent its proof");
-        raw.event(Event::Received { connection: second, frame: Raw::confirm("raw@h") });
+        raw.event(Event::Received { connection: second, frame: RawPeer::confirm("raw@h") });
         assert!(raw.sent.contains(&ping) && raw.closed.is_empty());
         if answers {
-            raw.say(Frame::Control(ControlMessage::Pong { id: 1 }));
+            raw.send_frame(Frame::Control(ControlMessage::Pong { id: 1 }));
         }
         for _ in 0..40 {
             raw.net.now += Duration::from_millis(50);
@@ -359,14 +365,14 @@ fn a_dial_that_crossed_the_session_waits_until_the_peer_has_answered_a_ping() {
 }
 
 #[test]
-fn a_dial_that_follows_the_session_replaces_it() {
-    let mut raw = Raw::open();
+fn a_redial_with_the_current_epoch_replaces_the_session() {
+    let mut raw = RawPeer::open();
     let second = ConnectionId::accepted(78);
     raw.event(Event::Accepted { connection: second });
-    let frame = Raw::hello_with(|h| h.epoch = Epoch(1));
+    let frame = RawPeer::hello_with(|h| h.epoch = Epoch(1));
     raw.event(Event::Received { connection: second, frame });
     assert!(raw.closed.is_empty(), "the session is not replaced before the proof");
-    raw.event(Event::Received { connection: second, frame: Raw::confirm("raw@h") });
+    raw.event(Event::Received { connection: second, frame: RawPeer::confirm("raw@h") });
     assert_eq!(raw.closed, [CloseReason::Replaced]);
     let routes = raw.net.node(0).routes().peers().next().unwrap().clone();
     assert_eq!((routes.anchor, routes.epoch), (second, Epoch(2)));
@@ -374,7 +380,7 @@ fn a_dial_that_follows_the_session_replaces_it() {
 
 #[test]
 fn events_about_unknown_connections_are_ignored() {
-    let mut raw = Raw::open();
+    let mut raw = RawPeer::open();
     let other = ConnectionId::dialled(99);
     raw.event(Event::Opened { connection: other });
     raw.event(Event::Received { connection: other, frame: app() });
@@ -412,11 +418,11 @@ fn refused_with(proof: impl Fn(&Hello) -> Option<crate::wire::Proof>) -> u64 {
 }
 
 #[test]
-fn a_stale_incarnation_is_believed_only_with_a_proof_of_the_secret() {
+fn a_stale_incarnation_refusal_is_trusted_only_with_a_proof_of_the_secret() {
     let proof_with = |secret: &str, hello: &Hello| {
         let secret = Some(crate::config::Secret(secret.into()));
         let config = Config { secret, ..Config::default() };
-        let prover = Prover { config: &config, encryption: None, shown: Shown::default() };
+        let prover = Prover { config: &config, encryption: None, auth: AuthState::default() };
         prover.refusal_proof(Refusal::StaleIncarnation(Incarnation(50)), hello)
     };
     assert_eq!(refused_with(|_| None), 1);

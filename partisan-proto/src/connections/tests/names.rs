@@ -1,4 +1,4 @@
-//! Two nodes with the same name: the one that answers keeps it, and a restarted node gets it back.
+//! Duplicate node names: a responsive node keeps its name, and a restarted node regains it.
 
 use alloc::vec;
 
@@ -49,7 +49,7 @@ fn is_down(note: &Notification) -> bool {
 }
 
 #[test]
-fn a_newcomer_is_refused_as_long_as_a_node_with_its_name_answers() {
+fn a_joining_node_is_refused_while_a_node_with_its_name_responds() {
     for config in configs() {
         for incarnation in [2, 9] {
             let mut net = pair(&config);
@@ -69,7 +69,7 @@ fn a_newcomer_is_refused_as_long_as_a_node_with_its_name_answers() {
 }
 
 #[test]
-fn joining_a_namesake_of_a_node_that_answers_does_not_displace_it() {
+fn dialing_a_node_with_a_duplicate_name_does_not_displace_the_responsive_one() {
     for config in configs() {
         for incarnation in [2, 9] {
             let mut net = pair(&config);
@@ -195,7 +195,7 @@ fn managed(count: usize) -> Net {
 }
 
 #[test]
-fn a_host_name_that_resolves_to_all_nodes_leads_to_another_node_in_the_end() {
+fn a_host_name_that_resolves_to_all_nodes_eventually_reaches_another_node() {
     let mut net = managed(3);
     let shared: Address = "all.example:9000".parse().unwrap();
     net.shared = Some((shared.clone(), vec![0, 0, 1, 2]));
@@ -209,7 +209,7 @@ fn a_host_name_that_resolves_to_all_nodes_leads_to_another_node_in_the_end() {
 }
 
 #[test]
-fn a_namesake_does_not_enter_a_cluster_where_the_node_answers() {
+fn a_node_with_a_duplicate_name_cannot_join_while_the_original_responds() {
     let config = Config::default();
     for incarnation in [2, 90] {
         let mut net = managed(3);
@@ -222,9 +222,9 @@ fn a_namesake_does_not_enter_a_cluster_where_the_node_answers() {
         net.join(3, 2);
         net.run_for(Duration::from_secs(60));
         assert!(net.joined(0, 1) && net.joined(0, 2) && net.joined(1, 2));
-        let told = |note: &Notification| matches!(note, Notification::DuplicateName { .. });
-        assert_eq!(net.take_notes(3).iter().filter(|note| told(note)).count(), 1);
-        assert!(!net.take_notes(0).iter().any(told), "the working node is not notified");
+        let is_duplicate = |note: &Notification| matches!(note, Notification::DuplicateName { .. });
+        assert_eq!(net.take_notes(3).iter().filter(|note| is_duplicate(note)).count(), 1);
+        assert!(!net.take_notes(0).iter().any(is_duplicate), "the working node is not notified");
         assert_eq!(net.node(3).members().len(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! The smallest network that can carry a handshake: whole nodes, one queue, no latency.
+//! A minimal in-memory network for tests: real nodes, one event queue and no latency.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -18,19 +18,19 @@ use crate::types::{
 use crate::wire::{ControlMessage, Frame};
 use crate::{Action, Answer, ContactId, Delivery, Event, Node, NodeOptions, Notification, Outbox};
 
-/// A manager that keeps sessions with the given nodes, and admits every peer unless `turn_away` is
+/// A manager that keeps sessions with the given nodes, and admits every peer unless `refusal` is
 /// set.
 #[derive(Debug, Default)]
 pub(crate) struct Keeper {
     pub(crate) keep: Vec<Arc<NodeSpec>>,
-    pub(crate) turn_away: Option<Refusal>,
+    pub(crate) refusal: Option<Refusal>,
     pub(crate) contacts: u32,
     /// Whether the manager makes its peers its neighbors.
     pub(crate) neighbors: bool,
     /// The changes that the manager requests at the next [`Command::UpdateMembers`].
     pub(crate) wishes: Shared<Change>,
-    /// The changes about peers, probes and round trips that the manager was told of.
-    pub(crate) told: Shared<Change>,
+    /// The changes about peers, probes and round trips that the manager has observed.
+    pub(crate) observed: Shared<Change>,
 }
 
 /// A list that the test shares with a manager.
@@ -94,11 +94,11 @@ impl Manager for Keeper {
         if let Change::ProbeFailed { .. } | Change::RoundTrip { .. } | Change::PeerUp { .. } =
             change
         {
-            self.told.lock().unwrap().push(change.clone());
+            self.observed.lock().unwrap().push(change.clone());
         }
         if let Change::Knock { connection, .. } = change {
             let connection = *connection;
-            cx.change(match self.turn_away {
+            cx.change(match self.refusal {
                 Some(refusal) => Change::TurnAway { connection, refusal },
                 None => Change::Admit { connection },
             });
@@ -143,8 +143,7 @@ pub(crate) struct Net {
     pub(crate) shared: Option<(Address, Vec<usize>)>,
     pub(crate) notes: Vec<(usize, Notification)>,
     pub(crate) deliveries: Vec<(usize, Delivery)>,
-    /// The signals that processes got, the requests that they were given, and the processes that
-    /// were ended.
+    /// The signals delivered to processes. The next two fields hold their requests and their exits.
     pub(crate) signals: Vec<(usize, Serial, Signal)>,
     pub(crate) served: Vec<(usize, Request)>,
     pub(crate) ended: Vec<(usize, Serial, ExitReason)>,
@@ -153,18 +152,18 @@ pub(crate) struct Net {
     /// Frames from and to these nodes are lost, and their connections stay open.
     pub(crate) mute: Vec<usize>,
     pub(crate) frames: usize,
-    /// Frames to these ends wait until [`Net::release`].
+    /// Frames to these connection ends are delayed until [`Net::release`].
     pub(crate) late: Vec<End>,
-    /// Frames that wait, since [`Net::hold`] took them out of the queue or their connection is late.
+    /// Frames that are delayed by [`Net::hold`] or `late`.
     held: Vec<(usize, Event)>,
     /// The number of dependencies of each causal message.
     dependencies: Vec<usize>,
     wakes: Vec<Option<Instant>>,
-    /// What the nodes that start from now on are told of TLS.
+    /// The TLS settings for nodes that start from now on.
     pub(crate) encryption: Option<Encryption>,
-    /// Whether somebody in the middle has a TLS session with each end.
+    /// Whether a man in the middle has a separate TLS session with each end.
     pub(crate) intercepted: bool,
-    /// A node that does not have a receiver for every destination.
+    /// A node that acknowledges only the messages that these receivers accept.
     pub(crate) receivers: Option<(usize, Arc<dyn crate::interface::Receivers>)>,
 }
 
@@ -188,7 +187,7 @@ pub(crate) fn address(index: usize) -> Address {
     Address::from(core::net::SocketAddr::from(([127, 0, 0, 1], 9000 + index as u16)))
 }
 
-/// Takes the entries of one node out of a list of the network.
+/// Removes and returns one node's entries from a list that is tagged with node indexes.
 pub(crate) fn take_of<T>(list: &mut Vec<(usize, T)>, index: usize) -> Vec<T> {
     list.extract_if(.., |(node, _)| *node == index).map(|(_, entry)| entry).collect()
 }
@@ -251,7 +250,7 @@ impl Net {
         self.start_with(index, spec, config, incarnation, Some(Box::new(keeper)));
     }
 
-    /// As [`Net::start_as`], but without a manager it uses that of the configuration.
+    /// Like [`Net::start_as`]. If `manager` is `None`, the node uses the configured manager.
     pub(crate) fn start_with(
         &mut self,
         index: usize,
@@ -300,7 +299,7 @@ impl Net {
         }
     }
 
-    /// As [`Net::cut`], but frames that are on their way on these connections are lost.
+    /// Like [`Net::cut`], but also drops the frames in flight on these connections.
     pub(crate) fn lose(&mut self, which: impl Fn(End, End) -> bool) {
         let cut: Vec<End> =
             self.links.iter().filter(|(a, b)| which(*a, *b)).flat_map(|(a, b)| [*a, *b]).collect();
@@ -351,8 +350,8 @@ impl Net {
                 Action::End { process, reason } => self.ended.push((index, process, reason)),
                 Action::DeliverBroadcast(message) => {
                     let node = self.nodes[index].as_ref().unwrap();
-                    let told = node.broadcast_deliveries(&message);
-                    self.deliveries.extend(told.map(|delivery| (index, delivery)));
+                    let deliveries = node.broadcast_deliveries(&message);
+                    self.deliveries.extend(deliveries.map(|delivery| (index, delivery)));
                 }
                 Action::Persist(_) | Action::Ask { .. } => {}
             }
@@ -425,7 +424,7 @@ impl Net {
         }
     }
 
-    /// Takes the frames with payloads that are on their way to a node out of the queue.
+    /// Delays the payload frames in flight to a node, by moving them from the queue to `held`.
     pub(crate) fn hold(&mut self, index: usize) {
         let message = |(to, event): &(usize, Event)| {
             let payload = matches!(event, Event::Received { frame, .. } if frame.has_payload());
@@ -452,19 +451,19 @@ impl Net {
     /// Delivers one queued event. `choice` selects the connection: events of one connection keep
     /// their order, and others may overtake them. Returns `false` if the queue is empty.
     pub(crate) fn step(&mut self, choice: usize) -> bool {
-        let way = |(index, event): &(usize, Event)| match event {
+        let link_of = |(index, event): &(usize, Event)| match event {
             Event::Received { connection, .. } | Event::Closed { connection, .. } => {
                 (*index, Some(*connection))
             }
             _ => (*index, None),
         };
-        let mut ways: Vec<_> = self.queue.iter().map(way).collect();
-        ways.sort_unstable();
-        ways.dedup();
-        let Some(chosen) = ways.get(choice % ways.len().max(1)).copied() else {
+        let mut links: Vec<_> = self.queue.iter().map(link_of).collect();
+        links.sort_unstable();
+        links.dedup();
+        let Some(chosen) = links.get(choice % links.len().max(1)).copied() else {
             return false;
         };
-        let place = self.queue.iter().position(|item| way(item) == chosen);
+        let place = self.queue.iter().position(|item| link_of(item) == chosen);
         if let Some((index, event)) = place.and_then(|place| self.queue.remove(place)) {
             self.handle(index, event);
         }

@@ -13,36 +13,40 @@ use crate::types::{CloseReason, Duration, Incarnation, Instance, OpenError};
 struct Requester {
     net: Net,
     wishes: Shared<Change>,
-    told: Shared<Change>,
+    observed: Shared<Change>,
 }
 
 impl Requester {
     fn with(others: usize) -> Self {
         let mut net = Net::new();
         let wishes = Shared::default();
-        let told = Shared::default();
-        let keeper =
-            Keeper { wishes: Arc::clone(&wishes), told: Arc::clone(&told), ..Keeper::default() };
+        let observed = Shared::default();
+        let keeper = Keeper {
+            wishes: Arc::clone(&wishes),
+            observed: Arc::clone(&observed),
+            ..Keeper::default()
+        };
         net.add(&Config::default(), 1, keeper);
         for _ in 0..others {
             net.add(&Config::default(), 1, Keeper::default());
         }
-        Self { net, wishes, told }
+        Self { net, wishes, observed }
     }
 
-    /// Makes a change, and returns the changes that the manager was told of since.
+    /// Makes the manager request a change, and returns the changes that it has observed since the
+    /// last call.
     fn request(&mut self, change: Change) -> Vec<Change> {
         self.wishes.lock().unwrap().push(change);
         self.net.command(0, Command::UpdateMembers(vec![]));
         self.net.settle();
-        core::mem::take(&mut *self.told.lock().unwrap())
+        core::mem::take(&mut *self.observed.lock().unwrap())
     }
 
     fn probe(&mut self, other: usize) -> Vec<Change> {
         let (instance, spec) = known(other);
-        let told = self.request(Change::Probe { instance, spec });
+        let observed = self.request(Change::Probe { instance, spec });
         self.net.run_for(Duration::from_millis(1));
-        [told, core::mem::take(&mut *self.told.lock().unwrap())].concat()
+        [observed, core::mem::take(&mut *self.observed.lock().unwrap())].concat()
     }
 }
 
@@ -54,8 +58,8 @@ fn known(node: usize) -> (Instance, Arc<crate::NodeSpec>) {
 #[test]
 fn a_probe_opens_only_the_membership_connection_and_keep_opens_the_lanes() {
     let mut requester = Requester::with(1);
-    let told = requester.probe(1);
-    assert!(matches!(told[..], [Change::PeerUp { contact: None, .. }]), "{told:?}");
+    let observed = requester.probe(1);
+    assert!(matches!(observed[..], [Change::PeerUp { contact: None, .. }]), "{observed:?}");
     assert_eq!(requester.net.links(), 1);
     // `Change::Verify` does not open them either.
     requester.request(Change::Verify);
@@ -70,8 +74,8 @@ fn a_probe_opens_only_the_membership_connection_and_keep_opens_the_lanes() {
 fn a_probe_of_a_connected_peer_succeeds_at_once() {
     let mut requester = Requester::with(1);
     requester.probe(1);
-    let told = requester.probe(1);
-    assert!(matches!(told[..], [Change::PeerUp { .. }]), "{told:?}");
+    let observed = requester.probe(1);
+    assert!(matches!(observed[..], [Change::PeerUp { .. }]), "{observed:?}");
     assert_eq!(requester.net.links(), 1);
 }
 
@@ -79,10 +83,10 @@ fn a_probe_of_a_connected_peer_succeeds_at_once() {
 fn a_failed_probe_is_reported_once_and_not_repeated() {
     let mut requester = Requester::with(1);
     requester.net.crash(1);
-    let told = requester.probe(1);
+    let observed = requester.probe(1);
     let node = requester.net.id(1);
     let error = DialError::Open(OpenError::Refused);
-    assert_eq!(told, [Change::ProbeFailed { node, error }]);
+    assert_eq!(observed, [Change::ProbeFailed { node, error }]);
     requester.net.run_for(Duration::from_secs(120));
     assert_eq!(requester.net.node(0).counters().dialled, 1);
     assert_eq!(requester.net.node(0).peer(node), None, "the peer is forgotten");
@@ -113,10 +117,10 @@ fn a_contact_may_be_dialed_without_lanes() {
     let mut requester = Requester::with(1);
     let contact = ContactId(7);
     let target = Contact::at(address(1));
-    let told =
+    let observed =
         requester.request(Change::DialContact { contact, target, lanes: false, failures: 0 });
     let reached = |change: &Change| matches!(change, Change::PeerUp { contact: Some(c), .. } if *c == contact);
-    assert!(told.iter().any(reached), "{told:?}");
+    assert!(observed.iter().any(reached), "{observed:?}");
     assert_eq!(requester.net.links(), 1);
 }
 
@@ -129,9 +133,9 @@ fn a_contact_with_earlier_failures_is_dialed_later() {
     assert_eq!(requester.net.links(), 0);
     let due = requester.net.node(0).timers().find(|(_, timer)| *timer == Timer::DialContact(7));
     let wait = due.unwrap().0.since(requester.net.now);
-    let least = Config::default().connections.retry_least;
-    assert!((2 * least..=4 * least).contains(&wait), "{wait:?}");
-    requester.net.run_for(4 * least);
+    let min_backoff = Config::default().connections.retry_least;
+    assert!((2 * min_backoff..=4 * min_backoff).contains(&wait), "{wait:?}");
+    requester.net.run_for(4 * min_backoff);
     assert_eq!(requester.net.links(), 1);
 }
 
@@ -140,8 +144,8 @@ fn a_measurement_reports_the_round_trip() {
     let mut requester = Requester::with(1);
     requester.probe(1);
     let node = requester.net.id(1);
-    let told = requester.request(Change::Measure { node });
-    assert_eq!(told, [Change::RoundTrip { node, span: Duration::ZERO }]);
+    let observed = requester.request(Change::Measure { node });
+    assert_eq!(observed, [Change::RoundTrip { node, span: Duration::ZERO }]);
     let requester = requester.net.node(0);
     assert_eq!(requester.peer(node).unwrap().round_trip, Some(Duration::ZERO));
     assert_eq!(requester.counters().round_trips.counts()[0], 1);

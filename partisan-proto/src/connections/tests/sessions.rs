@@ -206,7 +206,7 @@ fn a_new_incarnation_replaces_the_old_one() {
 }
 
 #[test]
-fn a_silent_peer_is_suspected_first_and_given_up_within_ten_seconds() {
+fn a_silent_peer_is_suspected_and_then_declared_dead_within_ten_seconds() {
     let mut net = pair(&config(&[]));
     net.run_for(Duration::from_secs(60));
     assert_eq!(ups_and_downs(&net.take_notes(0)), [true]);
@@ -268,8 +268,7 @@ fn failed_dials_back_off_up_to_the_limit() {
     net.add(&config, 1, Keeper::keeping(away));
     net.run_for(Duration::from_secs(3600));
     let dialled = net.node(0).counters().dialled;
-    // The limits of the waits are 1, 2, 4, 8, 16 and then 30 s. Each wait is at least half its
-    // limit.
+    // The backoff is 1, 2, 4, 8, 16 and then 30 s. Jitter shortens each by up to half.
     assert!((120..=250).contains(&dialled), "{dialled} dials in an hour");
     let failures = net.take_notes(0);
     assert!(matches!(failures.last(), Some(Notification::DialFailed { node: Some(_), .. })));
@@ -294,7 +293,7 @@ fn messages_sent_before_a_goodbye_still_arrive() {
 }
 
 #[test]
-fn a_stopped_node_takes_no_commands_and_no_connections() {
+fn a_stopped_node_rejects_commands_and_connections() {
     let mut net = pair(&config(&[]));
     net.command(1, Command::Stop);
     net.settle();
@@ -341,7 +340,7 @@ fn leaving_ends_every_session_and_the_next_incarnation_can_join() {
 }
 
 #[test]
-fn a_disconnected_peer_is_dialed_again_later_if_it_is_kept() {
+fn a_persistent_peer_is_redialed_after_a_disconnect() {
     let config = config(&[]);
     let mut net = Net::new();
     net.add(&config, 1, Keeper::keeping(spec(1, &config)));
@@ -397,11 +396,11 @@ fn nodes_connect_only_with_the_same_secret() {
 }
 
 #[test]
-fn the_manager_may_turn_a_peer_away() {
+fn the_manager_can_refuse_a_peer() {
     let mut net = Net::new();
     net.add(&config(&[]), 1, Keeper::default());
-    let turn_away = Some(Refusal::NotWanted);
-    net.add(&config(&[]), 1, Keeper { turn_away, ..Keeper::default() });
+    let refusal = Some(Refusal::NotWanted);
+    net.add(&config(&[]), 1, Keeper { refusal, ..Keeper::default() });
     net.join(0, 1);
     net.settle();
     assert_eq!(net.links(), 0);
@@ -410,7 +409,7 @@ fn the_manager_may_turn_a_peer_away() {
 }
 
 #[test]
-fn peers_that_are_not_kept_are_forgotten_after_a_crash() {
+fn non_persistent_peers_are_removed_after_they_crash() {
     let mut net = Net::with(9, &config(&[("bulk", 3)]));
     for node in 1..9 {
         net.join(node, 0);

@@ -1,4 +1,4 @@
-//! Connections that turn to TLS: who may do without, what the proofs cover, and the change of a secret.
+//! TLS upgrades: when encryption is required, what proofs cover, and secret rotation.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -8,11 +8,12 @@ use crate::Notification;
 use crate::config::{Config, Encryption, Secret, StretchedKey};
 use crate::types::{Duration, Refusal};
 
-/// A node's secrets, the present one first, and what its driver says of TLS.
-type Terms<'a> = (&'a [&'a str], Option<bool>);
+/// A node's secrets, the current one first, and whether it requires TLS (`None` without TLS
+/// support).
+type Security<'a> = (&'a [&'a str], Option<bool>);
 
 /// A network of two nodes that do not know each other.
-fn pair(nodes: [Terms<'_>; 2]) -> Net {
+fn pair(nodes: [Security<'_>; 2]) -> Net {
     let mut net = Net::new();
     for (secrets, encryption) in nodes {
         let secret = |number: usize| secrets.get(number).map(|text| Secret((*text).into()));
@@ -34,7 +35,7 @@ fn refusals(net: &mut Net, index: usize) -> Vec<Refusal> {
 }
 
 /// Long enough for a handshake, and too short for a second dial.
-const MOMENT: Duration = Duration::from_millis(100);
+const HANDSHAKE_TIME: Duration = Duration::from_millis(100);
 
 const NEW: &str = "new: a shared secret";
 const OLD: &str = "old: a shared secret";
@@ -46,41 +47,41 @@ fn a_node_without_tls_is_refused_only_where_encryption_is_required() {
         for other in [None, Some(false), Some(true)] {
             let mut net = pair([(secret, one), (secret, other)]);
             net.join(0, 1);
-            net.run_for(MOMENT);
-            let fits = !matches!((one, other), (None, Some(true)) | (Some(true), None));
-            assert_eq!(net.joined(0, 1), fits, "{one:?} and {other:?}");
-            if !fits {
-                let told = [refusals(&mut net, 0), refusals(&mut net, 1)].concat();
-                assert_eq!(told, vec![Refusal::Unencrypted]);
+            net.run_for(HANDSHAKE_TIME);
+            let is_compatible = !matches!((one, other), (None, Some(true)) | (Some(true), None));
+            assert_eq!(net.joined(0, 1), is_compatible, "{one:?} and {other:?}");
+            if !is_compatible {
+                let refused = [refusals(&mut net, 0), refusals(&mut net, 1)].concat();
+                assert_eq!(refused, vec![Refusal::Unencrypted]);
             }
         }
     }
 }
 
 #[test]
-fn somebody_with_a_tls_session_to_each_side_gets_no_further() {
+fn a_tls_man_in_the_middle_is_refused() {
     let secret: &[&str] = &[NEW];
     let mut net = pair([(secret, Some(false)), (secret, Some(false))]);
     net.intercepted = true;
     net.join(0, 1);
-    net.run_for(MOMENT);
+    net.run_for(HANDSHAKE_TIME);
     assert!(!net.joined(0, 1));
     assert_eq!(refusals(&mut net, 1), vec![Refusal::Secret]);
 }
 
 #[test]
-fn a_secret_changes_node_by_node_and_no_node_refuses_another() {
+fn a_rolling_secret_rotation_causes_no_refusals() {
     let (old, both, new): (&[&str], &[&str], &[&str]) = (&[OLD], &[NEW, OLD], &[NEW]);
     for (one, other) in [(old, both), (both, old), (both, both), (both, new), (new, both)] {
         let mut net = pair([(one, Some(true)), (other, Some(true))]);
         net.join(0, 1);
-        net.run_for(MOMENT);
+        net.run_for(HANDSHAKE_TIME);
         assert!(net.joined(0, 1), "{one:?} and {other:?}");
         assert!(refusals(&mut net, 1).is_empty());
     }
     let mut net = pair([(old, Some(true)), (new, Some(true))]);
     net.join(0, 1);
-    net.run_for(MOMENT);
+    net.run_for(HANDSHAKE_TIME);
     assert_eq!(refusals(&mut net, 1), vec![Refusal::Secret]);
 }
 

@@ -1,7 +1,8 @@
-//! The self-signed certificate of a node that proves a secret.
+//! The self-signed certificate of a node that authenticates with a shared secret.
 //!
-//! TLS requires a certificate, but peers read only its public key. So all other fields are constants,
-//! and this file only frames them in DER (RFC 5280, section 4.1). ring makes the key and the signature.
+//! TLS requires a certificate, but peers read only its public key. So all other fields are
+//! constants, and this file only frames them in DER (RFC 5280, section 4.1). ring makes the key and
+//! the signature.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -31,10 +32,11 @@ const NOT_AFTER: &[u8] = b"\x18\x0f99991231235959Z";
 /// The first byte of a bit string that consists of whole bytes.
 const NO_UNUSED_BITS: &[u8] = &[0];
 
-/// Makes a key and a certificate that say nothing of the node. They serve nodes that prove a secret.
+/// Generates a key and an anonymous self-signed certificate, for a node that authenticates with a
+/// shared secret.
 ///
 /// # Errors
-/// The operating system gave no random numbers.
+/// Fails if the operating system provides no random numbers.
 pub fn anonymous_key(provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, Error> {
     let random = SystemRandom::new();
     let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
@@ -65,7 +67,7 @@ fn signature_algorithm() -> Vec<u8> {
     der(SEQUENCE, &[&alg_id::ECDSA_SHA256])
 }
 
-/// Puts a tag and a length before the parts, which together are shorter than 64 KiB.
+/// Encodes a DER value from a tag and the concatenated `parts`, which must total less than 64 KiB.
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let mut value = match content.len().to_be_bytes() {

@@ -1,4 +1,4 @@
-//! Translates between the errors of TLS and those of the protocol.
+//! Converts between rustls errors and [`TlsError`].
 
 use alloc::sync::Arc;
 
@@ -6,7 +6,7 @@ use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompat
 
 use crate::types::TlsError;
 
-/// The error with which a certificate is refused. It chooses the alert that the peer gets.
+/// Returns the rustls error that rejects a certificate. It determines which alert the peer gets.
 pub(super) fn refusal(error: TlsError) -> Error {
     Error::InvalidCertificate(match error {
         TlsError::Expired => CertificateError::Expired,
@@ -18,7 +18,7 @@ pub(super) fn refusal(error: TlsError) -> Error {
     })
 }
 
-/// What is wrong in a TLS session.
+/// Converts a rustls error into a [`TlsError`].
 #[must_use]
 pub fn cause(error: &Error) -> TlsError {
     match error {

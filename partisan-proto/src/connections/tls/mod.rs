@@ -1,6 +1,6 @@
-//! How a connection turns to TLS 1.3, for every driver that encrypts with rustls.
+//! Upgrades a connection to TLS 1.3. Shared by all drivers that use rustls.
 //!
-//! | step | item |
+//! | When | What the driver uses |
 //! |---|---|
 //! | before the start, and for each new secret | [`stretch`], for [`Node::encrypt`](crate::Node::encrypt) |
 //! | once | [`provider`], and [`anonymous_key`] unless the node has a certificate |
@@ -11,19 +11,20 @@
 //! This module is not pure: rustls takes randomness and the time of day from the operating system.
 //! The [`Node`](crate::Node) does not use it.
 //!
-//! # TLS begins after the hellos
+//! # TLS starts after the hellos
 //!
-//! The acceptor's hello decides it. So old and new nodes meet on one port, and a driver that knows
-//! nothing of TLS never offers it. The node learns only which TLS session a connection has, and its
-//! proofs of the secret cover that session and both hellos. Certificates are therefore needed only
-//! for identities. The price is one more round trip for each connection, and the hellos are not
-//! encrypted.
+//! The acceptor's hello decides whether to upgrade. So nodes with and without TLS support can use
+//! the same port, and a driver without it simply never offers it. The node learns only the
+//! connection's channel binding, and its proofs of the secret cover that binding and both hellos.
+//! Certificates are therefore needed only for per-node identities. The cost is one more round trip
+//! per connection, and the hellos are not encrypted.
 //!
-//! # The name of the application protocol holds the hash of both hellos
+//! # ALPN authenticates the hellos
 //!
-//! Without a secret no proof covers the hellos. TLS covers that name ([`tls_protocol`]), so nobody
-//! can remove it. It needs no round trip, and released nodes ignore it. With such a node and no
-//! secret, nothing covers the hellos.
+//! Without a secret, no proof covers the hellos. So the ALPN protocol name contains a hash of both
+//! hellos ([`tls_protocol`]). TLS authenticates that name, so an attacker cannot strip it. This
+//! needs no extra round trip, and older releases ignore it. With such a peer and no secret, the
+//! hellos are not authenticated.
 
 mod anonymous;
 mod failure;
@@ -55,15 +56,15 @@ use crate::wire::{Hello, Role, tls_protocol};
 /// The name in anonymous certificates, and the server name that rustls asks for. It is not checked.
 const ANY_NAME: &str = "partisan";
 
-/// What a node shows in a TLS handshake, and what it asks of its peer.
+/// The certificate that a node presents in a TLS handshake, and how it verifies its peer's.
 #[derive(Clone, Debug)]
 pub struct Credentials {
-    /// The cryptography: see [`provider`].
+    /// The cryptography provider: see [`provider`].
     pub provider: Arc<CryptoProvider>,
     /// The certificate and the key of this node.
     pub own: Arc<CertifiedKey>,
-    /// Checks the certificate of the peer. With `None` every certificate will do. That is safe only
-    /// with a secret, whose proof covers the TLS session.
+    /// Verifies the peer's certificate. `None` accepts any certificate, which is safe only with a
+    /// shared secret, whose proof covers the TLS session.
     pub check: Option<Arc<dyn CertificateCheck>>,
 }
 
@@ -82,7 +83,7 @@ impl Credentials {
             .dangerous()
             .with_custom_certificate_verifier(self.verifier(greeting))
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&self.own))));
-        // Each session checks certificates anew.
+        // Disable resumption, so that every session verifies certificates.
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
         config.alpn_protocols.extend(greeting.map(|greeting| greeting.protocol.clone()));
@@ -110,7 +111,7 @@ impl Credentials {
     }
 }
 
-/// What the hellos of a connection mean for its TLS handshake.
+/// The TLS parameters derived from a connection's hellos: the peer's name and the ALPN protocol.
 #[derive(Clone, Debug)]
 pub struct Greeting {
     peer: NodeName,
@@ -118,7 +119,7 @@ pub struct Greeting {
 }
 
 impl Greeting {
-    /// For the hello that this node has sent, and the one that it has received.
+    /// Derives the parameters from the hello that this node sent and the one that it received.
     #[must_use]
     pub fn new(ours: &Hello, theirs: &Hello) -> Self {
         let protocol = match ours.role {
@@ -128,22 +129,23 @@ impl Greeting {
         Self { peer: theirs.name.clone(), protocol }
     }
 
-    /// The name in the peer's hello. A certificate that is checked must have it.
+    /// The name in the peer's hello. If certificates are verified, the peer's must contain it.
     #[must_use]
     pub const fn peer(&self) -> &NodeName {
         &self.peer
     }
 }
 
-/// The cryptography of all nodes.
+/// Returns the cryptography provider that all nodes use, which is based on ring.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
-    // The other provider resists quantum computers, too, but needs minutes and a C toolchain to build.
+    // rustls's other provider has post-quantum algorithms, but needs minutes and a C toolchain to
+    // build.
     #[allow(deprecated, reason = "deprecated only for its lack of post-quantum algorithms")]
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Derives the key of a secret. This takes a part of a second.
+/// Derives a key from a secret with PBKDF2. This takes a fraction of a second.
 #[must_use]
 pub fn stretch(secret: &Secret, cluster: &ClusterName) -> StretchedKey {
     const ROUNDS: NonZeroU32 = NonZeroU32::new(StretchedKey::ROUNDS).expect("there are rounds");

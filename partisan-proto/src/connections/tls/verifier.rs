@@ -16,7 +16,8 @@ use crate::wire::Role;
 
 /// Decides whether a certificate identifies a peer.
 pub trait CertificateCheck: Debug + Send + Sync {
-    /// Checks the certificate of the side `role`. It must have the name `peer`, if there is one.
+    /// Verifies the certificate of the peer, which has the given `role`. If `peer` is set, the
+    /// certificate must contain that name.
     ///
     /// # Errors
     /// Why the certificate is refused. The peer gets the matching alert.
@@ -30,7 +31,7 @@ pub trait CertificateCheck: Debug + Send + Sync {
     ) -> Result<(), TlsError>;
 }
 
-/// Checks that a peer has the key of its certificate, and asks `check` about the certificate.
+/// Verifies that a peer owns its certificate's key, and passes the certificate to `check`.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) algorithms: WebPkiSupportedAlgorithms,

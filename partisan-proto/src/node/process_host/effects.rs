@@ -1,4 +1,5 @@
-//! The host as the driver of the [`Dispatcher`]: each effect becomes an event for the node.
+//! Implements [`EffectDriver`] for the host: the [`Dispatcher`] turns each effect of a process into
+//! an event for the node.
 
 use alloc::boxed::Box;
 
@@ -15,22 +16,23 @@ use crate::processes::{Actor, Effect};
 use crate::types::{CommandError, Duration, ExitReason, Instant, NodeId, ProcessName, Serial};
 use crate::wire::Frame;
 
-/// After this time an effect that waits for a peer is tried again. Most are tried earlier, when a lane
-/// drains or a receiver resumes; the queues of relayed messages and of broadcasts give no such sign.
-const RETRY: Duration = Duration::from_millis(100);
+/// How long an effect that is blocked on a peer waits before it is retried. Most are retried
+/// earlier, when a lane drains or a receiver resumes, but the relay and broadcast queues send no
+/// such notification.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the reply to a command of the host decides.
+/// What a pending command of the host is for, which determines how its reply is handled.
 #[derive(Debug)]
 pub(super) enum Awaited {
-    /// Whether this process starts.
+    /// The reply decides whether this process starts.
     Spawn(Serial, Spawner),
-    /// What becomes of an effect of this process.
+    /// The reply is the result of an effect of this process.
     Effect(Serial, Asked),
-    /// Nothing: a step of the stop, or a message of a process to itself.
+    /// The reply is ignored: the command is a shutdown step, or a process's message to itself.
     Nothing,
 }
 
-/// The host, for the effects of one process.
+/// The host's [`EffectDriver`] for one process.
 struct Port<'a> {
     host: &'a mut ProcessHost,
     node: &'a Node,
@@ -39,8 +41,9 @@ struct Port<'a> {
 }
 
 impl ProcessHost {
-    /// Whether a message may be given to the node now. If not, its receiver is full and the sender must
-    /// wait: ask again after the next event, or after the next message was taken from a mailbox.
+    /// Whether a message may be passed to the node now. If not, its receiver is applying
+    /// backpressure. Check again after the next event, or after a message has been taken from a
+    /// mailbox.
     #[must_use]
     pub fn has_room(&self, node: &Node, send: &Send) -> bool {
         match send.to == self.me.node {
@@ -60,8 +63,8 @@ impl ProcessHost {
         (*node, forwarder) == (peer, destination) && publisher_of(payload).is_some()
     }
 
-    /// Says whether the queue to a peer has room for monitors, links and exit signals. While it has
-    /// none, they wait in the output of their processes.
+    /// Sets whether the send queue to a peer has capacity for monitors, links and exit signals.
+    /// While it has none, they wait in their processes' output queues.
     pub fn set_signal_room(&mut self, peer: NodeId, has_room: bool) {
         if !has_room {
             self.without_signal_room.insert(peer);
@@ -70,16 +73,16 @@ impl ProcessHost {
         }
     }
 
-    /// Performs one effect, or something else that is due for the output of a process. Returns `false`
-    /// if nothing is due.
+    /// Performs one effect, or one due retry or timeout of a process's output queue. Returns
+    /// `false` if nothing is due.
     pub(super) fn perform_next(&mut self, now: Instant, node: &Node) -> bool {
         if let Some((process, effect)) = self.effects.pop_front() {
             self.dispatch(now, node, process, |it| it.perform(effect));
         } else if let Some((process, place)) = self.mailboxes.woken.pop_front() {
             Dispatcher(Port { host: self, node, now, process }).on_room(place);
         } else if let Some(process) = self.mailboxes.woken_offerers.pop() {
-            self.tell_of_room(process);
-        } else if let Some(process) = self.turns.pop_front() {
+            self.notify_capacity(process);
+        } else if let Some(process) = self.retry_queue.pop_front() {
             self.dispatch(now, node, process, |it| _ = it.retry());
         } else if self.retry_at.is_some_and(|at| at <= now) {
             self.retry_blocked();
@@ -93,7 +96,7 @@ impl ProcessHost {
 
     pub(super) fn command(&mut self, command: Command, awaited: Awaited) {
         self.awaited.push_back(awaited);
-        self.ask_node(command);
+        self.queue_command(command);
     }
 
     /// Handles the node's reply to the oldest command of the host.
@@ -107,13 +110,14 @@ impl ProcessHost {
         }
     }
 
-    /// Tries the effects again that wait for a peer.
+    /// Retries all effects that are blocked on a peer.
     pub(crate) fn retry_blocked(&mut self) {
         self.mailboxes.woken.extend(self.blocked.drain(..));
         self.retry_at = None;
     }
 
-    /// Uses the dispatcher of a process, and lets the process go on if its output allows that now.
+    /// Runs `work` on a process's dispatcher, updates its deadline, and reschedules the process if
+    /// its output no longer blocks it.
     fn dispatch(
         &mut self,
         now: Instant,
@@ -135,12 +139,12 @@ impl ProcessHost {
         }
     }
 
-    fn ask_node(&mut self, command: Command) -> Attempt {
-        self.tell_node(Event::Command { ticket: HOST_TICKET, command });
+    fn queue_command(&mut self, command: Command) -> Attempt {
+        self.queue_event(Event::Command { ticket: HOST_TICKET, command });
         Attempt::Asked
     }
 
-    /// The mailbox of this node that has no room for a message.
+    /// Returns the message's target mailbox if that is local and full.
     fn full_mailbox(&self, send: &Send) -> Option<Key> {
         let key = self.mailboxes.find(&send.destination).filter(|_| send.to == self.me.node)?;
         (!self.mailboxes.get(key)?.admission.admits_local()).then_some(key)
@@ -168,7 +172,7 @@ impl EffectDriver for Port<'_> {
             self.host.forwarder = Some((send.to, send.destination.clone()));
         }
         match self.host.has_room(self.node, send) {
-            true => self.host.ask_node(Command::Send(send.clone())),
+            true => self.host.queue_command(Command::Send(send.clone())),
             false => Attempt::Blocked(Obstacle::Receiver),
         }
     }
@@ -178,14 +182,14 @@ impl EffectDriver for Port<'_> {
     }
 
     fn broadcast(&mut self, broadcast: &Broadcast) -> Attempt {
-        self.host.ask_node(Command::Broadcast(broadcast.clone()))
+        self.host.queue_command(Command::Broadcast(broadcast.clone()))
     }
 
     fn register(&mut self, name: &ProcessName) -> Attempt {
         let name = name.clone();
         let process = self.process;
         match self.host.mailboxes.directory.claim(&name, process) {
-            Ok(()) => self.host.ask_node(Command::Register { name, process }),
+            Ok(()) => self.host.queue_command(Command::Register { name, process }),
             Err(refused) => Attempt::Refused(refused.error(name)),
         }
     }
@@ -199,7 +203,7 @@ impl EffectDriver for Port<'_> {
     }
 
     fn act(&mut self, done: ProcessAct) {
-        self.host.tell_node(act(self.process, done));
+        self.host.queue_event(act(self.process, done));
     }
 
     fn spawn(&mut self, serial: Serial, actor: Box<dyn Actor>, options: SpawnOptions) {
@@ -239,7 +243,8 @@ impl EffectDriver for Port<'_> {
                 let heads = host.held.entry(self.node.routes(), send.to, &send.destination);
                 let Some(heads) = heads else { return };
                 if heads.len() == heads.capacity() {
-                    // A receiver may hold its senders for longer than they live.
+                    // Purge exited processes, because a receiver may stay paused longer than its
+                    // senders live.
                     heads.retain(|(process, _)| host.processes.contains_key(process));
                     heads.reserve(heads.len());
                 }
@@ -247,12 +252,12 @@ impl EffectDriver for Port<'_> {
             }
             _ => {
                 host.blocked.push(head);
-                host.retry_at.get_or_insert(self.now + RETRY);
+                host.retry_at.get_or_insert(self.now + RETRY_INTERVAL);
             }
         }
     }
 
     fn on_retry_due(&mut self) {
-        self.host.turns.push_back(self.process);
+        self.host.retry_queue.push_back(self.process);
     }
 }

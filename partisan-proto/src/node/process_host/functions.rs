@@ -1,4 +1,4 @@
-//! What a host offers to callers: its processes, functions by name, and programs to spawn.
+//! Serves calls to a host's processes and named functions, and remote spawn requests.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -18,12 +18,12 @@ use crate::processes::{Actor, Input};
 use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, Failure, ProcessName, ReplyTo, Serial};
 
-/// A function that nodes may call by name. It runs in the driver's thread, so it must be short. Slow
-/// work belongs in a process, which can answer later.
+/// A function that any node can call by name. It runs on the driver's thread, so it must return
+/// quickly. Slow work belongs in a process, which can reply later.
 pub type Function = Box<dyn FnMut(Bytes) -> Result<Bytes, Failure> + Send>;
 
-/// A program that nodes may spawn by name. It makes an actor from an argument, and fails with
-/// [`Failure::NotUnderstood`] if it cannot read that.
+/// An actor factory that any node can spawn by name. It creates an actor from an argument, and
+/// fails with [`Failure::NotUnderstood`] if it cannot decode the argument.
 pub type Spawnable = Arc<dyn Fn(&[u8]) -> Result<Box<dyn Actor>, Failure> + Send + Sync>;
 
 pub(super) struct Functions {
@@ -33,7 +33,7 @@ pub(super) struct Functions {
 }
 
 impl ProcessHost {
-    /// Offers a function to all nodes. The caller of a function that panics gets
+    /// Registers a function that any node can call. If it panics, the caller gets
     /// [`ExitReason::Panicked`](crate::ExitReason::Panicked).
     ///
     /// # Errors
@@ -51,7 +51,7 @@ impl ProcessHost {
         self.functions.functions.remove(name).is_some()
     }
 
-    /// Offers a program that all nodes may spawn here, with [`built_in::SPAWN`].
+    /// Registers a program that any node can spawn here with [`built_in::SPAWN`].
     ///
     /// # Errors
     /// If the name is reserved, or another program has it.
@@ -63,17 +63,18 @@ impl ProcessHost {
         offer(&mut self.functions.spawnables, name, spawnable)
     }
 
-    /// Removes a program. Its processes run on. Returns whether there was one with this name.
+    /// Unregisters a program. Its processes keep running. Returns whether the name was registered.
     pub fn unregister_spawnable(&mut self, name: &str) -> bool {
         self.functions.spawnables.remove(name).is_some()
     }
 
-    /// Changes what [`built_in::TAGS`] answers. At first these are the tags of the node's spec.
+    /// Sets the tags that [`built_in::TAGS`] returns. The default is the tags of the node's spec.
     pub fn set_tags(&mut self, tags: Tags) {
         self.functions.tags = tags;
     }
 
-    /// Passes a request to the process or function that answers it. Returns it if it is for the driver.
+    /// Passes a request to its process or function. Returns the request if the driver must handle
+    /// it.
     pub(super) fn serve(&mut self, node: &Node, request: Request) -> Option<Request> {
         let is_unclaimed = match &request.servant {
             Servant::Process(process) => !self.processes.contains_key(process),
@@ -88,7 +89,7 @@ impl ProcessHost {
         let result = match servant {
             Servant::Process(process) => {
                 let request = Entry::Other(Input::Request { reply_to, payload });
-                if self.copy_wait(node, process, reply_to)
+                if self.admit_request(node, process, reply_to)
                     && self.put_if_room(Key::Process(process), request)
                 {
                     return None;
@@ -105,7 +106,7 @@ impl ProcessHost {
                 None => Err(Failure::NoFunction),
             },
         };
-        self.tell_node(built_in::reply(reply_to, result));
+        self.queue_event(built_in::reply(reply_to, result));
         None
     }
 
@@ -121,8 +122,8 @@ impl ProcessHost {
         }
     }
 
-    /// Tells the processes which of their requests have ended.
-    pub(super) fn note_ended_requests(&mut self, node: &mut Node) {
+    /// Notifies each server process of its requests that are no longer pending.
+    pub(super) fn notify_ended_requests(&mut self, node: &mut Node) {
         let Some(parts) = node.services.get_mut() else { return };
         for ended in parts.calls.table.take_ended() {
             if let Some(process) = self.processes.get_mut(&ended.server) {
@@ -131,7 +132,8 @@ impl ProcessHost {
         }
     }
 
-    /// Whether an attached process gets this input.
+    /// Whether to deliver this input to an attached process. A request is skipped if it has expired
+    /// or is shed.
     pub(super) fn admits(&mut self, process: Serial, input: &Input) -> bool {
         let (Input::Request { reply_to, .. }, Some(entry)) =
             (input, self.processes.get_mut(&process))
@@ -140,13 +142,14 @@ impl ProcessHost {
         };
         let (turn, _) = entry.runner.callers.take(self.now, process, reply_to, Take::First);
         if turn == Turn::Refuse {
-            self.tell_node(built_in::reply(*reply_to, Err(Failure::Overloaded)));
+            self.queue_event(built_in::reply(*reply_to, Err(Failure::Overloaded)));
         }
         matches!(turn, Turn::Begin(_))
     }
 
-    /// Tells a process how long the caller of a new request waits. Returns `false` if it refuses the request.
-    fn copy_wait(&mut self, node: &Node, process: Serial, request: ReplyTo) -> bool {
+    /// Registers a new request and its caller's deadline with the server process. Returns `false`
+    /// if load shedding rejects the request.
+    fn admit_request(&mut self, node: &Node, process: Serial, request: ReplyTo) -> bool {
         let wait = node.services.get().and_then(|parts| parts.calls.table.wait_of(&request));
         let both = self.processes.get_mut(&process).zip(wait);
         both.is_none_or(|(process, (wait, tally))| {
@@ -154,7 +157,8 @@ impl ProcessHost {
         })
     }
 
-    /// Returns the answer, or `None` if it follows when the node has spawned a process.
+    /// Runs a built-in function. Returns `None` for a spawn, whose reply is sent once the node has
+    /// spawned the process.
     fn serve_built_in(
         &mut self,
         node: &Node,

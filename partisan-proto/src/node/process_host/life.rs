@@ -1,4 +1,4 @@
-//! How the processes of a host start and end.
+//! The lifecycle of a host's processes: spawn, exit and graceful shutdown.
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
@@ -17,17 +17,17 @@ use crate::processes::mailbox::Load;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{CommandError, Duration, ExitReason, Instant, ProcessId, Serial};
 
-/// The party that has asked for a process, and learns the result.
+/// Who requested a spawn, and is notified of its result.
 #[derive(Debug)]
 pub(super) enum Spawner {
     Application,
-    /// The application, which acts for the process itself.
+    /// The application, for a process without an actor: see [`ProcessHost::attach`].
     Attaching,
     Parent(Serial, SpawnOptions),
     Peer(RemoteSpawn, Option<Load>),
 }
 
-/// Stands in for the actor of an attached process.
+/// The placeholder actor of an attached process.
 #[derive(Debug)]
 struct NoActor;
 
@@ -46,23 +46,24 @@ impl ProcessHost {
         self.spawn_for(Spawner::Application, actor, options)
     }
 
-    /// As [`ProcessHost::spawn`], for a process without an actor. The application takes its inputs with
-    /// [`ProcessHost::receive`], and acts for it with [`ProcessHost::act`].
+    /// Like [`ProcessHost::spawn`], for a process without an actor. The application reads its
+    /// inputs with [`ProcessHost::receive`], and acts on its behalf with [`ProcessHost::act`].
     pub fn attach(&mut self, options: SpawnOptions) -> ProcessId {
         self.spawn_for(Spawner::Attaching, Box::new(NoActor), options)
     }
 
-    /// Ends a process at once, whether or not it traps exits. Its output that waits is lost and
-    /// reported.
+    /// Terminates a process immediately, even if it traps exits. Its queued output is dropped, and
+    /// the loss is reported.
     pub fn end(&mut self, process: Serial, reason: ExitReason) {
         if self.processes.contains_key(&process) {
-            self.tell_node(act(process, ProcessAct::Ended(reason.clone())));
+            self.queue_event(act(process, ProcessAct::Ended(reason.clone())));
             self.remove(process, reason);
         }
     }
 
-    /// Hands over the shards of keyed servers, and then begins the orderly [`Stop`] of all processes, which
-    /// have `grace` to end. No process is spawned from then on. [`HostEvent::Stopped`] tells of the end.
+    /// Starts a graceful shutdown: hands over the shards of keyed servers, and then runs the
+    /// [`Stop`] of all processes, which have `grace` to exit. From then on, spawns fail.
+    /// [`HostEvent::Stopped`] reports completion.
     pub fn stop(&mut self, now: Instant, grace: Duration) {
         if self.is_stopping || self.handing_over.is_some() {
             return;
@@ -76,7 +77,8 @@ impl ProcessHost {
         }
     }
 
-    /// As [`ProcessHost::stop`], for good: the node leaves its cluster when its processes have ended.
+    /// Like [`ProcessHost::stop`], but the node also leaves its cluster once its processes have
+    /// exited.
     pub fn retire(&mut self, now: Instant, grace: Duration) {
         self.is_retiring = true;
         self.stop(now, grace);
@@ -170,7 +172,7 @@ impl ProcessHost {
             Spawner::Parent(parent, options) => {
                 options.refused(process, error).for_each(|signal| self.signal(parent, signal));
             }
-            Spawner::Peer(spawn, _) => self.tell_node(spawn.on_refused(&error)),
+            Spawner::Peer(spawn, _) => self.queue_event(spawn.on_refused(&error)),
         }
     }
 
@@ -193,7 +195,7 @@ impl ProcessHost {
         }
     }
 
-    /// Removes a process that has ended, and tells the driver.
+    /// Removes a process that has exited, and notifies the driver.
     pub(super) fn remove(&mut self, process: Serial, reason: ExitReason) {
         let Some(entry) = self.forget(process) else { return };
         if let Some(report) = entry.runner.output().lost() {
@@ -204,7 +206,7 @@ impl ProcessHost {
 
     fn forget(&mut self, process: Serial) -> Option<Process> {
         let mut entry = self.processes.remove(&process)?;
-        // The reason of the end stands already.
+        // Ignore a panic in the actor's destructor, because the exit reason is already decided.
         _ = entry.runner.drop_actor(self.options.catch);
         self.mailboxes.remove_process(process);
         self.resumable.remove(&process);
@@ -228,14 +230,17 @@ impl ProcessHost {
         }
     }
 
-    /// Performs the next step of the stop. Returns `false` if none is due.
+    /// Performs the next step of the shutdown. Returns `false` if none is due.
     pub(super) fn continue_stop(&mut self, now: Instant, node: &Node) -> bool {
         if let Some(grace) = self.handing_over.take_if(|_| !node.is_handing_over()) {
             self.stop_processes(now, grace);
         }
         let Some(stop) = &mut self.stop else { return false };
-        // The functions of a host never wait.
-        stop.observe(now, false, |process| self.processes.get(&process)?.runner.running_handler());
+        // A host's functions are synchronous, so none is ever still running here.
+        let has_running_functions = false;
+        stop.observe(now, has_running_functions, |process| {
+            self.processes.get(&process)?.runner.running_handler()
+        });
         match stop.poll(now, node.has_unsent_calls()) {
             None => return false,
             Some(StopStep::Ask(process)) => match node.shutdown_signal(process) {
@@ -254,7 +259,8 @@ impl ProcessHost {
         true
     }
 
-    /// Lets a process end that does not trap exits. Runs its first step if that is still due.
+    /// Shuts down a process that does not trap exits. Runs its first step beforehand if it has not
+    /// started yet.
     fn shut_down(&mut self, now: Instant, process: Serial) {
         if self.processes.get(&process).is_some_and(|it| matches!(it.state, State::Starting)) {
             self.run(now, process);

@@ -1,5 +1,5 @@
-//! The mailboxes of a host: of its processes, and of the application. [`Admission`] decides what each
-//! accepts.
+//! A host's mailboxes, for its processes and for the application. [`Admission`] decides what each
+//! one accepts.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -20,11 +20,11 @@ pub(super) struct Mailboxes {
     pub(super) all: OrderedMap<Key, Mailbox>,
     last_named: u64,
     pub(super) flow: FlowControl,
-    /// The effects that may find room now.
+    /// The blocked effects that are ready for a retry.
     pub(super) woken: VecDeque<Head>,
-    /// The processes that get [`Offer::ROOM`] now.
+    /// The processes to which [`Offer::ROOM`] is due.
     pub(super) woken_offerers: Vec<Serial>,
-    /// Until then senders wait for an inbox that the application has not opened.
+    /// Until this time, senders wait for a full inbox that the application has not opened yet.
     pub(super) grace_until: Option<Instant>,
 }
 
@@ -40,9 +40,9 @@ pub(super) struct Mailbox {
     pub(super) destination: Destination,
     pub(super) admission: Admission,
     pub(super) entries: VecDeque<Entry>,
-    /// The messages of this node's processes that wait for room, the longest first.
+    /// The local sends that are blocked on this mailbox, oldest first.
     senders: VecDeque<Head>,
-    /// The processes that get [`Offer::ROOM`] when there is room.
+    /// The processes to wake with [`Offer::ROOM`] when this mailbox has capacity again.
     offerers: Vec<Serial>,
 }
 
@@ -53,17 +53,17 @@ pub(super) enum Entry {
     Other(Input),
 }
 
-/// Says which messages the node may acknowledge.
+/// The receivers that currently exist. The node acknowledges only messages for them.
 #[derive(Debug)]
-struct Present<'a> {
+struct LiveReceivers<'a> {
     directory: &'a Directory<Key>,
     has_inbox: bool,
     has_all_names: bool,
 }
 
 impl ProcessHost {
-    /// Opens the inbox, or a mailbox with a name. It is full at `limit`; an inbox that exists keeps its
-    /// messages and its limit.
+    /// Opens the inbox or a named mailbox, with the capacity `limit`. An existing inbox keeps its
+    /// messages and its capacity.
     ///
     /// # Errors
     /// If the name is not free, or the destination is a process.
@@ -96,8 +96,8 @@ impl ProcessHost {
         }
     }
 
-    /// Removes the inbox, or a mailbox of [`ProcessHost::open`], with the messages in it. Its senders go
-    /// on.
+    /// Removes the inbox or a mailbox of [`ProcessHost::open`], and drops its messages. Blocked
+    /// senders resume.
     pub fn close(&mut self, destination: &Destination) {
         if let Some(key) = self.mailboxes.find_open(destination) {
             destination.as_name().and_then(|name| self.mailboxes.directory.close(name));
@@ -111,12 +111,13 @@ impl ProcessHost {
         of_application.map(|(_, mailbox)| &mailbox.destination)
     }
 
-    /// Whether a mailbox of [`ProcessHost::open`] has this name. The node does not know these names.
+    /// Whether a mailbox of [`ProcessHost::open`] has this name. The node does not know these
+    /// names.
     pub(crate) fn has_mailbox(&self, name: &ProcessName) -> bool {
         matches!(self.mailboxes.directory.named(name.as_str()), Some(Key::Named(_)))
     }
 
-    /// What waits in the mailbox of a destination. `None` if it has no mailbox.
+    /// Returns how much is queued in a destination's mailbox, or `None` if it has no mailbox.
     #[must_use]
     pub fn waiting(&self, destination: &Destination) -> Option<Load> {
         Some(self.mailboxes.get(self.mailboxes.find(destination)?)?.admission.load())
@@ -131,8 +132,9 @@ impl ProcessHost {
         }
     }
 
-    /// The admission to the mailbox of a destination. A driver that can stop reading a connection asks
-    /// it before it gives a frame to the node: see [`mailbox`](crate::processes::mailbox).
+    /// Returns the admission control of a destination's mailbox. A driver that can pause reading
+    /// from a connection consults it before passing a frame to the node: see
+    /// [`mailbox`](crate::processes::mailbox).
     pub fn admission(
         &mut self,
         destination: &Destination,
@@ -146,14 +148,15 @@ impl ProcessHost {
         &mut self.mailboxes.flow
     }
 
-    /// Puts a message into its mailbox, even a full one: the node may have acknowledged it. Returns it
-    /// if it is for the driver.
+    /// Puts a message into its mailbox even if that is full, because the node may already have
+    /// acknowledged it. Returns the message if the driver must handle it.
     pub(super) fn deliver(&mut self, node: &Node, delivery: Delivery) -> Option<Delivery> {
         let Delivery { from, destination, .. } = &delivery;
         let Some(key) = self.mailboxes.find(destination) else {
             let is_returned =
                 self.options.returns_unclaimed && !matches!(destination, Destination::Process(_));
-            // Only the inbox is sure to have a receiver at the driver.
+            // A returned inbox message is not counted, because the driver always has a receiver for
+            // it.
             if !(is_returned && *destination == Destination::Inbox) {
                 self.counters.undeliverable += 1;
             }
@@ -165,8 +168,8 @@ impl ProcessHost {
             self.counters.delivered += 1;
             self.counters.overflowed += u64::from(!admission.has_room());
         }
-        // A driver that cannot stop reading a connection has not asked for admission. Only `Hold` can
-        // slow its peer, so the mailbox asks for that without patience.
+        // A driver that cannot pause reading from a connection has skipped admission control. Only
+        // a `Hold` message can slow down the peer then, so the mailbox requests one immediately.
         if !admission.admits_local() && *from != self.me.node {
             let sender = Sender::of(node.routes(), *from);
             admission.admits(Arrival::Indirect(destination), sender, flow);
@@ -175,7 +178,7 @@ impl ProcessHost {
         None
     }
 
-    /// Gives a broadcast to a process that has subscribed, unless its mailbox is full.
+    /// Delivers a broadcast to a subscribed process, unless its mailbox is full.
     pub(super) fn deliver_broadcast(&mut self, delivery: Delivery) {
         let Some(key) = self.mailboxes.find(&delivery.destination) else { return };
         if self.put_if_room(key, Entry::Message(delivery)) {
@@ -193,7 +196,7 @@ impl ProcessHost {
         has_room
     }
 
-    /// Adds an entry to a mailbox, and tells the driver if its receiver has something to do now.
+    /// Adds an entry to a mailbox, and wakes its receiver if necessary.
     pub(super) fn put(&mut self, key: Key, entry: Entry) {
         let Mailboxes { all, flow, .. } = &mut self.mailboxes;
         let Some(mailbox) = all.get_mut(&key) else { return };
@@ -204,15 +207,15 @@ impl ProcessHost {
         }
         mailbox.entries.push_back(entry);
         let is_first = mailbox.entries.len() == 1;
-        // A message behind other entries changes nothing for its receiver. To ask an actor that takes no
-        // work would search the whole mailbox.
+        // A message behind other entries cannot make the receiver runnable. Skip the check, because
+        // it would scan the whole mailbox of an actor that accepts no work.
         if is_first || bytes.is_none() {
             self.on_entry(key, is_first);
         }
     }
 
-    /// Gives a process [`Offer::ROOM`]. It comes first, since the mailbox behind it may be long.
-    pub(super) fn tell_of_room(&mut self, process: Serial) {
+    /// Puts [`Offer::ROOM`] at the front of a process's mailbox, because the queue may be long.
+    pub(super) fn notify_capacity(&mut self, process: Serial) {
         let key = Key::Process(process);
         if let Some(mailbox) = self.mailboxes.all.get_mut(&key) {
             mailbox.entries.push_front(Entry::Other(Input::Signal(Offer::ROOM)));
@@ -220,7 +223,8 @@ impl ProcessHost {
         }
     }
 
-    /// Tells the driver if the receiver of a mailbox has something to do with its new entries.
+    /// Wakes the receiver of a mailbox that has new entries: schedules its actor, or emits
+    /// [`HostEvent::Readable`].
     pub(super) fn on_entry(&mut self, key: Key, is_first: bool) {
         let Some(mailbox) = self.mailboxes.get(key) else { return };
         match key {
@@ -298,7 +302,7 @@ impl Mailboxes {
         self.all.get(&key)
     }
 
-    /// Removes an entry from a mailbox. If that makes room, the sender that has waited longest goes on.
+    /// Removes an entry from a mailbox. If that frees capacity, wakes the oldest blocked sender.
     pub(super) fn take(&mut self, key: Key, position: usize) -> Option<Entry> {
         let mailbox = self.all.get_mut(&key)?;
         let entry = mailbox.entries.remove(position)?;
@@ -308,7 +312,8 @@ impl Mailboxes {
         if !mailbox.offerers.is_empty() && mailbox.admission.has_room() {
             self.woken_offerers.append(&mut mailbox.offerers);
         }
-        // A sender that is woken may have ended. So the last message wakes all senders.
+        // Wake all senders once the mailbox is empty. A single woken sender may have exited, and
+        // the others would then wait forever.
         if mailbox.admission.load().messages == 0 {
             self.woken.extend(mailbox.senders.drain(..));
         } else if mailbox.admission.has_room() {
@@ -317,8 +322,8 @@ impl Mailboxes {
         Some(entry)
     }
 
-    /// Adds a message that an actor passes on, unless the mailbox is full. A mailbox that was empty is
-    /// added to `filled`.
+    /// Adds a message that an actor forwards. Returns `false` if the mailbox is full. If the
+    /// mailbox was empty, its key is added to `filled`.
     pub(super) fn offer(&mut self, offer: Offer, filled: &mut Vec<Key>) -> bool {
         let Offer { to, from, channel, payload, wake } = offer;
         let key = Key::Process(to);
@@ -340,13 +345,13 @@ impl Mailboxes {
         let Some(Mailbox { senders, .. }) = self.all.get_mut(&key) else { return };
         if senders.len() == senders.capacity() {
             senders.retain(|(sender, _)| self.directory.contains(*sender));
-            // Doubles the capacity, so that this search for ended senders stays rare.
+            // Double the capacity, so that this scan for exited senders stays rare.
             senders.reserve(senders.len());
         }
         senders.push_back(head);
     }
 
-    /// Removes the signals about a monitor, a call or a timer that a process has taken back.
+    /// Removes the queued signals of a monitor, call or timer that the process has canceled.
     pub(super) fn revoke(&mut self, process: Serial, number: u64) {
         let is_kept = |entry: &Entry| !matches!(entry, Entry::Other(it) if it.is_about(number));
         if let Some(mailbox) =
@@ -356,13 +361,13 @@ impl Mailboxes {
         }
     }
 
-    /// The receivers for one event of the node. The inbox keeps its promise until
-    /// [`Mailboxes::on_actions_performed`].
+    /// Returns the receivers for one event of the node. If the inbox is reported as accepting, it
+    /// stays so until [`Mailboxes::on_actions_performed`].
     pub(super) fn receivers(&mut self, options: &HostOptions) -> impl Receivers + use<'_> {
         let has_all_names = options.returns_unclaimed;
         let inbox = self.all.get_mut(&Key::Inbox);
         let has_inbox = inbox.map_or(has_all_names, |inbox| inbox.admission.promise());
-        Present { directory: &self.directory, has_inbox, has_all_names }
+        LiveReceivers { directory: &self.directory, has_inbox, has_all_names }
     }
 
     pub(super) fn on_actions_performed(&mut self, now: Instant) {
@@ -393,7 +398,7 @@ impl Mailbox {
 }
 
 impl Entry {
-    /// The length of the payload. `None` for a signal, which does not count.
+    /// The payload length, or `None` for a signal, because signals do not count toward the limit.
     fn bytes(&self) -> Option<usize> {
         match self {
             Self::Message(Delivery { payload, .. })
@@ -425,7 +430,7 @@ impl<'a> From<&'a Entry> for Queued<'a> {
     }
 }
 
-impl Receivers for Present<'_> {
+impl Receivers for LiveReceivers<'_> {
     fn accepts(&self, destination: &Destination) -> bool {
         match destination {
             Destination::Inbox => self.has_inbox,

@@ -1,7 +1,7 @@
-//! All processes, mailboxes and functions of one node, for a driver with one thread.
+//! Runs all processes, mailboxes and functions of one node, for a single-threaded driver.
 //!
-//! A [`ProcessHost`] stands between a [`Node`] and its driver. The driver decides only when a process
-//! takes its next step:
+//! A [`ProcessHost`] sits between a [`Node`] and its driver. The driver only decides when each
+//! process takes its next step:
 //!
 //! ```
 //! use partisan_proto::driver::process_host::{HostEvent, ProcessHost};
@@ -28,11 +28,12 @@
 //! }
 //! ```
 //!
-//! **The host does not own its node.** Each effect of a process reaches the node as an ordinary event, one
-//! at a time, so a simulator can record and check it. The price is the rule of [`ProcessHost::poll`].
+//! **The host does not own its node.** Each effect of a process reaches the node as an ordinary
+//! event, one at a time, so that a simulator can record and check it. In return, the driver must
+//! follow the calling rules of [`ProcessHost::poll`].
 //!
-//! An actor that waits for something outside its context goes on only if the driver calls
-//! [`ProcessHost::resume`].
+//! An actor that waits for something outside its context, such as a channel, makes progress only
+//! when the driver calls [`ProcessHost::resume`].
 
 mod effects;
 mod functions;
@@ -70,8 +71,8 @@ use crate::wire::Destination;
 /// The ticket of the host's own commands. The driver must not use it.
 pub const HOST_TICKET: Ticket = Ticket(u64::MAX);
 
-/// The processes of one incarnation of a node, with their mailboxes, and the functions that the node
-/// offers. The [module](self) shows how to drive it.
+/// The processes of one incarnation of a node, with their mailboxes, and the functions that the
+/// node offers. The [module](self) shows how to drive it.
 #[derive(Debug)]
 pub struct ProcessHost {
     /// The process of the node itself.
@@ -90,35 +91,36 @@ pub struct ProcessHost {
     events: VecDeque<HostEvent>,
     /// The effects of steps that are not performed yet.
     effects: VecDeque<(Serial, Effect)>,
-    /// An empty list for the effects of the next step.
-    spare: Vec<Effect>,
+    /// An empty buffer that is reused for the effects of each step.
+    effect_buffer: Vec<Effect>,
     /// What each command in `events` is for. The node replies in the same order.
     awaited: VecDeque<Awaited>,
     /// The processes for which [`HostEvent::Ready`] is due.
     ready: VecDeque<Serial>,
     /// The actors that [wait](Actor::is_waiting) for something outside their context.
     resumable: OrderedSet<Serial>,
-    /// One entry for each effect to try again. Processes take turns, and each tries its oldest.
-    turns: VecDeque<Serial>,
-    /// The effects that wait for a peer, the longest first, and when they are tried again at the latest.
+    /// One entry per effect to retry. Processes are served round-robin, and each retries its oldest
+    /// effect.
+    retry_queue: VecDeque<Serial>,
+    /// The effects that are blocked on a peer, oldest first. They are retried by `retry_at`.
     blocked: Vec<Head>,
     retry_at: Option<Instant>,
-    /// The messages for receivers that have asked their senders to wait.
+    /// The sends that are blocked because their remote receiver applies backpressure.
     held: HeldSenders<Vec<Head>>,
-    /// The forwarder that the server of topics has last sent a publication to.
+    /// The forwarder to which the topic server last sent a publication.
     forwarder: Option<(NodeId, Destination)>,
     routes_version: u64,
     without_signal_room: OrderedSet<NodeId>,
     /// When the output of each process must be polled.
     deadlines: OrderedSet<(Instant, Serial)>,
-    /// The grace of the stop that begins after the hand-over.
+    /// While a handover is in progress, the grace period of the shutdown that follows it.
     handing_over: Option<Duration>,
     is_stopping: bool,
     is_retiring: bool,
     stop: Option<Stop>,
 }
 
-/// The first effect of a line in the output of a process.
+/// Identifies the effect at the head of one of a process's output queues.
 type Head = (Serial, Place);
 
 #[derive(Debug)]
@@ -136,12 +138,12 @@ struct Process {
 enum State {
     /// The node has not accepted the actor yet.
     Spawning,
-    /// Another node has spawned it and has not released it yet.
+    /// Spawned suspended by another node, which has not released it yet.
     Held(Box<RemoteSpawn>),
     /// Its first step is due.
     Starting,
     Running,
-    /// The application takes its inputs and acts for it.
+    /// It has no actor: the application reads its inputs and acts on its behalf.
     Attached,
 }
 
@@ -150,10 +152,10 @@ enum State {
 pub struct HostOptions {
     /// The limit of the inbox, and of the mailbox of each process.
     pub mailbox: Load,
-    /// How many bytes all mailboxes together accept beyond their limits, while their senders learn that
-    /// they must wait.
+    /// How many bytes all mailboxes together accept beyond their limits, while backpressure
+    /// propagates to the senders.
     pub overflow_bytes: usize,
-    /// Runs the code of actors and functions.
+    /// Wraps every call into actors and functions, to catch panics.
     pub catch: Catch,
     /// If true, [`ProcessHost::on_action`] returns the messages for names without a mailbox and the
     /// requests for unknown functions, and the inbox exists only while it is open.
@@ -171,7 +173,7 @@ impl Default for HostOptions {
     }
 }
 
-/// What a [`ProcessHost`] asks of its driver or tells it.
+/// A request or notification from a [`ProcessHost`] to its driver.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum HostEvent {
@@ -179,9 +181,9 @@ pub enum HostEvent {
     Node(Event),
     /// Call [`ProcessHost::run`] for this process, now or later.
     Ready(Serial),
-    /// An empty mailbox of the application or of an attached process has got an entry.
+    /// A mailbox of the application or of an attached process is no longer empty.
     Readable(Destination),
-    /// A process has something to say to the operators.
+    /// A process has emitted a report for the operator's log.
     Report {
         /// The process.
         process: ProcessId,
@@ -195,26 +197,26 @@ pub enum HostEvent {
         /// The reason.
         error: CommandError,
     },
-    /// A process has ended.
+    /// A process has exited.
     Ended {
         /// The process.
         process: ProcessId,
         /// The reason.
         reason: ExitReason,
     },
-    /// All processes have ended after [`ProcessHost::stop`]. Give the node
+    /// All processes have exited after [`ProcessHost::stop`]. The driver should now send the node
     /// [`Command::Stop`](crate::Command::Stop).
     Stopped,
 }
 
-/// What happened in a [`ProcessHost`] since its start.
+/// The cumulative counters of a [`ProcessHost`] since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HostCounters {
     /// Messages that reached the mailbox of a process.
     pub delivered: u64,
-    /// Messages for a process that has ended or belongs to another incarnation, or for a name without a
-    /// mailbox.
+    /// Messages for a process that has ended or belongs to another incarnation, or for a name
+    /// without a mailbox.
     pub undeliverable: u64,
     /// Messages, broadcasts and requests that found the mailbox of a process full. The message is
     /// accepted, the broadcast is lost, and the request fails.
@@ -225,13 +227,14 @@ pub struct HostCounters {
     pub warnings: u64,
     /// Errors that processes reported.
     pub errors: u64,
-    /// Messages of processes that were dropped at once, because their node could not be reached. Those
-    /// that first wait for a session on demand count in `OnDemandCounters::dropped`.
+    /// Messages from processes that were dropped immediately because the target node was
+    /// unreachable. Those that first wait for a session on demand count in
+    /// `OnDemandCounters::dropped` instead.
     pub casts_lost: u64,
 }
 
 impl ProcessHost {
-    /// A host without processes. It serves this node until the node ends.
+    /// Creates a host without processes, which serves this node for the node's lifetime.
     #[must_use]
     pub fn new(now: Instant, node: &Node, options: HostOptions) -> Self {
         let me = node.own_process();
@@ -249,11 +252,11 @@ impl ProcessHost {
             report_limit: ReportLimit::default(),
             events: VecDeque::new(),
             effects: VecDeque::new(),
-            spare: Vec::new(),
+            effect_buffer: Vec::new(),
             awaited: VecDeque::new(),
             ready: VecDeque::new(),
             resumable: OrderedSet::new(),
-            turns: VecDeque::new(),
+            retry_queue: VecDeque::new(),
             blocked: Vec::new(),
             retry_at: None,
             held: HeldSenders::default(),
@@ -275,7 +278,7 @@ impl ProcessHost {
         let name = self.mailboxes.directory.changed_by(&event);
         self.pass_trace(node, &event);
         node.handle_with(now, event, &self.mailboxes.receivers(&self.options), out);
-        self.note_ended_requests(node);
+        self.notify_ended_requests(node);
         if let Some(name) = name {
             self.mailboxes.update_name(node, &name);
         }
@@ -288,8 +291,8 @@ impl ProcessHost {
         }
     }
 
-    /// Performs an action that concerns a process, a mailbox or a function. Returns all others, and
-    /// every [`Action::DeliverBroadcast`] after the processes have got it.
+    /// Performs an action that concerns a process, mailbox or function, and returns any other
+    /// action. An [`Action::DeliverBroadcast`] is delivered to processes and also returned.
     pub fn on_action(&mut self, node: &Node, action: Action) -> Option<Action> {
         match action {
             Action::Deliver(delivery) => return self.deliver(node, delivery).map(Action::Deliver),
@@ -311,9 +314,11 @@ impl ProcessHost {
         None
     }
 
-    /// Returns the next thing to do or to know. The driver calls this until it returns `None`: after
-    /// the actions of each event, after each call that changes the host, and at
-    /// [`ProcessHost::wake_at`]. It handles a [`HostEvent::Node`] completely before it calls again.
+    /// Returns the next event for the driver.
+    ///
+    /// The driver must call this until it returns `None`: after performing the actions of each
+    /// event, after each call that changes the host, and at [`ProcessHost::wake_at`]. It must
+    /// handle a [`HostEvent::Node`] completely before it polls again.
     pub fn poll(&mut self, now: Instant, node: &Node) -> Option<HostEvent> {
         self.mailboxes.on_actions_performed(now);
         loop {
@@ -324,7 +329,8 @@ impl ProcessHost {
                 return Some(HostEvent::Node(event));
             }
             if !self.perform_next(now, node) && !self.continue_stop(now, node) {
-                // Last, since an effect may revoke the input that the process would take.
+                // Run processes last, because a pending effect may revoke the input that a process
+                // would receive.
                 return self.ready.pop_front().map(HostEvent::Ready);
             }
         }
@@ -338,8 +344,8 @@ impl ProcessHost {
         [deadline, stop, self.retry_at, self.mailboxes.grace_until].into_iter().flatten().min()
     }
 
-    /// Runs one step of an actor, for a [`HostEvent::Ready`]. That event comes again if the actor has
-    /// more to do.
+    /// Runs one step of an actor, for a [`HostEvent::Ready`]. That event comes again if the actor
+    /// has more to do.
     pub fn run(&mut self, now: Instant, process: Serial) {
         let position = self.next_position(process);
         let Some(entry) = self.processes.get_mut(&process) else { return };
@@ -354,16 +360,17 @@ impl ProcessHost {
         }
     }
 
-    /// Lets each actor go on that [waits](Actor::is_waiting) for something outside its context, such as
-    /// a channel. The driver calls this once in each turn, after the steps of [`ProcessHost::run`] and when
-    /// [`ProcessHost::poll`] has returned `None`. `waker` is called when another turn is needed.
+    /// Polls each actor that [waits](Actor::is_waiting) for something outside its context, such as
+    /// a channel. The driver calls this once per iteration of its event loop, after the steps of
+    /// [`ProcessHost::run`] and after [`ProcessHost::poll`] has returned `None`. `waker` is woken
+    /// when another iteration is needed.
     pub fn resume(&mut self, now: Instant, waker: &Waker) {
         for process in self.resumable().collect::<Vec<_>>() {
             self.resume_one(now, process, waker);
         }
     }
 
-    /// As [`ProcessHost::resume`], for one actor. Does nothing unless it waits.
+    /// Like [`ProcessHost::resume`], for one actor. Does nothing unless that actor is waiting.
     pub(crate) fn resume_one(&mut self, now: Instant, process: Serial, waker: &Waker) {
         if !self.resumable.remove(&process) {
             return;
@@ -374,7 +381,8 @@ impl ProcessHost {
                 runner.resume(step, &mut Context::from_waker(waker));
             }
         });
-        // An actor that stops to have its effects performed may not have left the waker anywhere.
+        // An actor that yields to have its effects performed may not have registered the waker, so
+        // request another poll.
         if self.effects.len() > before && self.resumable.contains(&process) {
             waker.wake_by_ref();
         }
@@ -431,7 +439,7 @@ impl ProcessHost {
         let step = Step {
             now,
             serials: &mut || next_serial(&mut self.last_serial),
-            effects: &mut self.spare,
+            effects: &mut self.effect_buffer,
             mailboxes: None,
             catch: &self.options.catch,
         };
@@ -446,13 +454,13 @@ impl ProcessHost {
         running.map(|one| (one.runner.me(), one.runner.actor() as &dyn Actor))
     }
 
-    /// Gives the actors that start from now on the time of day.
+    /// Sets the wall clock for actors that are spawned from now on.
     #[must_use]
     pub fn with_time_of_day(self, time_of_day: TimeOfDay) -> Self {
         Self { time_of_day, ..self }
     }
 
-    /// What happened since the start.
+    /// The host's cumulative counters.
     #[must_use]
     pub const fn counters(&self) -> HostCounters {
         self.counters
@@ -465,12 +473,12 @@ impl ProcessHost {
         let step = Step {
             now,
             serials: &mut || next_serial(&mut self.last_serial),
-            effects: &mut self.spare,
+            effects: &mut self.effect_buffer,
             mailboxes: Some(&mut |offer| self.mailboxes.offer(offer, &mut filled)),
             catch: &self.options.catch,
         };
         run(runner, step);
-        runner.drop_if_ended(&mut self.spare, self.options.catch);
+        runner.drop_if_ended(&mut self.effect_buffer, self.options.catch);
         match runner.is_waiting() {
             true => self.resumable.insert(process),
             false => self.resumable.remove(&process),
@@ -480,7 +488,7 @@ impl ProcessHost {
     }
 
     fn after_step(&mut self, process: Serial) {
-        self.effects.extend(self.spare.drain(..).map(|effect| (process, effect)));
+        self.effects.extend(self.effect_buffer.drain(..).map(|effect| (process, effect)));
         self.schedule(process);
     }
 
@@ -495,7 +503,8 @@ impl ProcessHost {
         entry.runner.next_position(mailbox.entries.iter().map(Into::into))
     }
 
-    /// Asks the driver to run an actor, if it has something to do and the driver does not know yet.
+    /// Queues a [`HostEvent::Ready`] for an actor that has work to do, unless one is already
+    /// pending.
     fn schedule(&mut self, process: Serial) {
         let Some(entry) = self.processes.get(&process).filter(|one| !one.is_ready) else { return };
         if matches!(entry.state, State::Starting) || self.next_position(process).is_some() {
@@ -508,7 +517,7 @@ impl ProcessHost {
         ProcessId { serial, ..self.me }
     }
 
-    fn tell_node(&mut self, event: Event) {
+    fn queue_event(&mut self, event: Event) {
         self.events.push_back(HostEvent::Node(event));
     }
 }

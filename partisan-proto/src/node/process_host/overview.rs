@@ -7,8 +7,8 @@ use crate::processes::overview::{Overview, Receiver};
 use crate::types::Instant;
 
 impl ProcessHost {
-    /// What the application does on this node. This takes one pass over all mailboxes, groups and
-    /// topics.
+    /// Summarizes the application's activity on this node. This takes one pass over all mailboxes,
+    /// groups and topics.
     #[must_use]
     pub fn overview(&self, now: Instant) -> Overview {
         let mut overview = Overview::default();
