@@ -13,8 +13,7 @@ use crate::types::{
 };
 use crate::wire::{BroadcastMessage, Destination, Frame, PartitionId};
 
-/// A task for the driver. The driver must perform the actions in the order in which the node left
-/// them.
+/// An output of the node, for its driver to perform. The driver must perform actions in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Open a connection. Answer with [`Event::Opened`](crate::Event::Opened) or
@@ -29,7 +28,7 @@ pub enum Action {
     },
     /// Send a frame. Control frames must overtake application frames that are still in the queue.
     ///
-    /// If the queue has no room for a control frame, close the connection and report
+    /// If the queue is too full for a control frame, close the connection and report
     /// [`CloseReason::Stalled`]. For application frames, the driver must report
     /// [`Event::Congested`](crate::Event::Congested) before the queue is full.
     Send {
@@ -47,34 +46,34 @@ pub enum Action {
         /// Whether to send the queued frames first. The driver sets a deadline for that.
         flush: bool,
     },
-    /// Give a message to the application.
+    /// Deliver a message to the application.
     Deliver(Delivery),
-    /// Give a broadcast message to its handler, and to the processes that subscribed to it
+    /// Deliver a broadcast message to its handler, and to the processes that subscribed to it
     /// ([`Node::broadcast_deliveries`](crate::Node::broadcast_deliveries)). In one incarnation of
     /// this node, each message is delivered once. [`BroadcastMessage::hops`] is the number of hops
     /// that the message took.
     DeliverBroadcast(Arc<BroadcastMessage>),
-    /// Give a signal to a process. The driver must not drop it. The number of signals is bounded by
-    /// what the process requested.
+    /// Deliver a signal to a process. The driver must not drop it. The number of signals is bounded
+    /// by what the process requested.
     Signal {
         /// The process.
         process: Serial,
         /// The signal.
         signal: Signal,
     },
-    /// Give a request to a process, or run a function for it. Answer with
-    /// [`ProcessAct::Reply`](crate::interface::ProcessAct::Reply). If there is no room or no such
-    /// function, answer with the matching [`Failure`](crate::types::Failure).
+    /// Deliver a request to a process, or run a function for it. Reply with
+    /// [`ProcessAct::Reply`](crate::interface::ProcessAct::Reply). If the server is at capacity or
+    /// the function does not exist, reply with the matching [`Failure`](crate::types::Failure).
     Serve(Request),
-    /// End a process, because it was killed or received an exit signal that it does not trap. The
-    /// node has already removed the process.
+    /// Terminate a process, because it was killed or received an exit signal that it does not trap.
+    /// The node has already removed the process.
     End {
         /// The process.
         process: Serial,
         /// The reason.
         reason: ExitReason,
     },
-    /// Pass on the answer to a command.
+    /// Return the result of a command to the application.
     Reply {
         /// The ticket of the command.
         ticket: Ticket,
@@ -84,23 +83,23 @@ pub enum Action {
     /// Store these bytes, which are a [`Snapshot`](crate::Snapshot), and replace the previous ones.
     /// Replace them atomically: after a crash, either the old or the new bytes must be complete.
     Persist(Bytes),
-    /// Answer a question that only the driver or the application can answer, with
+    /// A query that only the driver or the application can answer. Respond with
     /// [`Event::Answered`](crate::Event::Answered).
     Ask {
-        /// The identifier of the question. The answer must contain it.
+        /// The identifier of the query, which the response must contain.
         id: QuestionId,
-        /// The question.
+        /// The query.
         question: Question,
     },
-    /// Tell the application about something that happened.
+    /// Report a cluster or node event to the application.
     Notify(Notification),
 }
 
 /// A message for the application.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Delivery {
-    /// The node that sent the message. For a direct message, the handshake has proven it. For a
-    /// relayed message, this node relies on the nodes that passed it on.
+    /// The node that sent the message. For a direct message, the handshake has authenticated it.
+    /// For a relayed message, this node trusts the relays.
     pub from: NodeId,
     /// The channel on which the message came.
     pub channel: ChannelId,
@@ -112,7 +111,7 @@ pub struct Delivery {
     pub payload: Bytes,
 }
 
-/// The answer to a command that succeeded.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
@@ -120,8 +119,8 @@ pub enum Answer {
     Done,
     /// The node joined the cluster of this contact.
     Joined(NodeId),
-    /// The message is on its way through other nodes, because its target is not connected. If it
-    /// fails, [`Notification::RelayFailed`] contains this number.
+    /// The message is being relayed, because its target is not connected. If it fails,
+    /// [`Notification::RelayFailed`] contains this sequence number.
     Relayed(u64),
     /// The partition is active and has this identifier.
     Partition(PartitionId),
@@ -137,15 +136,15 @@ pub enum Answer {
     TimeLeft(Option<Duration>),
 }
 
-/// Collects the actions of a node. The driver owns it and uses it again for each event.
+/// Collects the actions of a node. The driver owns it and reuses it for each event.
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
     /// The actions to perform now, in this order. The driver removes them.
     pub actions: Vec<Action>,
-    /// The latest moment for the next [`Event::Wake`](crate::Event::Wake), and the timer that is
-    /// due then.
+    /// The deadline for the next [`Event::Wake`](crate::Event::Wake), and the timer that is due
+    /// then.
     pub wake_at: Option<(Instant, Timer)>,
-    /// Messages between the parts of the node, while it handles one event. Between two events the
-    /// queue is empty. It is kept here so that all nodes of a driver can share its memory.
+    /// Messages between the node's components while it handles one event, and empty between events.
+    /// The queue lives here so that all nodes of a driver can share one allocation.
     pub(crate) changes: VecDeque<Change>,
 }

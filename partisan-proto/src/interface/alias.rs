@@ -9,7 +9,7 @@ use crate::types::{Incarnation, ProcessId, ProcessName, Serial, Target};
 
 /// A temporary name of a process (`alias/0`).
 ///
-/// The process can take the alias back. Messages that are sent to the name after that are dropped
+/// The process can revoke the alias. Messages that are sent to the name after that are dropped
 /// and counted, like messages to any unregistered name.
 ///
 /// The name is `partisan.alias.` with three numbers. Messages, calls and monitors can use it like
@@ -44,29 +44,29 @@ impl From<Alias> for Target {
     }
 }
 
-/// Options for watching a process (the options of `monitor/3`).
+/// Options for monitoring a process (the options of `monitor/3`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MonitorOptions {
-    /// The lane on which the news of the end travels.
+    /// The lane that carries the `Down` signal.
     pub lane: Lane,
-    /// A number that the watcher chooses for monitors of this kind. The news contains it
+    /// A tag that the monitoring process chooses, which the `Down` signal contains
     /// (`{tag, Term}`).
     pub tag: u64,
     /// Whether to create an alias with the number of the monitor, and how long it lasts.
     pub alias: Option<AliasUntil>,
 }
 
-/// When an [`Alias`] ends that belongs to a monitor. It also ends when its process takes it back or
-/// ends.
+/// The lifetime of an [`Alias`] that belongs to a monitor. An alias also expires when its process
+/// revokes it or exits.
 ///
-/// There is no variant for Erlang's `reply_demonitor`, an alias that ends with the first answer. A
-/// call does the same: the answer goes to the request, and the call ends with the answer or with
-/// the end of the server. See [`call`](crate::processes::call).
+/// There is no variant for Erlang's `reply_demonitor`, an alias that expires with the first reply,
+/// because a call already behaves that way: it completes with the first reply, or when the server
+/// exits. See [`call`](crate::processes::call).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum AliasUntil {
-    /// Only when the process takes it back (`explicit_unalias`).
+    /// Until the process revokes it (`explicit_unalias`).
     TakenBack,
-    /// When the monitor ends, either by its news or by `demonitor` (`demonitor`).
+    /// Until the monitor fires or is removed (`demonitor`).
     MonitorEnds,
 }

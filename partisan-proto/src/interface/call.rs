@@ -57,7 +57,8 @@ impl From<(NodeId, ProcessName)> for Server {
     }
 }
 
-/// The local process or function that must answer a request.
+/// The local process or function that handles a request.
+#[doc(alias = "callee")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Servant {
     /// This process.
@@ -69,9 +70,9 @@ pub enum Servant {
 /// A request that arrived. The driver gets it with [`Action::Serve`](crate::Action::Serve).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The address for the answer.
+    /// The address for the reply.
     pub reply_to: ReplyTo,
-    /// The process or function that must answer.
+    /// The process or function that must reply.
     pub servant: Servant,
     /// The content of the request.
     pub payload: Bytes,
@@ -82,12 +83,12 @@ pub struct Request {
 pub struct Call {
     /// The identifier of the request. Its owner is the calling process.
     pub request: RequestId,
-    /// The process or function that must answer.
+    /// The process or function that must reply.
     pub server: Server,
     /// The content of the request.
     pub payload: Bytes,
     /// How long the caller waits. `None` means forever.
     pub timeout: Option<Duration>,
-    /// The lane for the request and its answer.
+    /// The lane for the request and its reply.
     pub lane: Lane,
 }

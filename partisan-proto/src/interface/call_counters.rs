@@ -1,4 +1,4 @@
-//! What has happened to the calls of a node.
+//! Call statistics of a node.
 
 use core::ops::AddAssign;
 
@@ -12,13 +12,14 @@ pub struct CallCounters {
     pub asked: u64,
     /// Requests that this node received and passed to a process or a function.
     pub served: u64,
-    /// Requests that this node answered with [`Failure::Overloaded`](crate::types::Failure::Overloaded).
+    /// Requests that this node rejected with
+    /// [`Failure::Overloaded`](crate::types::Failure::Overloaded).
     pub overloaded: u64,
     /// Calls that timed out.
     pub timeouts: u64,
-    /// Answers that arrived after the call had ended.
+    /// Replies that arrived after the call had completed.
     pub late: u64,
-    /// Answers not sent, because their caller had gone or there was no room in time.
+    /// Replies that were not sent, because the caller was gone or the lane stayed congested.
     pub unsent: u64,
     pub(crate) expired: [u64; KINDS],
     pub(crate) refused: [u64; KINDS],
@@ -37,21 +38,21 @@ pub enum ServerKind {
     GenStatem,
     /// An event manager.
     GenEvent,
-    /// The server of a key, or the router before it.
+    /// A keyed server, or the router in front of it.
     Keyed,
     /// A function.
     Function,
 }
 
 impl CallCounters {
-    /// Requests that servers of this kind did not begin, because their callers had gone.
+    /// Requests that servers of this kind skipped, because their callers had stopped waiting.
     #[must_use]
     pub const fn expired(&self, kind: ServerKind) -> u64 {
         self.expired[kind as usize]
     }
 
-    /// Requests that servers of this kind refused, because they could not answer in time. They are a
-    /// part of [`CallCounters::overloaded`].
+    /// Requests that servers of this kind shed, because they could not reply before the deadline.
+    /// They are included in [`CallCounters::overloaded`].
     #[must_use]
     pub const fn refused(&self, kind: ServerKind) -> u64 {
         self.refused[kind as usize]
@@ -84,7 +85,7 @@ impl ServerKind {
         Self::Function,
     ];
 
-    /// The name in metrics. That of a behavior is its name in OTP.
+    /// The name used in metrics. Behaviors have their OTP names.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -1,8 +1,8 @@
-//! Messages between the parts of a node.
+//! Messages between the components of a node.
 //!
-//! The parts do not call each other. Each part leaves changes in the [`Context`](crate::Context).
-//! [`Node`](crate::Node) then gives every change to every part, in a fixed order, until no change
-//! is left.
+//! Components do not call each other. Each one records changes in the [`Context`](crate::Context).
+//! [`Node`](crate::Node) then dispatches every change to every component, in a fixed order, until
+//! none is left.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -16,15 +16,16 @@ use crate::types::{
 };
 use crate::wire::{Destination, RelayedFrame};
 
-/// A message from one part of a node to the others.
+/// A message from one component of a node to the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
     // From `connections`.
     /// An authenticated peer requests a session. The manager answers with [`Change::Admit`] or
     /// [`Change::TurnAway`].
+    #[doc(alias = "SessionRequest")]
     Knock {
-        /// The connection that waits for the answer.
+        /// The connection that waits for the decision.
         connection: ConnectionId,
         /// The peer and its incarnation.
         instance: Instance,
@@ -88,15 +89,15 @@ pub enum Change {
         /// The node that answered.
         node: NodeId,
     },
-    /// A kept peer reports that it is not a member of this node's cluster, because it left or was
-    /// removed.
+    /// A peer that this node keeps connected ([`Change::Keep`]) reports that it is not a member of
+    /// this node's cluster, because it left or was removed.
     NotMember {
         /// The peer.
         node: NodeId,
         /// The last incarnation in which it was a member.
         upto: Incarnation,
     },
-    /// A probe failed to open a session. The node does not repeat it.
+    /// A probe failed to open a session. The node does not retry it.
     ProbeFailed {
         /// The peer.
         node: NodeId,
@@ -127,6 +128,7 @@ pub enum Change {
         connection: ConnectionId,
     },
     /// Refuse the session that the peer requested with [`Change::Knock`].
+    #[doc(alias = "Reject")]
     TurnAway {
         /// The connection.
         connection: ConnectionId,
@@ -170,8 +172,7 @@ pub enum Change {
     /// Check that each kept peer has a session or is being dialed, and that each session has its
     /// lanes. Replace each session that this node began in an earlier incarnation.
     Verify,
-    /// Dial a peer of which only addresses are known, until the node reaches it or the contact is
-    /// dropped.
+    /// Dial a contact, a peer known only by its addresses, until it is reached or dropped.
     DialContact {
         /// The identifier of the contact.
         contact: ContactId,
@@ -180,8 +181,8 @@ pub enum Change {
         /// Whether to open all lanes at once. Otherwise only the membership channel is opened until
         /// the peer is kept ([`Change::Keep`]).
         lanes: bool,
-        /// The number of failed attempts in a row. With 0 the node dials at once. Each further
-        /// failure makes it wait longer.
+        /// The number of consecutive failed attempts, which determines the backoff. With 0, the
+        /// node dials immediately.
         failures: u32,
     },
     /// Stop dialing a contact.
@@ -210,7 +211,7 @@ pub enum Change {
         instance: Instance,
     },
     // From `delivery`, for `relay`.
-    /// Pass this message on to other nodes, without a guarantee that it arrives.
+    /// Relay this message through other nodes, on a best-effort basis.
     Relay(Box<Parcel>),
     // From `relay`, for `delivery`.
     /// A message for this node arrived through other nodes.
@@ -220,15 +221,15 @@ pub enum Change {
         /// The message. Its target is this node.
         parcel: Box<Parcel>,
     },
-    /// A node on the way does not accept a relayed message of this length.
+    /// A node on the path rejected a relayed message as too large.
     RelayTooLarge {
         /// The target of the message.
         to: NodeId,
-        /// The number of the message among those to that target.
+        /// The sequence number of the message.
         sequence: u64,
     },
     // From `processes`.
-    /// A process of this node ended.
+    /// A local process exited.
     ProcessEnded {
         /// The process.
         process: Serial,
@@ -243,21 +244,21 @@ pub enum Change {
         /// [`CloseReason::Left`] or [`CloseReason::Removed`].
         reason: CloseReason,
     },
-    /// This node is stopping. Say goodbye to all peers.
+    /// This node is shutting down gracefully. Notify all peers.
     Stopping,
 
     // From `broadcast`.
-    /// A broadcast of the library's servers has arrived for the first time. The answers
-    /// to it can be relayed on its way back.
+    /// A broadcast from a built-in service has arrived for the first time. Replies to it can be
+    /// relayed along the reverse path.
     HeardOf {
         /// The broadcast.
         id: MessageId,
-        /// The neighbor that has passed it on.
+        /// The neighbor that forwarded it.
         via: NodeId,
     },
 
-    // About nodes that have moved.
-    /// From `connections`: a peer was dialed, and another node refused the dial.
+    // For finding nodes whose address has changed.
+    /// From `connections`: this node dialed a peer, but a different node answered and refused.
     WrongPeer {
         /// The peer that was expected.
         expected: NodeId,
@@ -272,16 +273,16 @@ pub enum Change {
         /// The addresses.
         addresses: Arc<[Address]>,
     },
-    /// From `connections`: the answer to [`Change::Identify`]. The node has proven nothing, so the
-    /// name is only a hint for [`Change::ProbeAt`].
+    /// From `connections`: the result of [`Change::Identify`]. The node is not authenticated, so
+    /// the name is only a hint for [`Change::ProbeAt`].
     Identified {
         /// The node that had the addresses before.
         former: NodeId,
         /// The name of the node that answered.
         name: Box<NodeName>,
     },
-    /// From the manager: as [`Change::Probe`], but dial other addresses than those of the spec, this
-    /// one time. Nothing happens if the peer is connected or has answered another dial.
+    /// From the manager: like [`Change::Probe`], but dial these addresses once instead of the
+    /// spec's. Does nothing if the peer is connected or has answered another dial.
     ProbeAt {
         /// The known incarnation of the peer.
         instance: Instance,
@@ -296,16 +297,16 @@ pub enum Change {
     OnDemand(Box<OnDemandChange>),
 }
 
-/// A numbered message or an acknowledgement that other nodes relay.
+/// A message or an acknowledgement to be relayed through other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parcel {
     /// The target node.
     pub to: NodeId,
     /// The channel.
     pub channel: ChannelId,
-    /// The key that picks the lane on every hop.
+    /// The ordering key, which selects the lane on every hop.
     pub key: Option<u64>,
-    /// The kind of the message, with its numbers.
+    /// The kind of the message, with its sequence numbers.
     pub cargo: RelayedFrame,
     /// The receiver on the target node.
     pub destination: Destination,

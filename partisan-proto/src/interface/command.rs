@@ -14,13 +14,13 @@ use crate::types::{
 use crate::wire::{Destination, PartitionId};
 
 /// A command of the application. The driver passes it to the node with a [`Ticket`](crate::Ticket).
-/// The node answers it exactly once, with [`Action::Reply`](crate::Action::Reply).
+/// The node replies exactly once, with [`Action::Reply`](crate::Action::Reply).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Command {
     /// Join the cluster of the contact (`partisan_peer_service:join/1`).
     ///
-    /// The answer is [`Answer::Done`](crate::Answer::Done), at once. The join continues until it
+    /// The reply is [`Answer::Done`](crate::Answer::Done), at once. The join continues until it
     /// succeeds or until the application ends it with [`Command::Leave`], [`Command::Remove`] or
     /// [`Command::Stop`]. Then a [`Notification::JoinEnded`](crate::Notification::JoinEnded)
     /// follows.
@@ -30,13 +30,13 @@ pub enum Command {
     /// [`Node::joins`](crate::Node::joins) reports the state of each join. Joining a connected
     /// member has no effect.
     Join(Contact),
-    /// Like [`Command::Join`], but the answer is [`Answer::Joined`](crate::Answer::Joined). It
+    /// Like [`Command::Join`], but the reply is [`Answer::Joined`](crate::Answer::Joined). It
     /// comes when all lanes to the contact are open and this node knows the contact's members
     /// (`partisan_peer_service:sync_join/1`).
     SyncJoin {
         /// The contact.
         contact: Contact,
-        /// How long to wait for the join. After that, the answer is
+        /// How long to wait for the join. After that, the reply is
         /// [`CommandError::JoinTimeout`](crate::CommandError::JoinTimeout) with the last failure,
         /// and the join continues in the background.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_span))]
@@ -45,19 +45,19 @@ pub enum Command {
     /// Leave the cluster (`partisan_peer_service:leave/0`). The node tells its peers, sends what is
     /// in its queues, closes all connections and continues alone as a new incarnation.
     ///
-    /// A node that has peers hands over first, and answers after that: its keyed servers end as for
-    /// [`Command::HandOver`], and then the holders of leases as in a stop. So other nodes get the shards
-    /// and the leases at once. No other process ends. A [`Command::Join`] in that time follows the leave;
-    /// all other joins end with it.
+    /// A node that has peers first hands off its work, and replies afterward. Its keyed servers
+    /// stop as for [`Command::HandOver`], and then its lease holders as in a graceful shutdown, so
+    /// other nodes can take over the shards and leases immediately. No other process is stopped. A
+    /// [`Command::Join`] during the handoff runs after the leave, and all other joins are canceled.
     Leave,
     /// Remove another node from the cluster (`partisan_peer_service:leave/1`), whether it runs or
-    /// not. The removed node is told if this node can reach it. If the node is not a member, the
-    /// command cancels the joins that would reach it. With the identifier of this node, the command
-    /// means [`Command::Leave`].
+    /// not. The removed node is notified if this node can reach it. If the node is not a member,
+    /// the command cancels the joins that would reach it. With the identifier of this node, the
+    /// command means [`Command::Leave`].
     Remove(NodeId),
     /// Change the set of members to this list (`partisan_peer_service:update_members/1`). The node
-    /// removes members that are not in the list, cancels the joins that name other nodes, and then joins
-    /// nodes that are new.
+    /// removes members that are not in the list, cancels the joins that name other nodes, and then
+    /// joins nodes that are new.
     ///
     /// The node itself always stays a member. An empty list has no effect, since it usually means
     /// that service discovery failed. HyParView only joins new nodes and removes none, because its
@@ -65,17 +65,17 @@ pub enum Command {
     UpdateMembers(Vec<NodeSpec>),
     /// Close all connections to a node. If the node is a member, this node dials it again.
     Disconnect(NodeId),
-    /// Send a message without a guarantee that it arrives. The answer is
+    /// Send a best-effort message. The reply is
     /// [`Answer::Done`](crate::Answer::Done) when the message is in a send queue, or
     /// [`Answer::Relayed`](crate::Answer::Relayed) when other nodes relay it. A message to this
     /// node itself is delivered.
     Send(Send),
-    /// Send a message until its receiver acknowledges it. The answer is
+    /// Send a message until its receiver acknowledges it. The reply is
     /// [`Answer::Acknowledged`](crate::Answer::Acknowledged) when the receiver has delivered it, or
     /// an error when that does not happen in time. See [`delivery`](crate::messaging::delivery).
     SendReliable(Box<SendReliable>),
     /// Get the causal past of a label: the messages that precede all later messages of this node
-    /// with the label. The application stores it together with its own state. The answer is
+    /// with the label. The application stores it together with its own state. The reply is
     /// [`Answer::CausalPast`](crate::Answer::CausalPast). See
     /// [`delivery`](crate::messaging::delivery).
     CausalPast(LabelId),
@@ -88,13 +88,13 @@ pub enum Command {
     RecallCausalPast {
         /// The label.
         label: LabelId,
-        /// The bytes from the answer to [`Command::CausalPast`].
+        /// The bytes from the reply to [`Command::CausalPast`].
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
         past: Bytes,
     },
     /// Make this node, and all nodes up to `ttl` hops away, stop sending messages to their
     /// neighbors. This simulates a partition for a test of the application (`inject_partition`).
-    /// The answer is [`Answer::Partition`](crate::Answer::Partition).
+    /// The reply is [`Answer::Partition`](crate::Answer::Partition).
     InjectPartition {
         /// How many hops the partition spreads. With 0 it affects only this node.
         ttl: u8,
@@ -103,11 +103,11 @@ pub enum Command {
     /// partition, or one that has already ended, is not an error.
     ResolvePartition(PartitionId),
     /// Send a message to all nodes of the cluster, without a guarantee that it arrives
-    /// (`partisan:broadcast/2`). The answer is [`Answer::Broadcast`](crate::Answer::Broadcast) when
-    /// the message is on its way to the neighbors. From there it spreads along broadcast trees. See
+    /// (`partisan:broadcast/2`). The reply is [`Answer::Broadcast`](crate::Answer::Broadcast) when
+    /// the message has been sent to the neighbors. From there it spreads along broadcast trees. See
     /// [`broadcast`](crate::messaging::broadcast).
     Broadcast(Broadcast),
-    /// Cancel running exchanges (`partisan_plumtree_broadcast:cancel_exchanges/1`). The answer is
+    /// Cancel running exchanges (`partisan_plumtree_broadcast:cancel_exchanges/1`). The reply is
     /// [`Answer::Cancelled`](crate::Answer::Cancelled). For each exchange of an application's
     /// handler, a [`Notification::ExchangeEnded`](crate::Notification::ExchangeEnded) follows.
     CancelExchanges(ExchangeSelector),
@@ -128,11 +128,11 @@ pub enum Command {
     },
     /// Remove the registration of a name (`unregister/1`).
     Unregister(ProcessName),
-    /// Cancel a timer of a process (`cancel_timer/1`). The answer is
-    /// [`Answer::TimeLeft`](crate::Answer::TimeLeft). After that answer, the message of the timer
+    /// Cancel a timer of a process (`cancel_timer/1`). The reply is
+    /// [`Answer::TimeLeft`](crate::Answer::TimeLeft). After that reply, the message of the timer
     /// does not arrive.
     CancelTimer(TimerId),
-    /// Get the time until a timer of a process fires (`read_timer/1`). The answer is
+    /// Get the time until a timer of a process fires (`read_timer/1`). The reply is
     /// [`Answer::TimeLeft`](crate::Answer::TimeLeft).
     ReadTimer(TimerId),
     /// Like [`Command::SyncJoin`], but the join ends at the deadline, unless another command asked
@@ -145,14 +145,15 @@ pub enum Command {
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_span))]
         deadline: Duration,
     },
-    /// Stop without leaving the cluster. The node says goodbye, sends what is in its queues and
+    /// Shut down without leaving the cluster. The node notifies its peers, flushes its queues and
     /// closes all connections. It stays a member for its peers. Later commands fail with
     /// [`CommandError::Stopping`](crate::CommandError::Stopping).
     Stop,
-    /// Hand over all shards of [keyed servers](crate::processes::keyed), and take none again. This is the
-    /// first step of an orderly [stop](crate::processes::host::Stop). The answer is
-    /// [`Answer::Done`](crate::Answer::Done), at once.
-    /// [`Node::is_handing_over`](crate::Node::is_handing_over) is true until all keyed servers have ended.
+    /// Hand off all shards of [keyed servers](crate::processes::keyed), and accept no new ones.
+    /// This is the first step of a [graceful shutdown](crate::processes::host::Stop). The reply is
+    /// [`Answer::Done`](crate::Answer::Done), immediately.
+    /// [`Node::is_handing_over`](crate::Node::is_handing_over) is true until all keyed servers
+    /// exit.
     HandOver,
 }
 
@@ -181,7 +182,7 @@ impl From<&NodeSpec> for Contact {
     }
 }
 
-/// A message to send without a guarantee that it arrives.
+/// A best-effort message, which is neither acknowledged nor retransmitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Send {
@@ -189,9 +190,9 @@ pub struct Send {
     pub to: NodeId,
     /// The channel.
     pub channel: ChannelId,
-    /// Messages with the same key arrive in the order in which they were sent. A message without a
-    /// key takes the lane with the shortest queue. Such messages arrive in order only if the
-    /// channel has one lane.
+    /// The ordering key. Messages with the same key arrive in FIFO order. A message without a key
+    /// takes the lane with the shortest queue, so such messages are FIFO only if the channel has
+    /// one lane.
     pub key: Option<u64>,
     /// The receiver on the target node.
     pub destination: Destination,
@@ -211,16 +212,16 @@ pub struct SendReliable {
     pub to: NodeId,
     /// The channel.
     pub channel: ChannelId,
-    /// Selects the lane, as in [`Send`]. A message that is sent again may still arrive after later
-    /// ones. To prevent that, use a label or [`ordered`](Self::ordered). Such messages stay on one
-    /// lane if they have no key.
+    /// The ordering key, which selects the lane as in [`Send`]. A retransmitted message may still
+    /// arrive after later ones. To prevent that, use a label or [`ordered`](Self::ordered). Such
+    /// messages stay on one lane if they have no key.
     pub key: Option<u64>,
     /// The receiver on the target node.
     pub destination: Destination,
     /// The content.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
     pub payload: Bytes,
-    /// How long to try. `None` and longer times mean `delivery.expire_after`.
+    /// How long to retry. `delivery.expire_after` is both the default and the maximum.
     #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_expiry))]
     pub expires: Option<Duration>,
     /// Whether other nodes may relay the message and its acknowledgement while the target is not
@@ -235,8 +236,8 @@ pub struct SendReliable {
     /// ordered messages of this node with the same target, channel and key (or with no key), except
     /// those that failed. Cannot be combined with a label, which has its own order.
     pub ordered: bool,
-    /// An identifier that the application chooses, such as a UUID. The receiver delivers only the
-    /// first message of this node with this identifier, and acknowledges the others. This also
+    /// An idempotency key that the application chooses, such as a UUID. The receiver delivers only
+    /// the first message of this node with this identifier, and acknowledges the others. This also
     /// works across restarts of this node. So the application can send a message again if it does
     /// not know whether it arrived.
     ///
@@ -246,8 +247,8 @@ pub struct SendReliable {
 }
 
 impl SendReliable {
-    /// A value for the inbox of a node, on the default channel. All options are off. It is encoded as a
-    /// plain message is, so the receiver decodes both in the same way.
+    /// Serializes a value for a node's inbox, on the default channel and with all options off. The
+    /// encoding is that of a plain message, so the receiver decodes both in the same way.
     ///
     /// # Errors
     /// If the value does not serialize.
@@ -255,7 +256,7 @@ impl SendReliable {
         Ok(Self::new(to, write_whole(value)?))
     }
 
-    /// As [`SendReliable::of`], for bytes that are sent as they are.
+    /// Like [`SendReliable::of`], but for raw bytes.
     pub fn new(to: NodeId, payload: impl Into<Bytes>) -> Self {
         Self {
             to,

@@ -1,4 +1,4 @@
-//! What a part of a node can use while it handles an event or a change.
+//! The context in which a component of a node handles an event or a change.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -27,7 +27,7 @@ pub struct Me {
     pub stopping: bool,
 }
 
-/// Gives a part access to the time, the node and the configuration, and collects its results.
+/// Gives a component access to the time, the node and the configuration, and collects its output.
 #[derive(Debug)]
 pub struct Context<'a> {
     /// The time of the current event.
@@ -46,31 +46,32 @@ pub struct Context<'a> {
     pub(crate) questions: &'a mut QuestionId,
     pub(crate) actions: &'a mut Vec<Action>,
     pub(crate) changes: &'a mut VecDeque<Change>,
-    /// `None` if the driver takes every message.
+    /// `None` if the driver accepts every message.
     pub(crate) receivers: Option<AssertUnwindSafe<&'a dyn Receivers>>,
 }
 
-/// The mailboxes of a driver, as the node sees them. See [`Node::handle_with`](crate::Node::handle_with).
+/// The mailboxes of a driver, as the node sees them. See
+/// [`Node::handle_with`](crate::Node::handle_with).
 pub trait Receivers: Debug + Sync {
-    /// Whether the driver would keep a message for this destination. If it says so, the node
-    /// usually leaves an [`Action::Deliver`] in the same step.
+    /// Whether the driver has a mailbox that accepts a message for this destination. If so, the
+    /// node usually emits an [`Action::Deliver`] in the same step.
     fn accepts(&self, destination: &Destination) -> bool;
 
-    /// A number that changes when the driver sends on a lane without the node. It keeps a session on demand
-    /// from ending as idle.
+    /// A counter that changes when the driver sends on this lane through the fast path. It prevents
+    /// a session on demand from being closed as idle.
     fn frames_sent(&self, _lane: ConnectionId) -> u64 {
         0
     }
 
-    /// `CallTable::has_calls_with`, for a driver that
-    /// keeps a table of its own.
+    /// Whether calls to or from this peer are pending, if the driver has its own call table. See
+    /// `CallTable::has_calls_with`.
     fn has_calls_with(&self, _peer: NodeId) -> bool {
         false
     }
 }
 
 impl Context<'_> {
-    /// Whether the driver would keep a message for this destination.
+    /// Whether the driver accepts a message for this destination.
     pub(crate) fn has_receiver(&self, destination: &Destination) -> bool {
         self.receivers.as_ref().is_none_or(|receivers| receivers.accepts(destination))
     }
@@ -99,7 +100,7 @@ impl Context<'_> {
         }
     }
 
-    /// As [`Context::send`], also in a session outside the overlay.
+    /// Like [`Context::send`], but also works for a session on demand.
     pub(crate) fn send_in_session(&mut self, peer: NodeId, message: ControlMessage) -> bool {
         let connection = self.routes.control_connection(peer);
         connection.map(|connection| self.send_on(connection, Frame::Control(message))).is_some()
@@ -110,7 +111,7 @@ impl Context<'_> {
         self.actions.push(Action::Notify(notification));
     }
 
-    /// Answers a command.
+    /// Replies to a command.
     pub fn reply(&mut self, ticket: Ticket, result: Result<Answer, CommandError>) {
         self.actions.push(Action::Reply { ticket, result });
     }
@@ -123,13 +124,13 @@ impl Context<'_> {
         self.reply(ticket, Ok(Answer::Done));
     }
 
-    /// Sends a change to all parts of the node.
+    /// Queues a change for all components of the node.
     pub fn change(&mut self, change: Change) {
         self.changes.push_back(change);
     }
 
-    /// Asks the driver a question. The answer contains the returned identifier. It comes later, or
-    /// never.
+    /// Sends a query to the driver. The response arrives later, if at all, with the returned
+    /// identifier.
     pub fn ask(&mut self, question: Question) -> QuestionId {
         self.questions.0 += 1;
         let id = *self.questions;
@@ -137,7 +138,7 @@ impl Context<'_> {
         id
     }
 
-    /// Sets a timer relative to the current time. If the timer is already set, it moves.
+    /// Sets a timer relative to the current time, and replaces any earlier deadline of that timer.
     pub fn set_timer(&mut self, timer: Timer, after: Duration) {
         self.timers.set(timer, self.now + after);
     }
@@ -154,9 +155,8 @@ impl Context<'_> {
         self.me.instance.incarnation = incarnation;
     }
 
-    /// Gives the node an incarnation for the time after its stay in the cluster, which ended with
-    /// the incarnation `ended`. If that is later than the current one, this is a
-    /// [`catch_up`](Self::catch_up).
+    /// Moves to a new incarnation after this node's membership ended with the incarnation `ended`.
+    /// If that is later than the current one, this is a [`catch_up`](Self::catch_up).
     pub fn begin_stay_after(&mut self, ended: Incarnation) {
         match ended > self.me.instance.incarnation {
             true => self.catch_up(ended),

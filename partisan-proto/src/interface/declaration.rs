@@ -1,11 +1,13 @@
 //! What the layers below the cluster services must know about them.
 //!
-//! Services run as ordinary actors, but they need some privileges. For example, a lease renewal must not
-//! queue behind application traffic. Each service lists its privileges in a [`Declaration`], and the
-//! lower layers consult those through the functions below instead of naming a service.
+//! Services run as ordinary actors, but they need some privileges. For example, a lease renewal
+//! must not queue behind application traffic. Each service lists its privileges in a
+//! [`Declaration`], and the lower layers consult those through the functions below instead of
+//! naming a service.
 //!
-//! The list is a constant and not a registry, for two reasons. Drivers classify frames on any thread,
-//! without access to a node. And a node that only relays the traffic of a service must classify it too.
+//! The list is a constant and not a registry, for two reasons. Drivers classify frames on any
+//! thread, without access to a node. And a node that only relays the traffic of a service must
+//! classify it too.
 
 use crate::services::DECLARATIONS;
 use crate::types::{ExitReason, HandlerId};
@@ -14,16 +16,19 @@ use crate::wire::Destination;
 /// The reserved names and the special treatment of one service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Declaration {
-    /// The registered name of the service's server. That process has its own limits for monitors and
-    /// timers, never pauses for one slow peer, and stops after the application in a graceful shutdown.
+    /// The registered name of the service's server. That process has its own limits for monitors
+    /// and timers, never pauses for one slow peer, and stops after the application in a graceful
+    /// shutdown.
     pub(crate) server: ServerName,
     /// Recognizes the lease names that the service reserves.
     pub(crate) is_reserved_lease: fn(&str) -> bool,
     /// The broadcast handlers that every node has for the service.
     pub(crate) handlers: &'static [&'static str],
-    /// The handlers that only nodes with sessions on demand have. Each node sends few of their messages.
+    /// The handlers that only nodes with sessions on demand have. Each node sends few of their
+    /// messages.
     pub(crate) on_demand_handlers: &'static [&'static str],
-    /// The broadcast handlers whose messages are control traffic, which bypasses application traffic.
+    /// The broadcast handlers whose messages are control traffic, which bypasses application
+    /// traffic.
     pub(crate) control_handlers: &'static [HandlerId],
     /// Recognizes control traffic among the messages that are addressed by process identifier.
     pub(crate) is_control_message: fn(&[u8]) -> bool,
@@ -31,12 +36,13 @@ pub(crate) struct Declaration {
     pub(crate) is_control_request: fn(&[u8]) -> bool,
     /// Recognizes application traffic among the messages for a [`ServerName::Exact`].
     pub(crate) is_application_message: fn(&[u8]) -> bool,
-    /// Recognizes *publications* among arbitrary messages. Those for one process can share a frame, and
-    /// may be relayed if there is no room for a session on demand.
+    /// Recognizes *publications* among arbitrary messages. Those for one process can share a frame,
+    /// and may be relayed if the limit on sessions on demand has been reached.
     pub(crate) is_publication: fn(&[u8]) -> bool,
     /// A cheaper `is_publication`, for a message that the service's own server has sent.
     pub(crate) is_own_publication: fn(&[u8]) -> bool,
-    /// Recognizes the timers that the service sets inside application processes. They count toward no limit.
+    /// Recognizes the timers that the service sets inside application processes. They count toward
+    /// no limit.
     pub(crate) is_internal_timer: fn(&[u8]) -> bool,
     /// The text of the [`ExitReason::ShutdownWith`] with which the service evicts a local process.
     /// A supervisor obeys that exit signal, although it does not come from its parent.
@@ -45,8 +51,8 @@ pub(crate) struct Declaration {
     pub(crate) hands_over: bool,
     /// Whether the node delivers the votes of its peers to this server.
     pub(crate) receives_votes: bool,
-    /// Whether the server calls nodes outside a partial view. If so, its node warns when sessions on
-    /// demand are disabled.
+    /// Whether the server calls nodes outside a partial view. If so, its node warns when sessions
+    /// on demand are disabled.
     pub(crate) needs_sessions_on_demand: bool,
 }
 
@@ -84,7 +90,8 @@ impl Declaration {
 /// How the servers of a service are named.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ServerName {
-    /// Each node runs one server. Messages and requests to this name are control traffic by default.
+    /// Each node runs one server. Messages and requests to this name are control traffic by
+    /// default.
     Exact(&'static str),
     /// A node may run several servers. Their traffic is the application's by default.
     Prefix(&'static str),
@@ -156,7 +163,7 @@ pub(crate) fn is_publication(payload: &[u8]) -> bool {
     DECLARATIONS.iter().any(|service| (service.is_publication)(payload))
 }
 
-/// The name of the server for whose messages this payload would be a publication.
+/// The server name of the service that recognizes this payload as one of its own publications.
 #[inline]
 pub(crate) fn publisher_of(payload: &[u8]) -> Option<&'static str> {
     let service = DECLARATIONS.iter().find(|service| (service.is_own_publication)(payload))?;

@@ -1,4 +1,4 @@
-//! Notifications in words, for logs and terminals.
+//! Human-readable descriptions of notifications, for logs and terminals.
 
 use core::fmt;
 
@@ -26,8 +26,9 @@ impl Notification {
         Description { notification: self, name_of, is_partial: false }
     }
 
-    /// As [`Notification::describe`], for a node with this manager. With a partial view, members come
-    /// and go while they stay in the cluster, and the words say so.
+    /// Like [`Notification::describe`], but worded for this manager. With a partial view, a member
+    /// that drops out of the view may still be in the cluster, so it is not described as having
+    /// left.
     pub fn describe_under<F>(&self, manager: &ManagerConfig, name_of: F) -> impl fmt::Display
     where
         F: Fn(NodeId) -> Option<NodeName>,
@@ -35,18 +36,19 @@ impl Notification {
         Description { notification: self, name_of, is_partial: manager.has_partial_view() }
     }
 
-    /// Whether the notification tells people nothing new. A peer that stays away is told of less and
-    /// less often, and a contact by its address.
+    /// Whether a log can omit this notification as redundant. Repeated dial failures are reported
+    /// only when their count is a power of two, and those of a contact only as `ContactDialFailed`.
     #[must_use]
     pub const fn is_repetition(&self) -> bool {
-        const MET_ITSELF: DialError =
+        const SELF_CONNECTION: DialError =
             DialError::Closed(CloseReason::Refused(Refusal::SelfConnection));
         match self {
             Self::DialFailed { node: None, .. } => true,
-            // A join list that all nodes share names this node too. That matters only if it finds no other.
+            // A seed list that all nodes share includes this node, so dialing itself is normal. It
+            // matters only if the node keeps finding no other.
             Self::PeerRefused { refusal: Refusal::SelfConnection, .. }
-            | Self::DialFailed { error: MET_ITSELF, .. }
-            | Self::ContactDialFailed { error: MET_ITSELF, failures: ..8, .. } => true,
+            | Self::DialFailed { error: SELF_CONNECTION, .. }
+            | Self::ContactDialFailed { error: SELF_CONNECTION, failures: ..8, .. } => true,
             Self::DialFailed { failures, .. } | Self::ContactDialFailed { failures, .. } => {
                 !failures.is_power_of_two()
             }
@@ -68,14 +70,14 @@ struct Description<'a, F> {
     is_partial: bool,
 }
 
-/// A node in a sentence: its name or its identifier.
-enum Called {
+/// How a description refers to a node: by name if it is known, otherwise by identifier.
+enum NodeRef {
     Name(NodeName),
     Identifier(NodeId),
     Unknown,
 }
 
-impl fmt::Display for Called {
+impl fmt::Display for NodeRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Name(name) => name.fmt(f),
@@ -151,14 +153,14 @@ impl<F: Fn(NodeId) -> Option<NodeName>> fmt::Display for Description<'_, F> {
 }
 
 impl<F: Fn(NodeId) -> Option<NodeName>> Description<'_, F> {
-    fn name(&self, id: NodeId) -> Called {
-        (self.name_of)(id).map_or(Called::Identifier(id), Called::Name)
+    fn name(&self, id: NodeId) -> NodeRef {
+        (self.name_of)(id).map_or(NodeRef::Identifier(id), NodeRef::Name)
     }
 
     /// Describes what happens to sessions, and to attempts to begin one.
     fn session(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |id: &NodeId| self.name(*id);
-        let maybe = |id: &Option<NodeId>| id.map_or(Called::Unknown, |id| self.name(id));
+        let maybe = |id: &Option<NodeId>| id.map_or(NodeRef::Unknown, |id| self.name(id));
         match self.notification {
             Notification::NodeUp { spec, .. } => write!(f, "{} is up", spec.name()),
             Notification::PeerSuspected { instance, silence } => {

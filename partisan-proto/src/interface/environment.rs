@@ -1,4 +1,4 @@
-//! The state behind a [`Context`], for parts that run without a [`Node`](crate::Node).
+//! The state behind a [`Context`], for components that run without a [`Node`](crate::Node).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

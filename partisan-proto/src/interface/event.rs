@@ -1,4 +1,4 @@
-//! What a driver tells a node.
+//! The inputs that a driver passes to a node.
 
 use alloc::boxed::Box;
 use core::net::IpAddr;
@@ -7,8 +7,8 @@ use crate::interface::{Command, ProcessAct, QuestionId, Response, Room};
 use crate::types::{CloseReason, ConnectionId, NodeId, OpenError, Seed, Serial, Ticket};
 use crate::wire::{Frame, ReceiverId};
 
-/// Identifies a TLS session: the channel binding `tls-exporter` of RFC 9266. Both ends have the same
-/// one, and no other session has it.
+/// Identifies a TLS session: the channel binding `tls-exporter` of RFC 9266. Both ends have the
+/// same one, and no other session has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct TlsBinding(pub [u8; 32]);
@@ -36,11 +36,11 @@ pub enum Event {
         /// The error for the last address.
         error: OpenError,
     },
-    /// The connection has turned to TLS. This happens only after [`Node::encrypt`].
+    /// The connection was upgraded to TLS. This happens only after [`Node::encrypt`].
     ///
-    /// The hello of the acceptor decides it ([`Hello::begins_tls`]). An acceptor turns after it has
-    /// sent such a hello. A connector turns when such a hello arrives, and reports this event
-    /// before the hello.
+    /// The acceptor's hello decides whether to upgrade ([`Hello::begins_tls`]). The acceptor
+    /// upgrades after sending such a hello. The connector upgrades when it receives one, and
+    /// reports this event before the hello.
     ///
     /// [`Node::encrypt`]: crate::Node::encrypt
     /// [`Hello::begins_tls`]: crate::wire::Hello::begins_tls
@@ -61,9 +61,9 @@ pub enum Event {
         /// The frame.
         frame: Frame,
     },
-    /// Bytes arrived that the core does not see otherwise: a message that the driver delivers
-    /// itself, or a part of a long frame. They show that the peer is alive. One event per second
-    /// and connection is enough.
+    /// Bytes arrived that the core would not see otherwise: a message that the driver delivers
+    /// itself, or part of a large frame. This tells the failure detector that the peer is alive.
+    /// One event per second and connection is enough.
     Heard {
         /// The connection.
         connection: ConnectionId,
@@ -81,21 +81,20 @@ pub enum Event {
         /// The connection.
         connection: ConnectionId,
     },
-    /// The send queue of the connection has room again.
+    /// The send queue of the connection is no longer congested.
     Drained {
         /// The connection.
         connection: ConnectionId,
     },
-    /// A receiver on this node has too many waiting messages, and this peer sends to it. The core
-    /// asks the peer to wait. Report it again for each new session, and for each peer that keeps
-    /// sending.
+    /// A local mailbox that this peer sends to is full. The core applies backpressure by asking the
+    /// peer to pause. Report it again for each new session, and for each peer that keeps sending.
     ReceiverFull {
         /// The peer.
         node: NodeId,
         /// The receiver.
         receiver: ReceiverId,
     },
-    /// The receiver accepts messages again. The core tells the peer, which was asked to wait.
+    /// The mailbox accepts messages again. The core asks the paused peer to resume.
     ReceiverReady {
         /// The peer.
         node: NodeId,
@@ -113,52 +112,52 @@ pub enum Event {
     },
     /// The application gives a command.
     Command {
-        /// The ticket that the answer will contain.
+        /// The ticket that the reply will contain.
         ticket: Ticket,
         /// The command.
         command: Command,
     },
-    /// A process did something.
+    /// A process performed an operation.
     Process {
         /// The process.
         process: Serial,
-        /// What it did.
+        /// The operation.
         act: Box<ProcessAct>,
     },
-    /// The driver answers the question of an [`Action::Ask`](crate::Action::Ask).
+    /// The driver responds to the query of an [`Action::Ask`](crate::Action::Ask).
     Answered {
-        /// The identifier of the question.
+        /// The identifier of the query.
         id: QuestionId,
-        /// The answer.
+        /// The response.
         response: Response,
     },
     /// The clock reached [`Outbox::wake_at`](crate::Outbox::wake_at). An early event does no harm.
     Wake,
-    /// As [`Event::Accepted`], from a driver that knows the peer's address. Idle connections from one
-    /// address then keep no other peer out ([`Pending`](crate::connections::Pending)).
+    /// Like [`Event::Accepted`], with the peer's address. It lets the node keep idle connections
+    /// from one address from locking out other peers ([`Pending`](crate::connections::Pending)).
     AcceptedFrom {
         /// The new connection.
         connection: ConnectionId,
         /// The address of the peer.
         source: IpAddr,
     },
-    /// Some shares of the send queue are full, and the others have room: see
-    /// [`LaneShares`](crate::connections::LaneShares). A driver that reports this in place of
-    /// [`Event::Congested`] and [`Event::Drained`] shares its lanes fairly.
+    /// Reports which traffic classes have used up their share of the send queue
+    /// ([`LaneShares`](crate::connections::LaneShares)). A driver that reports this instead of
+    /// [`Event::Congested`] and [`Event::Drained`] gets fair queuing between the classes.
     Room {
         /// The connection.
         connection: ConnectionId,
         /// Which shares are full.
         room: Room,
     },
-    /// A sender of the driver waits for a session on demand: see
+    /// A sender on the driver's fast path is waiting for a session on demand. See
     /// [`Routes::awaits_session`](crate::Routes::awaits_session).
     SessionWanted {
         /// The node that it sends to.
         node: NodeId,
     },
-    /// As `SessionWanted`, for a publication that is relayed if there is no room for the session: see
-    /// `TopicServer::prefers_session`.
+    /// Like `SessionWanted`, but for a publication that can be relayed instead if the session limit
+    /// has been reached. See `TopicServer::prefers_session`.
     SessionPreferred {
         /// The node of the subscriber.
         node: NodeId,

@@ -1,4 +1,6 @@
-//! The receivers on peers that asked their senders to wait.
+//! Flow control: the remote receivers that apply backpressure to this node.
+//!
+//! A receiver is *held* from the time it asks its senders to pause until it asks them to resume.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,11 +10,11 @@ use crate::types::NodeId;
 use crate::types::ordered::OrderedMap;
 use crate::wire::{Destination, ReceiverId};
 
-/// The greatest number of remembered receivers per peer. The node ignores further requests to wait.
-/// The peer then has to slow the node down as if the node had no flow control: it stops reading.
+/// The maximum number of held receivers per peer. Further pause requests are ignored, so the peer
+/// must fall back on TCP backpressure and stop reading.
 pub(super) const MAX_HELD: usize = 1 << 16;
 
-/// The receivers that asked to wait, sorted by peer. Cloning copies one pointer.
+/// The held receivers, sorted by peer. The list is copy-on-write, so cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct HeldReceivers(Option<Arc<Vec<(NodeId, ReceiverId)>>>);
 
@@ -40,27 +42,27 @@ impl HeldReceivers {
     /// Returns `false` if the receiver is already held or the peer has reached [`MAX_HELD`].
     pub(super) fn hold(&mut self, node: NodeId, receiver: ReceiverId) -> bool {
         let held = Arc::make_mut(self.0.get_or_insert_default());
-        let Err(place) = held.binary_search(&(node, receiver)) else {
+        let Err(index) = held.binary_search(&(node, receiver)) else {
             return false;
         };
         let of_peer = Self::range(held, node).len();
         if of_peer < MAX_HELD {
-            held.insert(place, (node, receiver));
+            held.insert(index, (node, receiver));
         }
         of_peer < MAX_HELD
     }
 
     /// Returns `false` if the receiver was not held.
     pub(super) fn resume(&mut self, node: NodeId, receiver: ReceiverId) -> bool {
-        let place = self.0.as_ref().and_then(|held| held.binary_search(&(node, receiver)).ok());
-        if let Some((held, place)) = self.0.as_mut().zip(place) {
-            Arc::make_mut(held).remove(place);
+        let index = self.0.as_ref().and_then(|held| held.binary_search(&(node, receiver)).ok());
+        if let Some((held, index)) = self.0.as_mut().zip(index) {
+            Arc::make_mut(held).remove(index);
         }
         self.free_if_empty();
-        place.is_some()
+        index.is_some()
     }
 
-    /// Forgets all receivers of a peer. Called when its session ends.
+    /// Removes all receivers of a peer. Called when its session closes.
     pub(super) fn forget(&mut self, node: NodeId) {
         if let Some(held) = &mut self.0 {
             let range = Self::range(held, node);
@@ -83,10 +85,10 @@ impl HeldReceivers {
     }
 }
 
-/// The senders that wait for held receivers, so that a resume wakes only its own. For drivers.
+/// A driver's paused senders, indexed by receiver, so that a resume wakes only the affected ones.
 ///
-/// `W` stands for all senders of one receiver. An entry lasts until the receiver resumes or its session
-/// ends, so the bound on held receivers bounds this too.
+/// `W` is the wait list for one receiver. An entry lasts until the receiver resumes or its session
+/// closes, so the limit on held receivers also bounds this table.
 #[derive(Debug)]
 pub struct HeldSenders<W> {
     known: HeldReceivers,
@@ -102,7 +104,7 @@ impl<W> Default for HeldSenders<W> {
 }
 
 impl<W: Default> HeldSenders<W> {
-    /// The senders that wait for a destination. `None` if it is not held.
+    /// The wait list for a destination, or `None` if that destination applies no backpressure.
     pub fn entry(&mut self, routes: &Routes, node: NodeId, to: &Destination) -> Option<&mut W> {
         self.update(routes.held());
         let receiver = ReceiverId::of(to);
@@ -111,11 +113,12 @@ impl<W: Default> HeldSenders<W> {
             .then(|| self.waiting.entry((node, receiver)).or_default())
     }
 
-    /// Removes the senders whose receivers are no longer held. Call it after each change of the routes.
+    /// Removes the wait lists whose receivers have resumed. Call it after each change of the
+    /// routes.
     pub fn take_resumed(&mut self, routes: &Routes) -> Vec<W> {
         self.update(routes.held());
         if self.waiting.is_empty() {
-            // A change copies the list for as long as this shares it.
+            // Drop this reference, because the copy-on-write list is copied while it is shared.
             self.known = HeldReceivers::new();
         }
         core::mem::take(&mut self.resumed)

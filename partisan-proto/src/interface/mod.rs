@@ -1,5 +1,5 @@
 //! The types with which a node communicates. With the driver: [`Event`], [`Command`], [`Action`],
-//! [`Notification`] and [`Question`]. Between the parts of the node: [`Context`] and [`Change`].
+//! [`Notification`] and [`Question`]. Between the node's components: [`Context`] and [`Change`].
 
 mod action;
 mod alias;

@@ -1,4 +1,4 @@
-//! What a node tells the application.
+//! The events that a node reports to the application.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -27,13 +27,13 @@ pub enum Notification {
         incarnation: Incarnation,
     },
     /// A node is not a member any longer, because it left or was removed. With a
-    /// [partial view](crate::config::ManagerConfig::has_partial_view) it may just have made room for
-    /// another one.
+    /// [partial view](crate::config::ManagerConfig::has_partial_view), it may only have been
+    /// evicted from the view.
     MemberLeft {
         /// The node.
         node: NodeId,
     },
-    /// This node forgot a member that was down for too long
+    /// This node dropped a member that was down for too long
     /// ([`PluggableConfig::forget_after`](crate::config::PluggableConfig::forget_after)). The
     /// member can join again like a new node.
     MemberForgotten {
@@ -54,7 +54,7 @@ pub enum Notification {
         /// The epoch of the session.
         epoch: Epoch,
     },
-    /// A connected node does not answer. If it stays silent, its session ends.
+    /// The failure detector suspects a connected node. If it stays silent, its session is closed.
     /// [`PeerTrusted`](Self::PeerTrusted) or [`NodeDown`](Self::NodeDown) follows.
     PeerSuspected {
         /// The node and its incarnation.
@@ -105,11 +105,11 @@ pub enum Notification {
         /// The node.
         node: NodeId,
     },
-    /// A relayed message failed, according to a node on its way.
+    /// A node on the path reported that a relayed message failed.
     RelayFailed {
         /// The target of the message.
         to: NodeId,
-        /// The number from [`Answer::Relayed`](crate::Answer::Relayed).
+        /// The sequence number from [`Answer::Relayed`](crate::Answer::Relayed).
         sequence: u64,
         /// The reason.
         reason: RelayFailure,
@@ -128,18 +128,20 @@ pub enum Notification {
     /// ([`CacheConfig::age`](crate::config::CacheConfig::age)). The node is too slow for the rate
     /// of broadcasts, or it was disconnected for too long.
     ///
-    /// A gap is noticed only if a neighbor announces it, or a later message of the same sender arrives.
-    /// It may include messages that the stores of other nodes rejected as invalid, or that an exchange has brought since.
+    /// A gap is detected only if a neighbor announces it, or a later message from the same sender
+    /// arrives. It may include messages that other nodes' stores rejected as invalid, or that an
+    /// anti-entropy exchange has since recovered.
     ///
-    /// This also reports messages that arrived, but that a store of the application did not take: it
-    /// kept failing, or its queue was full. With each report, the node starts an exchange of its stores.
+    /// This also reports messages that arrived but could not be stored, because the application's
+    /// store kept failing or its queue was full. With each report, the node starts an exchange for
+    /// its stores.
     BroadcastsMissed {
         /// The sender and its incarnation.
         origin: Instance,
         /// The number of missed messages.
         count: u64,
     },
-    /// An exchange ended. Reported only for handlers that store their messages themselves.
+    /// An anti-entropy exchange ended. Reported only for handlers that have their own store.
     ExchangeEnded {
         /// The identifier of the exchange.
         exchange: ExchangeId,
@@ -155,7 +157,7 @@ pub enum Notification {
         /// The contact through which the node joined, or the reason for the end.
         result: Result<NodeId, JoinError>,
     },
-    /// A dial failed. The node repeats it as long as it needs the peer.
+    /// A dial failed. The node retries as long as it needs the peer.
     DialFailed {
         /// The peer, if it is known.
         node: Option<NodeId>,
@@ -178,7 +180,7 @@ pub enum Notification {
         /// How the peer broke the protocol.
         misbehaviour: Misbehaviour,
     },
-    /// A connection could not be encrypted, or was changed on its way. It is closed.
+    /// A connection was closed because it could not be encrypted, or was tampered with in transit.
     EncryptionFailed {
         /// The peer, if the handshake identified it.
         node: Option<NodeId>,
@@ -203,8 +205,8 @@ pub enum Notification {
         /// Why the lease was lost.
         reason: LeaseLoss,
     },
-    /// A dial of the contact of a join failed. This follows the [`DialFailed`](Self::DialFailed) of
-    /// that dial, and names the contact.
+    /// Dialing a contact for a join failed. This follows the [`DialFailed`](Self::DialFailed) for
+    /// the same attempt, and identifies the contact.
     ContactDialFailed {
         /// The contact, without the addresses of this node.
         contact: Box<Contact>,
@@ -213,10 +215,10 @@ pub enum Notification {
         /// The number of failures in a row.
         failures: u32,
     },
-    /// More accepted connections are in their handshake than `connections.max_pending` allows, so the
-    /// node closes some of them. Told again only after a minute in which that did not happen.
+    /// More accepted connections are in their handshake than `connections.max_pending` allows, so
+    /// the node closes some of them. Reported again only after a minute without an overflow.
     TooManyPending {
-        /// The address with the most of these connections, if the driver names addresses.
+        /// The address with the most of these connections, if the driver reports addresses.
         source: Option<core::net::IpAddr>,
     },
     /// The status of the [leases](crate::processes::leases) of this node has changed.
@@ -224,43 +226,45 @@ pub enum Notification {
         /// The new status.
         status: LeaseStatus,
     },
-    /// A [session on demand](crate::config::OnDemandConfig) did not open. Told again only after a sign of life
-    /// of the node.
+    /// A [session on demand](crate::config::OnDemandConfig) failed to open. Reported again only
+    /// after the node has shown that it is alive.
     Unreachable {
         /// The node.
         node: NodeId,
         /// The reason.
         reason: ReachError,
     },
-    /// This node has dropped messages that it had accepted, because their session on demand did not open.
+    /// This node dropped queued messages, because their session on demand failed to open.
     MessagesDropped {
         /// The target of the messages.
         node: NodeId,
         /// Their number.
         count: u64,
     },
-    /// Sessions on demand are off, and this node uses leases or keyed servers in a partial view, or has a voter
-    /// that is no member. They work only while voters and hosts are its neighbors.
+    /// Sessions on demand are disabled, but this node uses leases or keyed servers with a partial
+    /// view, or has a voter that is not a member. They work only while the voters and hosts are its
+    /// neighbors.
     NeedsOnDemand,
-    /// A process, a monitor or a link has ended with [`SystemLimit`](crate::types::ExitReason::SystemLimit),
-    /// because this node has reached a limit. Each limit is reported at most once a minute.
+    /// A process, monitor or link failed with
+    /// [`SystemLimit`](crate::types::ExitReason::SystemLimit), because this node has reached a
+    /// limit. Each limit is reported at most once a minute.
     LimitReached {
         /// The setting to raise, such as `processes.max_timers`.
         setting: &'static str,
         /// Its value.
         limit: usize,
     },
-    /// Under the static manager, a node before 0.1.5 stored a peer that
-    /// [`StaticConfig::peers`](crate::config::StaticConfig::peers) does not list. Either the application
-    /// joined it or it was deleted from that list, so it stays a member. This is reported at each start,
-    /// until the peer is removed or listed.
+    /// With the static manager, a snapshot from before version 0.1.5 contains a peer that
+    /// [`StaticConfig::peers`](crate::config::StaticConfig::peers) does not list. The node cannot
+    /// tell whether the application joined it or it was deleted from that list, so it stays a
+    /// member. This is reported at each start, until the peer is removed or listed.
     UnconfiguredPeer {
         /// The description of the peer.
         spec: Arc<NodeSpec>,
     },
 }
 
-/// Whether a node can hold leases and get fencing numbers, as its keyed servers must.
+/// Whether a node can hold leases and get fencing tokens, which keyed servers require.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaseStatus {
@@ -268,45 +272,46 @@ pub enum LeaseStatus {
     #[default]
     #[error("the leases of this node work")]
     Working,
-    /// The node has just started, and gives no votes for this time.
+    /// The node has just started, and does not vote for this long.
     #[error(
         "this node votes on leases only {0:?} after its start, when its earlier votes have expired; \
          `LeaseOptions::single_node` needs no wait"
     )]
     Waiting(Duration),
-    /// A peer has other options, which the text names. This node goes on.
+    /// A peer has different lease options, which the text describes. This node keeps working.
     #[error("{0}; this node goes on, so correct the `LeaseOptions` of the other side")]
     Stray(String),
-    /// Peers have other options, which the text names. This node holds no lease, and is not ready.
+    /// Peers have different lease options, which the text describes. This node holds no lease, and
+    /// is not ready.
     #[error(
         "{0}; this node holds no lease until that ends. Give all nodes the same `LeaseOptions`, and \
          change them only with `LeaseOptions::previous`"
     )]
     OtherOptions(String),
-    /// Too few voters are connected and run a lease server.
+    /// There is no quorum: too few voters are connected and run a lease server.
     #[error(
         "no majority: more than half of the voters must be connected and run a lease server, and \
          during a change also of the previous voters; voters that are no neighbors need \
          `on_demand.enabled`"
     )]
     NoMajority,
-    /// This voter cannot store its highest fencing number, for this reason.
+    /// This voter cannot persist its highest fencing token, for this reason.
     #[error("this voter cannot store its fencing number: {0}; free space or fix the permissions")]
     NotStored(String),
-    /// This voter lacks its highest fencing number, and too few other voters can tell it.
+    /// This voter lacks its highest fencing token, and too few other voters can supply it.
     #[error(
         "this voter lacks its highest fencing number; start the voters that are missing, and give \
          each voter a `state_dir`"
     )]
     NoNumber,
-    /// Too few voters confirm fencing numbers.
+    /// Too few voters confirm fencing tokens.
     #[error(
         "too few voters confirm fencing numbers, so no keyed server can start; the health of each \
          voter tells why"
     )]
     NoFences,
-    /// The node has not met the voters that the text names, and they may not exist: a change of the voters needs
-    /// them, or a name looks like a typing mistake. The node is not ready.
+    /// The node has never connected to the listed voters, which may not exist. Either a voter
+    /// change needs them, or a name looks like a typo. The node is not ready.
     #[error("this node waits for the voters {0}")]
     MissingVoters(String),
 }
@@ -329,16 +334,16 @@ pub enum LeaseLoss {
          for the length of a lease"
     )]
     NotRenewed,
-    /// The voters have given the lease to this process, while the clock of the holder stood still.
+    /// The voters granted the lease to this other process while the holder's clock was stopped.
     #[error("{0} has it now; the machine of this node was probably suspended")]
     Taken(ProcessId),
-    /// The lease server of the node has ended.
+    /// The node's lease server has exited.
     #[error("the lease server of this node has ended")]
     ServerEnded,
-    /// Nodes with other options could elect a second holder: see [`LeaseStatus::OtherOptions`].
+    /// Nodes with different options could elect a second holder. See [`LeaseStatus::OtherOptions`].
     #[error("nodes with other `LeaseOptions` are connected; give all nodes the same")]
     OtherOptions,
-    /// The lease has expired by the time of day, so another process may have held it meanwhile.
+    /// The lease expired according to the wall clock, so another process may have held it since.
     #[error("it expired while this machine was suspended, or the time of day jumped forward")]
     Suspended,
 }

@@ -1,4 +1,4 @@
-//! What the parts of a node tell each other about sessions on demand.
+//! Messages between a node's components about sessions on demand.
 
 use alloc::sync::Arc;
 
@@ -23,32 +23,33 @@ pub(crate) enum Step {
     },
     /// A session outside the overlay has begun.
     Up(Peer),
-    /// Such a session has ended: by agreement, or for this reason.
+    /// Such a session has closed: by mutual agreement (`None`), or for this reason.
     Down(Peer, Option<CloseReason>),
-    /// A session has left the overlay, and goes on.
+    /// A session has left the overlay, but stays open as a session on demand.
     Released(Peer),
     /// The state of a session or of its dial has changed.
     Poll(NodeId),
-    /// The wait for a session is over.
+    /// The session that senders were waiting for is open.
     Opened(NodeId),
     Failed(NodeId, ReachError),
 
     // From the manager.
-    /// It has a better peer than this one, and drops it unless something needs the session.
+    /// The manager found a better peer, and drops this one unless something else needs the session.
     Replaced(NodeId),
 
-    // From the parts that send.
-    /// A part waits for a session, and keeps what it has to send.
+    // From the components that send.
+    /// A component needs a session, and queues its messages until one opens.
     Wanted(NodeId),
-    /// There is no room for a session that is only preferred.
+    /// A session that is preferred but not required was refused, because of the session limit.
     Crowded(NodeId),
-    /// As `Wanted`, for a request or an answer, which keeps its place among the messages.
+    /// Like `Wanted`, but for a request or reply, which must stay in order with messages.
     Call(NodeId),
     /// A signal must wait for a session.
     Signal(NodeId, Lane, ProcessMessage),
-    /// A peer has sent an acknowledged message, but this later incarnation of it has sent some before.
+    /// An acknowledged message came from an old incarnation of a peer. This is the later
+    /// incarnation, from which messages have already arrived.
     Outdated(Instance),
-    /// A server of the library has learned the address of a node.
+    /// A built-in service has learned the address of a node.
     Address(Instance, Arc<NodeSpec>),
 }
 

@@ -1,4 +1,4 @@
-//! What processes do, and the signals that they get.
+//! The operations that processes perform, and the signals that they receive.
 
 use alloc::sync::Arc;
 
@@ -11,17 +11,17 @@ use crate::types::{
     ReplyTo, Serial, Tag, Target, TimerId,
 };
 
-/// Selects the lane on which news about a process travels.
+/// Selects a lane by channel and ordering key, for example for a monitor's `Down` signal.
 ///
-/// The news of the end of a process arrives after everything that the process sent before on the
-/// same lane. Two messages take the same lane if they have the same channel and the same key, or if
-/// the channel has only one lane. The news may arrive before messages on other lanes.
+/// A `Down` signal arrives after everything that the exited process sent on the same lane, but may
+/// overtake messages on other lanes. Two messages take the same lane if they have the same channel
+/// and ordering key, or if their channel has only one lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Lane {
     /// The channel.
     pub channel: ChannelId,
-    /// The key that selects the lane.
+    /// The ordering key, which selects the lane.
     pub key: Option<u64>,
 }
 
@@ -31,24 +31,25 @@ impl Default for Lane {
     }
 }
 
-/// Something that a process did. The driver reports it with
-/// [`Event::Process`](crate::Event::Process). The only answers are the [`Signal`]s that follow.
+/// An operation of a process. The driver reports it with [`Event::Process`](crate::Event::Process).
+/// It gets no reply, other than any [`Signal`]s that follow.
+#[doc(alias = "operation")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum ProcessAct {
-    /// The process ended. The driver must report this for every process that was spawned, unless
-    /// the node itself ended the process ([`Action::End`](crate::Action::End)).
+    /// The process exited. The driver must report this for every spawned process, unless the node
+    /// itself terminated it ([`Action::End`](crate::Action::End)).
     Ended(ExitReason),
-    /// The process began to watch another one. [`Signal::Down`] follows exactly once, unless
+    /// The process began to monitor another one. [`Signal::Down`] follows exactly once, unless
     /// [`ProcessAct::Demonitor`] comes first.
     Monitor {
         /// A number that this process has not used before.
         number: u64,
-        /// The process to watch.
+        /// The process to monitor.
         target: Target,
-        /// The lane on which the news of the end travels.
+        /// The lane that carries the `Down` signal.
         lane: Lane,
-        /// A number that the watcher chooses for monitors of this kind. The news contains it.
+        /// A tag that the monitoring process chooses, which the `Down` signal contains.
         tag: u64,
         /// Whether to create an [`Alias`](super::Alias) with the same number for the watcher, and
         /// how long it lasts.
@@ -60,33 +61,33 @@ pub enum ProcessAct {
         /// A number that this process has not used before.
         number: u64,
     },
-    /// The process took an alias back.
+    /// The process revoked an alias.
     Unalias {
         /// The number of the alias.
         number: u64,
     },
-    /// The process began to watch a node. [`Signal::NodeLost`] follows exactly once. If the node is
-    /// not connected, it follows at once.
+    /// The process began to monitor a node. [`Signal::NodeLost`] follows exactly once. If the node
+    /// is not connected, it follows at once.
     MonitorNode {
         /// A number that this process has not used before.
         number: u64,
         /// The node.
         node: NodeId,
     },
-    /// The process stopped watching. No signal about the monitor follows.
+    /// The process removed a monitor. No signal about that monitor follows.
     Demonitor {
         /// The number of the monitor.
         number: u64,
     },
-    /// The process subscribed to news about all nodes that connect and disconnect. Subscribing
+    /// The process subscribed to node up and down signals. Subscribing
     /// twice with the same filter has no further effect.
     MonitorNodes(NodeFilter),
     /// The process ended a subscription.
     DemonitorNodes(NodeFilter),
     /// The process subscribed to the broadcasts of a handler. It gets them as messages
-    /// ([`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast)). If the node does not deliver
-    /// the broadcasts of this handler, the process ends with [`ExitReason::Other`] and a text that
-    /// says so.
+    /// ([`Action::DeliverBroadcast`](crate::Action::DeliverBroadcast)). If the node does not
+    /// deliver the broadcasts of this handler, the process ends with [`ExitReason::Other`] and a
+    /// text that says so.
     Subscribe(HandlerId),
     /// The process ended a subscription to broadcasts.
     Unsubscribe(HandlerId),
@@ -109,7 +110,7 @@ pub enum ProcessAct {
     Call {
         /// A number that this process has not used before.
         number: u64,
-        /// The process or function that must answer.
+        /// The process or function that must reply.
         server: Server,
         /// The content of the request.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_payload))]
@@ -117,31 +118,31 @@ pub enum ProcessAct {
         /// How long the process waits. `None` means forever.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_timeout))]
         timeout: Option<Duration>,
-        /// The lane for the request and its answer.
+        /// The lane for the request and its reply.
         lane: Lane,
     },
-    /// The process stopped waiting for the answer to a call.
+    /// The process canceled a call, and no longer waits for the reply.
     Abandon {
         /// The number of the call.
         number: u64,
     },
-    /// The process answered a request. It may be a request that another process received and passed
-    /// on. Only the first answer counts.
+    /// The process replied to a request, which another process may have forwarded to it. Only the
+    /// first reply counts.
     Reply {
         /// The request.
         reply_to: ReplyTo,
-        /// The answer.
+        /// The reply.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_result))]
         result: Result<Bytes, Failure>,
     },
-    /// As [`ProcessAct::Reply`], for a request that the driver passed to its process without the node.
-    /// Such a driver sends answers itself, and this one when the connection has no room.
+    /// Like [`ProcessAct::Reply`], for a request that the driver delivered on the fast path. Such a
+    /// driver normally sends the reply itself, and uses this only if the connection is congested.
     ReplyBack {
         /// The connection on which the request arrived.
         connection: ConnectionId,
         /// The request.
         reply_to: ReplyTo,
-        /// The answer.
+        /// The reply.
         #[cfg_attr(feature = "arbitrary", arbitrary(with = arbitrary_result))]
         result: Result<Bytes, Failure>,
     },
@@ -199,12 +200,12 @@ pub struct NodeFilter {
     pub present: bool,
 }
 
-/// What a process is told, besides messages. Signals are never dropped, even if the mailbox is
-/// full. Their number is bounded by what the process requested.
+/// A system notification for a process. Unlike messages, signals are never dropped, even if the
+/// mailbox is full. Their number is bounded by what the process requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Signal {
-    /// A monitored process ended (`'DOWN'`).
+    /// A monitored process exited (`'DOWN'`).
     Down {
         /// The number of the monitor.
         number: u64,
@@ -214,7 +215,7 @@ pub enum Signal {
         /// [`ExitReason::NoConnection`] means that the session with its node ended or could not be
         /// used.
         reason: ExitReason,
-        /// The number that the watcher chose for monitors of this kind, or 0.
+        /// The tag that the monitoring process chose, or 0.
         tag: u64,
     },
     /// A monitored node is not connected (`nodedown`).
@@ -227,10 +228,10 @@ pub enum Signal {
         /// monitor began.
         reason: Option<CloseReason>,
     },
-    /// A linked process ended, or a process sent an exit signal. Only processes that trap exits get
-    /// this signal (`'EXIT'`).
+    /// A linked process exited, or a process sent an exit signal. Only processes that trap exits
+    /// get this signal (`'EXIT'`).
     Exit {
-        /// The process that ended or sent the signal.
+        /// The process that exited or sent the signal.
         from: ProcessId,
         /// The reason.
         reason: ExitReason,
@@ -250,11 +251,11 @@ pub enum Signal {
         /// The reason.
         reason: CloseReason,
     },
-    /// A call ended.
+    /// A call completed.
     Answer {
         /// The number of the call.
         number: u64,
-        /// The answer, or the reason why there is none.
+        /// The reply, or the reason why there is none.
         result: Result<Bytes, CallError>,
     },
     /// The node refused to spawn a process for an [`Actor`](crate::processes::Actor)
@@ -283,36 +284,40 @@ pub enum Signal {
         /// All members that this node knows, including itself.
         members: Arc<[Member]>,
     },
-    /// News of how this node reaches others. Only the servers of the library get it.
+    /// A reachability update. Only built-in services receive it.
     #[doc(hidden)]
     Reach(ReachNews),
 }
 
-/// What a server of the library that monitors nodes learns of the overlay, and of sessions on demand.
+/// A reachability update about the overlay or sessions on demand, for a built-in service that
+/// monitors nodes.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReachNews {
-    /// The manager replaces live neighbors by itself. Told once, before the first [`Signal::NodeUp`].
+    /// The manager may replace healthy neighbors. Sent once, before the first [`Signal::NodeUp`].
     NeighborsChange,
-    /// This node opens sessions on demand, and is in no full mesh. Told at the same time.
+    /// This node opens sessions on demand and is not in a full mesh. Sent once, like
+    /// `NeighborsChange`.
     OnDemand,
-    /// The manager is no full mesh. Told at the same time.
+    /// The overlay is not a full mesh. Sent once, like `NeighborsChange`.
     NoMesh,
-    /// This node has a session on demand with that one. Told to the routers of keyed servers at a hand-over.
+    /// This node has a session on demand with that node. Sent to keyed-server routers during a
+    /// handoff.
     Session(NodeId),
-    /// Messages to or from this node may be lost: a session on demand broke, or could not be opened.
+    /// Messages to or from this node may be lost: a session on demand broke, or could not be
+    /// opened.
     Lost(NodeId),
-    /// That loss suggests that the node has crashed, and is not due to a limit on sessions.
+    /// The lost session suggests that the node has crashed, because no session limit caused it.
     Unreachable(NodeId),
-    /// That node is a server under the client-server manager. A server is told of itself with
-    /// [`ReachNews::NoMesh`], and of each other one that connects.
+    /// That node is a server under the client-server manager. A server receives this for itself,
+    /// along with [`ReachNews::NoMesh`], and for each other server that connects.
     StarServer(NodeId),
 }
 
 impl ProcessAct {
-    /// The number of an [`Alias`](super::Alias) that may begin or end with this act. A driver that
-    /// keeps its own table of names must then update the entry of that alias.
+    /// The number of an [`Alias`](super::Alias) that this operation may create or remove. A driver
+    /// that keeps its own table of names must then update the entry of that alias.
     #[must_use]
     pub const fn aliased(&self) -> Option<u64> {
         match self {
@@ -324,14 +329,14 @@ impl ProcessAct {
         }
     }
 
-    /// Whether this act creates an [`Alias`](super::Alias).
+    /// Whether this operation creates an [`Alias`](super::Alias).
     #[must_use]
     pub const fn begins_alias(&self) -> bool {
         matches!(self, Self::Alias { .. } | Self::Monitor { alias: Some(_), .. })
     }
 
-    /// The node to which this act sends a monitor, a link or an exit signal, if the act must wait for
-    /// room there. A monitor with an alias never waits, since later messages may name the alias.
+    /// The node to which this operation sends a monitor, link or exit signal, if it is subject to
+    /// backpressure. A monitor with an alias never waits, because later messages may use the alias.
     #[must_use]
     pub const fn needs_room_at(&self) -> Option<NodeId> {
         match self {
@@ -343,7 +348,8 @@ impl ProcessAct {
         }
     }
 
-    /// The number about which no signal may follow after this act.
+    /// The number of the monitor, call or timer that this operation cancels. No signal for it may
+    /// follow.
     #[must_use]
     pub const fn revokes(&self) -> Option<u64> {
         match self {

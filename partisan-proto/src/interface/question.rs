@@ -1,7 +1,7 @@
-//! Questions that a node asks its driver, and the answers.
+//! Queries from a node to its driver, and their responses.
 //!
-//! A node continues its work while a question is open. The part that asked sets a deadline. The
-//! documentation of each question says what happens without an answer.
+//! Queries are asynchronous: the node keeps working while one is pending, and the component that
+//! sent it sets a timeout. Each query documents what happens if no response arrives.
 
 use alloc::sync::Arc;
 
@@ -10,26 +10,27 @@ use bytes::Bytes;
 use crate::types::{HandlerId, Instance, MessageId, NodeId, NodeSpec};
 use crate::wire::BroadcastMessage;
 
-/// Identifies a question. Unique while the [`Node`](crate::Node) exists.
+/// Identifies a query. Unique while the [`Node`](crate::Node) exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct QuestionId(pub u64);
 
-/// Identifies an exchange. Unique while the [`Node`](crate::Node) exists.
+/// Identifies an anti-entropy exchange. Unique while the [`Node`](crate::Node) exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ExchangeId(pub u64);
 
-/// A question that a node asks its driver ([`Action::Ask`](crate::Action::Ask)).
+/// A query from a node to its driver ([`Action::Ask`](crate::Action::Ask)).
 ///
 /// All questions except [`Question::Cost`] concern broadcast handlers that store their messages
 /// themselves ([`StoreConfig::Application`](crate::config::StoreConfig::Application)). They
 /// correspond to the callbacks of `partisan_plumtree_broadcast_handler`.
+#[doc(alias = "query")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Question {
     /// What is the cost of a link to this node? X-BOT asks this if the application provides the
-    /// costs. Answer with [`Response::Cost`]. Without an answer the cost is unknown, and X-BOT does
+    /// costs. Respond with [`Response::Cost`]. Otherwise the cost is unknown, and X-BOT does
     /// not prefer the link.
     Cost {
         /// The node at the other end of the link.
@@ -37,15 +38,15 @@ pub enum Question {
         /// The description of the node.
         spec: Arc<NodeSpec>,
     },
-    /// Add this message to the store (`merge/2`). Answer with [`Response::Merge`]. The node passes
-    /// the message on after the answer, or after
+    /// Add this message to the store (`merge/2`). Respond with [`Response::Merge`]. The node
+    /// forwards the message after the response, or after
     /// [`question_timeout`](crate::config::BroadcastConfig::question_timeout) without one.
     ///
-    /// The node asks again if the store fails or does not answer, so merging a message twice must do no
-    /// harm. While many messages wait for the store, the node asks its neighbors to pause.
+    /// The node retries if the store fails or does not respond, so merging must be idempotent.
+    /// While many messages wait for the store, the node applies backpressure to its neighbors.
     Merge(Arc<BroadcastMessage>),
-    /// A neighbor has this message. Is it obsolete for this node (`is_stale/1`)? Answer with
-    /// [`Response::IsStale`]. Without an answer, the node fetches the message.
+    /// A neighbor has this message. Is it obsolete for this node (`is_stale/1`)? Respond with
+    /// [`Response::IsStale`]. Without a response, the node fetches the message.
     IsStale {
         /// The handler.
         handler: HandlerId,
@@ -55,7 +56,7 @@ pub enum Question {
         key: Bytes,
     },
     /// A neighbor needs this message, and the node has dropped it from its cache. What is its
-    /// payload (`graft/1`)? Answer with [`Response::Fetch`]. Without an answer, the neighbor asks
+    /// payload (`graft/1`)? Respond with [`Response::Fetch`]. Without a response, the neighbor asks
     /// another node.
     Fetch {
         /// The handler.
@@ -66,10 +67,10 @@ pub enum Question {
         key: Bytes,
     },
     /// Compare the store with that of a neighbor and update both (`exchange/1`). The application
-    /// does that with its own messages. Answer with [`Response::ExchangeEnded`] when the exchange
+    /// does that with its own messages. Respond with [`Response::ExchangeEnded`] when the exchange
     /// is complete.
     ///
-    /// Without an answer, the exchange ends at its deadline. It can also end earlier: see
+    /// Without a response, the exchange ends at its deadline. It can also end earlier: see
     /// [`Notification::ExchangeEnded`](crate::Notification::ExchangeEnded).
     Exchange {
         /// The identifier of the exchange.
@@ -81,8 +82,8 @@ pub enum Question {
     },
 }
 
-/// The answer to a [`Question`] ([`Event::Answered`](crate::Event::Answered)). The node ignores an
-/// answer that comes too late or does not match its question.
+/// The response to a [`Question`] ([`Event::Answered`](crate::Event::Answered)). The node ignores a
+/// response that is late or does not match its query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
@@ -106,20 +107,20 @@ pub enum Response {
 pub enum Merged {
     /// The message was new.
     New,
-    /// The store already had the message or a newer one. The node still passes the message on,
+    /// The store already had the message or a newer one. The node still forwards the message,
     /// because other nodes may lack it.
     Stale,
-    /// The message is not valid for this handler. The node does not pass it on, and does not ask
+    /// The message is not valid for this handler. The node does not forward it, and does not ask
     /// about it again.
     Invalid,
-    /// The store failed. The node passes the message on without changing the broadcast trees, and
-    /// asks again with a backoff. After about [`CacheConfig::age`](crate::config::CacheConfig::age) it
-    /// reports [`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed) and starts an
-    /// exchange.
+    /// The store failed. The node forwards the message without changing the broadcast trees, and
+    /// retries with backoff. After about [`CacheConfig::age`](crate::config::CacheConfig::age), it
+    /// reports [`Notification::BroadcastsMissed`](crate::Notification::BroadcastsMissed) and starts
+    /// an exchange.
     Failed,
 }
 
-/// What a store has for a message.
+/// The result of looking up a message in a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum Fetched {

@@ -1,13 +1,14 @@
-//! The shares of a lane, and which of them have room. For drivers: the rule is
+//! Traffic classes within a lane, and their congestion state. Drivers enforce the quotas with
 //! [`LaneShares`](crate::connections::LaneShares).
 
-/// The kinds of frames that share a lane. A kind that is full makes no other kind wait.
+/// A traffic class with its own share of a lane's send queue. A congested class blocks no other.
+#[doc(alias = "traffic class")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Share {
     /// Plain messages and publications, of tasks and of actors.
     Messages,
-    /// Requests, answers and withdrawals, and so the pieces of streams.
+    /// Requests, replies and cancellations, which include the chunks of streams.
     Calls,
     /// Acknowledged messages, and those of monotonic channels.
     Acknowledged,
@@ -19,7 +20,7 @@ pub enum Share {
     Forwarded,
     /// Monitors, links and exit signals.
     Signals,
-    /// What the servers of groups, topics and leases tell each other.
+    /// Control traffic of the built-in services: groups, topics and leases.
     Library,
 }
 
@@ -31,13 +32,15 @@ impl Share {
     }
 }
 
-/// Which shares of a lane are full: the content of [`Event::Room`](crate::Event::Room).
+/// Which traffic classes of a lane are congested, as reported by
+/// [`Event::Room`](crate::Event::Room).
+#[doc(alias = "congestion")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct Room {
     /// One [`Share::bit`] for each full share.
     pub(crate) full: u8,
-    /// The size of one share, in KiB. 0 if the driver does not tell it.
+    /// The size of one share in KiB, or 0 if the driver does not report it.
     pub(crate) share_kib: u16,
 }
 

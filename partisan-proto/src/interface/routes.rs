@@ -1,12 +1,12 @@
-//! Finds the connection for a message.
+//! The routing table, which maps a node, channel and ordering key to a connection.
 //!
-//! Only the core changes this table. A driver can give clones to senders. These then find their
+//! Only the core changes this table. A driver can give clones to senders, which then find their
 //! connections without involving the node.
 //!
-//! A rendezvous hash of the key picks among all negotiated lanes, open or not, and keeps most keys
-//! in place when a later session has another number of lanes. A message waits for a lane that is
-//! down. On another lane or channel it could overtake messages that the receiver still reads from
-//! the lost one.
+//! Rendezvous hashing maps an ordering key to one of all negotiated lanes, open or not. Most keys
+//! keep their lane even if a later session has a different number of lanes. If its lane is down, a
+//! message waits instead of failing over, because on another lane or channel it could overtake
+//! messages that the receiver is still reading from the lost one.
 
 mod gates;
 
@@ -32,13 +32,13 @@ use crate::wire::{Destination, FEATURE_FLOW, FEATURE_LEASES, FEATURE_ORDER, Fram
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Routes {
     peers: SharedMap<NodeId, Route>,
-    /// The channel that stands in for one that a peer lacks.
+    /// The channel to use when a peer lacks the requested one.
     fallback: Option<ChannelId>,
     version: u64,
     /// The nodes that an injected partition separates from this node, in ascending order.
     partitioned: Vec<NodeId>,
     held: HeldReceivers,
-    /// `None` without sessions on demand.
+    /// `None` if sessions on demand are disabled.
     gates: Option<Box<Gates>>,
 }
 
@@ -49,8 +49,8 @@ enum Route {
     /// This node wants a session with the peer and had one before.
     Lost,
     /// There is a session. `anchor` is a copy of [`PeerRoutes::anchor`], because every control
-    /// message needs it. `features` are the low bits of those in the peer's hello. `was_full` says
-    /// that all lanes have been open.
+    /// message needs it. `features` holds the low feature bits of the peer's hello. `was_full` is
+    /// set once all lanes have been open at the same time.
     Up {
         features: u16,
         is_overlay: bool,
@@ -86,7 +86,7 @@ pub struct PeerRoutes {
 pub struct Lanes {
     /// The lanes of all channels, one channel after the other.
     all: Box<[Option<ConnectionId>]>,
-    /// For each channel, the index behind its last lane.
+    /// For each channel, the exclusive end of its range in `all`.
     ends: Box<[u16]>,
 }
 
@@ -118,7 +118,7 @@ impl Lanes {
     /// The lanes of one channel, in order, or `None` if there is no such channel.
     #[must_use]
     pub fn get(&self, channel: usize) -> Option<&[Option<ConnectionId>]> {
-        self.place(channel).map(|place| &self.all[place])
+        self.range(channel).map(|range| &self.all[range])
     }
 
     /// The lanes of each channel.
@@ -126,26 +126,26 @@ impl Lanes {
         (0..self.len()).map(|channel| &self[channel])
     }
 
-    fn place(&self, channel: usize) -> Option<core::ops::Range<usize>> {
+    fn range(&self, channel: usize) -> Option<core::ops::Range<usize>> {
         let end = *self.ends.get(channel)?;
         let start = channel.checked_sub(1).map_or(0, |before| self.ends[before]);
         Some(usize::from(start)..usize::from(end))
     }
 
     fn lane_mut(&mut self, channel: ChannelId, lane: u8) -> Option<&mut Option<ConnectionId>> {
-        let place = self.place(usize::from(channel.0))?;
-        self.all[place].get_mut(usize::from(lane))
+        let range = self.range(usize::from(channel.0))?;
+        self.all[range].get_mut(usize::from(lane))
     }
 }
 
 impl From<Vec<Vec<Option<ConnectionId>>>> for Lanes {
     fn from(channels: Vec<Vec<Option<ConnectionId>>>) -> Self {
-        // A parallelism is a `u8`.
+        // A channel's lane count (`parallelism`) is a `u8`, so any further lanes are ignored.
         let within = |lanes: Vec<_>| lanes.into_iter().take(usize::from(u8::MAX));
         let count = |lanes: &Vec<_>| u8::try_from(lanes.len()).unwrap_or(u8::MAX);
         let mut lanes = Self::none_open(channels.iter().map(count));
-        for (place, connection) in lanes.all.iter_mut().zip(channels.into_iter().flat_map(within)) {
-            *place = connection;
+        for (slot, connection) in lanes.all.iter_mut().zip(channels.into_iter().flat_map(within)) {
+            *slot = connection;
         }
         lanes
     }
@@ -228,7 +228,8 @@ impl Routes {
         self.version
     }
 
-    /// The lanes to a peer, or `None` if the overlay has no session with it. See also [`Routes::session`].
+    /// The lanes to a peer, or `None` if the overlay has no session with it. See also
+    /// [`Routes::session`].
     #[must_use]
     pub fn peer(&self, node: NodeId) -> Option<&Arc<PeerRoutes>> {
         match self.peers.get(node)? {
@@ -250,8 +251,8 @@ impl Routes {
         })
     }
 
-    /// The nodes whose routes or [waits](Routes::awaits_session) may differ from those in `before`,
-    /// sorted by identifier. For drivers.
+    /// The nodes whose routes or [`Routes::awaits_session`] state may differ from `before`, sorted
+    /// by identifier. For drivers.
     #[doc(hidden)]
     #[must_use]
     pub fn changed_since(&self, before: &Self) -> Vec<NodeId> {
@@ -328,7 +329,7 @@ impl Routes {
         lane.ok_or(CommandError::LaneDown(node))
     }
 
-    /// The lane of the messages with this key, if it is open. Injected partitions do not count.
+    /// The lane for this ordering key, if it is open. Ignores injected partitions.
     pub(crate) fn keyed_lane(
         &self,
         node: NodeId,
@@ -435,16 +436,15 @@ impl Routes {
         }
     }
 
-    /// Whether the peer supports flow control: it waits when a receiver of this node asks for that.
-    /// Otherwise, the only way to slow the peer down is to stop reading the lanes that carry the
-    /// messages.
+    /// Whether the peer supports flow control, and so pauses when a local receiver asks it to.
+    /// Otherwise the only way to apply backpressure is to stop reading from the peer's lanes.
     #[must_use]
     pub fn controls_flow(&self, node: NodeId) -> bool {
         self.has_feature(node, FEATURE_FLOW)
     }
 
-    /// Whether the peer keeps the signals of processes in order with their messages: it accepts them on all
-    /// lanes.
+    /// Whether the peer accepts process signals on all lanes, which keeps them in order with
+    /// messages.
     #[must_use]
     pub fn orders_signals(&self, node: NodeId) -> bool {
         self.has_feature(node, FEATURE_ORDER)
@@ -467,7 +467,7 @@ impl Routes {
         self.has_feature(node, FEATURE_LEASES)
     }
 
-    /// Whether the receiver for this destination asked its senders to wait.
+    /// Whether the receiver at this destination applies backpressure.
     #[must_use]
     pub fn is_held(&self, node: NodeId, destination: &Destination) -> bool {
         !self.held.is_empty() && self.held.contains(node, ReceiverId::of(destination))
@@ -481,13 +481,13 @@ impl Routes {
         &self.held
     }
 
-    /// Whether the receiver of this frame asked its senders to wait.
+    /// Whether the receiver of this frame applies backpressure.
     pub(crate) fn holds(&self, node: NodeId, frame: &Frame) -> bool {
         !self.held.is_empty()
             && frame.mailbox(node).is_some_and(|destination| self.is_held(node, destination))
     }
 
-    /// Whether the peer's subscribers to broadcasts of this handler asked their senders to wait.
+    /// Whether the peer's subscribers to this broadcast handler apply backpressure.
     #[must_use]
     pub fn is_handler_held(&self, node: NodeId, handler: HandlerId) -> bool {
         !self.held.is_empty() && self.held.contains(node, ReceiverId::of_handler(handler))

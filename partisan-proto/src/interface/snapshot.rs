@@ -29,7 +29,7 @@ pub struct Snapshot {
     pub incarnation: Incarnation,
     /// The incarnation with which the node joined the cluster.
     pub joined: Incarnation,
-    /// What the node knew about other nodes, and the removals that it knew of itself.
+    /// The membership entries for other nodes, and any known removals of this node.
     pub entries: Vec<Entry>,
 }
 
@@ -69,11 +69,11 @@ impl Snapshot {
         if stored != checksum(found, content) {
             return Err(SnapshotError::Checksum);
         }
-        let snapshot = read_flat(content).ok().filter(Self::is_sound);
+        let snapshot = read_flat(content).ok().filter(Self::is_consistent);
         snapshot.ok_or(SnapshotError::Content)
     }
 
-    fn is_sound(&self) -> bool {
+    fn is_consistent(&self) -> bool {
         self.joined != Incarnation::NONE && self.joined <= self.incarnation
     }
 }
@@ -133,17 +133,17 @@ mod tests {
     #[test]
     fn every_changed_byte_is_detected() {
         let good = sample().encode();
-        for place in 0..good.len() {
+        for index in 0..good.len() {
             for flip in [0x01, 0x80, 0xff] {
                 let mut bytes = good.to_vec();
-                bytes[place] ^= flip;
+                bytes[index] ^= flip;
                 let error = Snapshot::decode(&bytes).unwrap_err();
-                let expected = match place {
+                let expected = match index {
                     0..8 => matches!(error, SnapshotError::NotASnapshot),
                     8..10 => matches!(error, SnapshotError::Version { known: VERSION, .. }),
                     _ => error == SnapshotError::Checksum,
                 };
-                assert!(expected, "byte {place}: {error:?}");
+                assert!(expected, "byte {index}: {error:?}");
             }
         }
     }

@@ -1,19 +1,20 @@
-//! How far the servers of the library go to make one of their broadcasts arrive.
+//! Dissemination modes for the broadcasts of built-in services, which trade cost for reliability.
 
 use bytes::Bytes;
 
-const FLEETING: u8 = 1;
+const EPHEMERAL: u8 = 1;
 
-/// The choice of a server for one broadcast. It travels as the key, which these handlers do not need.
+/// The dissemination mode of one broadcast. It is encoded in the broadcast's key, which the
+/// services' handlers do not otherwise use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Spread {
-    /// Along the tree, with announcements. In a full mesh, straight to each peer.
+    /// Along the tree, with Plumtree's lazy announcements. In a full mesh, directly to each peer.
     Usual,
-    /// The same without announcements, at a quarter of the frames. Nodes behind a silent link miss it,
-    /// so it suits only a message that they confirm.
+    /// Like `Usual` without announcements, which takes a quarter of the frames. Nodes behind a
+    /// silently failed link miss the message, so use it only for messages that are acknowledged.
     Unannounced,
-    /// Along the tree with announcements, also in a full mesh. So it gets around a silent link there. If it is
-    /// fleeting, it crosses every link at once.
+    /// Along the tree with announcements, even in a full mesh, so it bypasses a silently failed
+    /// link there too. An ephemeral message is instead flooded on every link.
     Thorough,
 }
 
@@ -26,24 +27,24 @@ impl Spread {
         })
     }
 
-    /// The key of a *fleeting* message: a node that finds it only later, in a neighbor's cache, does not deliver
-    /// it. That suits a message whose loss its sender or receiver notices.
+    /// The key of an *ephemeral* message, which is not delivered if a node only recovers it later
+    /// from a neighbor's cache. Use it for messages whose loss the sender or receiver detects.
     pub(crate) const fn fleeting_key(self) -> Bytes {
         Bytes::from_static(match self {
-            Self::Usual => &[0, FLEETING],
-            Self::Unannounced => &[1, FLEETING],
-            Self::Thorough => &[2, FLEETING],
+            Self::Usual => &[0, EPHEMERAL],
+            Self::Unannounced => &[1, EPHEMERAL],
+            Self::Thorough => &[2, EPHEMERAL],
         })
     }
 
     pub(crate) const fn is_fleeting(key: &[u8]) -> bool {
-        matches!(key, [0..=2, FLEETING])
+        matches!(key, [0..=2, EPHEMERAL])
     }
 
     pub(crate) const fn of(key: &[u8]) -> Self {
         match key {
-            [1] | [1, FLEETING] => Self::Unannounced,
-            [2] | [2, FLEETING] => Self::Thorough,
+            [1] | [1, EPHEMERAL] => Self::Unannounced,
+            [2] | [2, EPHEMERAL] => Self::Thorough,
             _ => Self::Usual,
         }
     }

@@ -1,11 +1,11 @@
-//! The environment of a part that is tested alone: the context of a node, and a network of such nodes.
+//! A harness for testing one component in isolation: a node's context, and a network of such nodes.
 //!
-//! The [`Network`] does not know the part under test, so it is compiled only once. A suite owns one part
-//! for each node, and drives it in three steps:
+//! [`Network`] is not generic over the component, so it is compiled only once. A test suite owns
+//! one component per node, and drives it in three steps:
 //!
-//! 1. It calls the part with [`Network::context`].
-//! 2. [`Network::flush`] sends the part's frames, and returns its other actions.
-//! 3. [`Network::next_frame`] or [`Network::next_due`] says what to give to a part next.
+//! 1. It calls the component with [`Network::context`].
+//! 2. [`Network::flush`] sends the component's frames, and returns its other actions.
+//! 3. [`Network::next_frame`] or [`Network::next_due`] returns the next input for a component.
 //!
 //! Two other networks exist. `connections::tests::net` runs whole nodes, which open their own
 //! connections. `membership::testing` runs overlays, which decide when sessions begin and end.
@@ -56,7 +56,8 @@ impl Environment {
     }
 }
 
-/// Nodes, their clock, and the frames between them. Frames from one node to another keep their order.
+/// Nodes, their clock, and the frames between them. Frames from one node to another keep their
+/// order.
 pub(crate) struct Network {
     pub(crate) now: Instant,
     pub(crate) nodes: Vec<Environment>,
@@ -98,7 +99,7 @@ impl Network {
         self.nodes.iter().position(|node| node.me.instance.node == id).unwrap()
     }
 
-    /// The context for one step of a node's part.
+    /// The context for one step of a node's component.
     pub(crate) fn context(&mut self, number: usize) -> Context<'_> {
         let node = &mut self.nodes[number];
         node.now = self.now;
@@ -131,8 +132,8 @@ impl Network {
         let last_arrival = self.last_arrivals.entry((from, to)).or_default();
         let at = earliest.max(*last_arrival);
         *last_arrival = at;
-        let place = self.in_flight.partition_point(|other| other.at <= at);
-        self.in_flight.insert(place, InFlight { at, from, to, frame });
+        let index = self.in_flight.partition_point(|other| other.at <= at);
+        self.in_flight.insert(index, InFlight { at, from, to, frame });
     }
 
     /// Takes the frame that arrives next, and advances the clock to its arrival.
@@ -237,7 +238,7 @@ pub(crate) struct InFlight {
     pub(crate) frame: Frame,
 }
 
-/// What a part must handle next.
+/// The next input for a component.
 pub(crate) enum Due {
     Frame(InFlight),
     Timer { node: usize, timer: Timer },

@@ -9,7 +9,8 @@ use hashbrown::HashMap;
 
 use crate::types::{ChannelId, ConnectionId, Instant, NodeId, RequestId, Ticket, TimerId};
 
-/// A timer, named after its task. Each timer has at most one deadline: setting it again moves it.
+/// Identifies a timer by its task. Each timer has at most one deadline, so setting it reschedules
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Timer {
@@ -21,11 +22,12 @@ pub enum Timer {
     Dial(NodeId, ChannelId, u8),
     /// Dial a contact of which only the address is known.
     DialContact(u32),
-    /// Close the connections to a peer that said goodbye. Until then its last messages may arrive.
+    /// Close the connections to a peer that announced its shutdown, after its last messages could
+    /// arrive.
     EndGoodbye(NodeId),
     /// Start a gossip round.
     Gossip,
-    /// Send the membership changes that were collected since the last time.
+    /// Send the batched membership updates.
     News,
     /// End a `sync_join` with an error.
     EndJoin(Ticket),
@@ -41,7 +43,7 @@ pub enum Timer {
     Promote,
     /// HyParView: dial a node that was unreachable before. A partition may have healed.
     Reconcile,
-    /// The manager may store its state again.
+    /// The manager may persist its state again.
     Store,
     /// HyParView: a peer did not answer in time, or the session with it is not needed any longer.
     Peer(NodeId),
@@ -51,9 +53,9 @@ pub enum Timer {
     EndRound,
     /// Send a message that a process scheduled.
     Process(TimerId),
-    /// End a call whose answer takes too long.
+    /// Time out a call.
     Request(RequestId),
-    /// Send messages again that a node has not acknowledged, or fail those that have expired.
+    /// Retransmit unacknowledged messages to a node, or fail those that have expired.
     Retransmit(NodeId),
     /// Acknowledge the messages that a node sent.
     Acknowledge(NodeId),
@@ -63,15 +65,16 @@ pub enum Timer {
     Ordered(NodeId),
     /// Kill the processes whose leases were not renewed in time.
     Lease,
-    /// The node looks at the progress of its hand-over.
+    /// Check the progress of this node's handoff.
     HandOver,
-    /// Go on with the frames that have waited for room on a connection.
+    /// Resume sending the frames that were blocked by congestion on a connection.
     Flush(ConnectionId),
-    /// Look at the session on demand with a node, or at the wait for it.
+    /// Poll the open or pending session on demand with a node.
     OnDemand(NodeId),
-    /// Ask the cluster for addresses, or tell it that of this node.
+    /// Query the cluster for addresses, or announce this node's address.
     Addresses,
-    /// Open the sessions on demand that leases and acknowledged messages lack. If these are off, warn.
+    /// Open the sessions on demand that leases and acknowledged messages need, or warn if they are
+    /// disabled.
     WantSessions,
 }
 
@@ -79,9 +82,10 @@ pub enum Timer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum BroadcastTimer {
-    /// Send the announcements that were collected since the last time.
+    /// Send the batched announcements (Plumtree's `IHAVE`).
     Announce,
-    /// Request messages that were announced and did not arrive, and end the wait for a better parent.
+    /// Request messages that were announced and did not arrive, and end the wait for a better
+    /// parent.
     Graft,
     /// Send a heartbeat of the shared broadcast tree, or become its root if the heartbeats stopped.
     Heartbeat,
@@ -89,7 +93,7 @@ pub enum BroadcastTimer {
     OwnTree,
     /// Start exchanges, and end those that take too long.
     Exchange,
-    /// End questions that a handler did not answer in time.
+    /// Time out the queries to which a handler has not responded.
     Questions,
     /// Remove old messages and unused trees.
     Tidy,
@@ -131,12 +135,12 @@ impl BroadcastTimer {
 
 const _: () = assert!(size_of::<(Instant, Timer)>() <= 32);
 
-/// With up to this number of timers, there is no index and the queue is searched. That is as fast,
-/// and the index would take half of the memory for the timers of a quiet node.
+/// Up to this many timers, the queue is searched linearly. That is as fast as an index, which would
+/// double the timer memory of an idle node.
 const MAX_UNINDEXED: usize = 32;
 
-/// The number of timers by which a small queue grows. Doubling the capacity would take half of the
-/// memory for the timers of a quiet node.
+/// How many entries a small queue grows by. Doubling its capacity would waste up to half of the
+/// timer memory of an idle node.
 const GROWTH: usize = 2;
 
 /// The active timers, ordered by deadline and then by the order in which they were set.
@@ -149,8 +153,8 @@ pub struct Timers {
     index: Option<Box<HashMap<Timer, Instant, FixedState>>>,
     /// The timer that fired last, if it has not been set again. Setting it needs no search.
     fired: Option<Timer>,
-    /// The [bits](Timer::bit) of the active timers. At every event, the parts of the node ask for
-    /// timers that are rarely active. The bits answer that without a search.
+    /// A mask of the active timers' [bits](Timer::bit). On every event, components query timers
+    /// that are rarely active, and the mask answers that without a search.
     bits: u32,
 }
 
@@ -160,24 +164,25 @@ impl Timers {
     pub fn set(&mut self, timer: Timer, at: Instant) {
         if self.fired == Some(timer) {
             self.fired = None;
-        } else if let Some(place) = self.place(timer) {
-            // Some timers are set for every message, nearly always to the deadline that they have.
-            let is_last_then = self.queue.get(place + 1).is_none_or(|(next, _)| *next > at);
-            if self.queue[place].0 == at && is_last_then {
+        } else if let Some(position) = self.position(timer) {
+            // Fast path: some timers are reset for every message, almost always to the same
+            // deadline.
+            let is_last_then = self.queue.get(position + 1).is_none_or(|(next, _)| *next > at);
+            if self.queue[position].0 == at && is_last_then {
                 return;
             }
-            self.queue.remove(place);
+            self.queue.remove(position);
         }
-        // Insert the timer behind those with the same deadline. Most timers go to the end.
+        // Insert the timer after those with the same deadline. Most timers go to the end.
         let last = self.queue.back().is_none_or(|(due, _)| *due <= at);
-        let place = match last {
+        let position = match last {
             true => self.queue.len(),
             false => self.queue.partition_point(|(due, _)| *due <= at),
         };
         if self.queue.len() == self.queue.capacity() && self.index.is_none() {
             self.queue.reserve_exact(GROWTH);
         }
-        self.queue.insert(place, (at, timer));
+        self.queue.insert(position, (at, timer));
         self.bits |= timer.bit().unwrap_or(0);
         if let Some(index) = &mut self.index {
             index.insert(timer, at);
@@ -188,7 +193,7 @@ impl Timers {
     }
 
     /// The index of a timer in the queue, if it is active.
-    fn place(&self, timer: Timer) -> Option<usize> {
+    fn position(&self, timer: Timer) -> Option<usize> {
         if timer.bit().is_some_and(|bit| self.bits & bit == 0) {
             return None;
         }
@@ -196,15 +201,15 @@ impl Timers {
             // Compare the variants first. Most differ, and comparing the fields takes much longer.
             // Search the two slices of the ring, because its iterator is slower.
             let kind = mem::discriminant(&timer);
-            let is_it = |(_, other): &_| mem::discriminant(other) == kind && *other == timer;
+            let is_match = |(_, other): &_| mem::discriminant(other) == kind && *other == timer;
             let (front, back) = self.queue.as_slices();
-            let behind = || back.iter().position(is_it).map(|place| front.len() + place);
-            return front.iter().position(is_it).or_else(behind);
+            let behind = || back.iter().position(is_match).map(|position| front.len() + position);
+            return front.iter().position(is_match).or_else(behind);
         };
         let at = *index.get(&timer)?;
         let first = self.queue.partition_point(|(due, _)| *due < at);
         let of_deadline = self.queue.range(first..).position(|(_, other)| *other == timer);
-        of_deadline.map(|place| first + place)
+        of_deadline.map(|position| first + position)
     }
 
     /// Updates the index after a timer has left the queue, and returns unused memory.
@@ -225,10 +230,10 @@ impl Timers {
 
     /// Stops `timer`. Returns whether it was active.
     pub fn cancel(&mut self, timer: Timer) -> bool {
-        let Some(place) = self.place(timer) else {
+        let Some(position) = self.position(timer) else {
             return false;
         };
-        self.queue.remove(place);
+        self.queue.remove(position);
         self.unset(timer);
         true
     }
@@ -236,7 +241,7 @@ impl Timers {
     /// The deadline of `timer`, if it is active.
     #[must_use]
     pub fn due(&self, timer: Timer) -> Option<Instant> {
-        self.place(timer).map(|place| self.queue[place].0)
+        self.position(timer).map(|position| self.queue[position].0)
     }
 
     /// The next timer and its deadline.
@@ -248,8 +253,8 @@ impl Timers {
     /// Removes and returns the next timer whose deadline is not after `now`.
     pub fn pop_due(&mut self, now: Instant) -> Option<Timer> {
         let (at, timer) = *self.queue.front()?;
-        // A timer at the greatest instant would be set to the same instant again, in an endless
-        // loop.
+        // Time saturates at `FAR_FUTURE`, so a timer that fired there would be rescheduled to the
+        // same instant and loop forever.
         if at > now || at == Instant::FAR_FUTURE {
             return None;
         }

@@ -1,4 +1,4 @@
-//! What parts that send payloads use of the connections and of the membership.
+//! The view of connections and membership that components use to send payloads.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,8 +8,8 @@ use crate::types::rtt::Rtt;
 use crate::types::{CommandError, ConnectionId, Member, NodeId, NodeSpec};
 use crate::wire::Frame;
 
-/// Sends frames with payloads, and tells who is connected and who is a member. The node implements
-/// it, and tests of single parts do.
+/// Sends payload frames, and reports who is connected and who is a member. The node implements it,
+/// and component tests mock it.
 pub(crate) trait Transport {
     /// Sends a frame with a payload to a connected peer, if it may be sent now. Returns the
     /// connection that the frame takes.

@@ -1,29 +1,28 @@
 //! Hooks on the path of messages, for fault injection and tracing by applications and their tests
 //! (Partisan's interposition functions).
 //!
-//! The driver of a node shows every application message to the node's [`Interposers`]: the sender's
-//! before a connection takes the message, and the receiver's before the message is delivered. This
-//! holds for every path through the driver. Interposers run in the order in which they were added,
-//! and each sees the message as the previous ones left it. So on the sending side the first one
-//! sees what the application sent, and the last one sees what goes to the connection. The driver
-//! applies the [`Fate`] to the frame, and carries out the [`Passage`] by the clock of the node.
+//! The driver passes every application message to the node's [`Interposers`], whichever path it
+//! takes: on the sender before it is queued on a connection, and on the receiver before it is
+//! delivered. Interposers form a chain in the order in which they were added, and each sees the
+//! changes of the previous ones. So on the sender, the first sees what the application sent, and
+//! the last sees what goes on the wire. The driver applies their combined verdict ([`Fate`]) to the
+//! frame, and sends or delivers the result ([`Passage`]), timing any delay with the node's clock.
 //!
-//! The driver asks the interposers, not the [`Node`](crate::Node), because plain messages need not
-//! pass the node. It asks at the two places that every frame passes.
+//! The driver runs the interposers instead of the [`Node`](crate::Node), because plain messages can
+//! bypass the node.
 //!
-//! **Which messages are shown.** Messages, requests and replies, broadcasts, and acknowledgements.
-//! These may be lost without harm to the cluster.
-//! Not shown are the messages by which nodes form the cluster, and a node's messages to itself.
-//! Keys select lanes and are not transmitted, so they are not shown either.
+//! **What is intercepted.** Messages, requests, replies, broadcasts and acknowledgements, all of
+//! which can be lost without harming the cluster. Cluster control traffic and a node's messages to
+//! itself are not intercepted. Ordering keys are not visible, because they only select a lane and
+//! are not transmitted.
 //!
-//! **Effects.** An acknowledged message that is dropped is retransmitted, and shown again. If it
-//! arrives twice, it is delivered once. Later messages may overtake a delayed one, and it is lost
-//! if its connection closes. If a request or its reply is dropped, the caller learns it only from
-//! the deadline.
+//! **Effects.** A dropped acknowledged message is retransmitted and intercepted again. A duplicated
+//! one is delivered once. A delayed message may be overtaken, and is lost if its connection closes.
+//! If a request or its reply is dropped, the caller sees only a timeout.
 //!
-//! The model is Partisan's `add_interposition_fun` with its `pre` and `post` variants. Unlike
-//! there, the receiving side knows the sender, the order is that of adding, and a delay is a span
-//! of time.
+//! This corresponds to `add_interposition_fun` in Erlang's Partisan, with its `pre` and `post`
+//! variants. Unlike there, the receiving side knows the sender, interposers run in insertion order,
+//! and a delay is a duration.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -38,7 +37,7 @@ use crate::wire::{ControlMessage, Destination, Frame, ServerAt};
 /// The default for the number of messages that the interposers of a node delay at a time.
 pub const DELAYED_MESSAGES: usize = 1 << 16;
 
-/// The side of a connection on which a message is shown.
+/// The side of a connection on which a message is intercepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Side {
     /// This node is about to send the message.
@@ -47,7 +46,8 @@ pub enum Side {
     Receiving,
 }
 
-/// A message on its way on one connection.
+/// An intercepted message, as an interposer sees it.
+#[doc(alias = "intercepted")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passing<'a> {
     /// The time on the clock of the node.
@@ -87,7 +87,7 @@ pub enum Kind<'a> {
 }
 
 impl<'a> Kind<'a> {
-    /// The kind and payload of a frame; `None` for a frame that is not shown.
+    /// The kind and payload of a frame, or `None` if interposers do not see such frames.
     #[must_use]
     pub fn of(frame: &'a Frame) -> Option<(Self, &'a [u8])> {
         Some(match frame {
@@ -111,18 +111,18 @@ impl<'a> Kind<'a> {
     }
 }
 
-/// What to do with a message, or with another value that is shown.
+/// What to do with an intercepted message or other value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Verdict<T = Bytes> {
-    /// Pass it on.
+    /// Forward it unchanged.
     #[default]
     Pass,
     /// Drop it.
     Drop,
-    /// Delay it. Later messages may overtake it. A driver delays a limited number of messages at a
-    /// time, and passes others on at once.
+    /// Delay it. Later messages may overtake it. A driver limits the number of delayed messages,
+    /// and forwards any beyond that limit immediately.
     Delay(Duration),
-    /// Pass it on twice.
+    /// Forward it twice.
     Duplicate,
     /// Replace it. For a message, this is a new payload for the same destination. If the new
     /// message is too long for the connection, the original passes unchanged.
@@ -131,8 +131,7 @@ pub enum Verdict<T = Bytes> {
 
 /// Decides what happens to messages. Every closure with the right signature implements this trait.
 pub trait Interposer: Send {
-    /// Decides about one message. The sending or receiving of the message waits for this function
-    /// to return.
+    /// Decides what happens to one message. Sending or receiving blocks until this returns.
     fn judge(&mut self, passing: &Passing<'_>) -> Verdict;
 }
 
@@ -142,7 +141,8 @@ impl<F: FnMut(&Passing<'_>) -> Verdict + Send> Interposer for F {
     }
 }
 
-/// The combined result of all interposers for one message.
+/// The combined verdict of all interposers for one message.
+#[doc(alias = "outcome")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// The message is dropped.
@@ -162,11 +162,11 @@ impl Fate {
     /// The result without any interposer.
     pub const UNTOUCHED: Self = Self::Passes { rewritten: None, delay: Duration::ZERO, copies: 0 };
 
-    /// Applies the verdicts to the frame that was shown. `None` if the frame is dropped.
+    /// Applies the verdicts to the intercepted frame. Returns `None` if the frame is dropped.
     ///
-    /// A new payload must not make the frame longer than `max_frame`: the peer's limit when sending,
-    /// `usize::MAX` when receiving. `may_delay` is `false` if the driver delays as many messages as
-    /// it may.
+    /// A new payload must not make the frame longer than `max_frame`: the peer's limit when
+    /// sending, `usize::MAX` when receiving. `may_delay` is `false` if the driver has reached its
+    /// limit on delayed messages.
     #[must_use]
     pub fn apply(self, mut frame: Frame, max_frame: usize, may_delay: bool) -> Option<Passage> {
         let Self::Passes { rewritten, mut delay, copies } = self else {
@@ -185,22 +185,23 @@ impl Fate {
     }
 }
 
-/// How a frame goes on after the interposers have seen it.
+/// A frame to forward, with the delay and duplication that the interposers requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Passage {
     /// The frame, with its new payload if it has one.
     pub frame: Frame,
-    /// How often the frame passes; at least 1.
+    /// How many times to forward the frame, at least 1.
     pub times: u8,
     /// How long the frame waits first. It is lost if its connection closes in that time.
     pub delay: Duration,
-    /// How many verdicts could not be applied: a payload that is too long, or one delay too many.
+    /// How many verdicts were ignored, because the payload was too long or the delay queue was
+    /// full.
     pub refused: u8,
 }
 
 impl Passage {
-    /// The frame, as often as it passes.
+    /// Yields the frame `times` times.
     pub fn into_frames(self) -> impl Iterator<Item = Frame> {
         core::iter::repeat_n(self.frame, usize::from(self.times))
     }
@@ -239,7 +240,7 @@ impl Interposers {
         self.0.is_empty()
     }
 
-    /// Shows a message to all interposers, until one drops it.
+    /// Runs the interposers on a message in order, and stops if one drops it.
     pub fn judge(&mut self, passing: &Passing<'_>) -> Fate {
         let mut rewritten = None::<Bytes>;
         let mut delay = Duration::ZERO;
@@ -311,7 +312,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_of_applications_are_shown_and_can_be_rewritten(frame in frame()) {
+        fn application_messages_are_intercepted_and_can_be_rewritten(frame in frame()) {
             let shown = Kind::of(&frame).map(|(kind, _)| kind);
             let message = frame.has_payload() && !matches!(frame, Frame::Signal(_));
             let acknowledges = shown == Some(Kind::Acknowledgement);
@@ -368,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_message_is_not_shown_to_later_interposers() {
+    fn a_dropped_message_skips_later_interposers() {
         let mut all = Interposers::default();
         all.add("drop", |_: &Passing<'_>| Verdict::Drop);
         all.add("never", |_: &Passing<'_>| unreachable!("it was dropped"));

@@ -1,4 +1,4 @@
-//! How messages reach one node, some nodes or all.
+//! Messaging between nodes: broadcast, reliable delivery, relaying and fault injection.
 
 pub mod broadcast;
 pub mod delivery;
@@ -7,7 +7,7 @@ pub mod partitions;
 pub mod relay;
 mod share;
 
-// The documentation shows what is for drivers in `crate::driver` alone.
+// This indirection makes rustdoc list the driver API only under `crate::driver`.
 #[path = ""]
 mod for_drivers {
     pub mod fast_path;

@@ -1,21 +1,20 @@
-//! Injected partitions for tests of applications: neighbors stop sending application messages to
-//! each other (`inject_partition`, `resolve_partition` and `partitions` of Partisan's HyParView
-//! manager, here for every manager).
+//! Injected network partitions, for testing applications. This corresponds to `inject_partition`,
+//! `resolve_partition` and `partitions` in the HyParView manager of Erlang's Partisan, but works
+//! with every manager.
 //!
-//! A partition is injected at one node with a ttl, and spreads from neighbor to neighbor up to
-//! `ttl` hops away. Each node that it reaches records its present neighbors. From then on it sends
-//! them no application messages, neither directly nor through other nodes: sending fails with
-//! [`CommandError::Partitioned`]. Connections, membership and broadcasts continue, so only the
-//! application sees a partition.
+//! A partition is injected at one node and flooded to the nodes up to `ttl` hops away. Each of them
+//! records its current neighbors and stops sending them application messages, whether direct or
+//! relayed: sending fails with [`CommandError::Partitioned`]. Connections, membership and
+//! broadcasts keep working, so only the application sees a partition.
 //!
-//! The end of a partition spreads to all peers of each node, whether they are in the partition or
-//! not, because the overlay may have changed meanwhile. A node in a partition also asks each new
-//! peer whether the partition has ended. Nodes remember ended partitions, so a late message does
-//! not start one again.
+//! `Resolve` heals a partition. It is flooded to all peers, affected or not, because the overlay
+//! may have changed in the meantime. An affected node also sends its active partitions to each new
+//! peer, which replies with `Resolve` for those that it knows to be resolved. Nodes remember
+//! resolved partitions, so a delayed `Inject` cannot start one again.
 //!
-//! A limit: a node may be disconnected while the partition ends, and later meet only nodes that
-//! have restarted and do not remember the end. Then it stays in the partition until that is
-//! resolved again.
+//! Limitation: a node that is disconnected during the resolution may later meet only nodes that
+//! have restarted and do not remember it. It then stays partitioned until the partition is resolved
+//! again.
 
 use alloc::vec::Vec;
 use core::hash::Hash;
@@ -26,11 +25,11 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Bounded, CommandError, Instance, NodeId};
 use crate::wire::{ControlMessage, PartitionId, PartitionMessage, RelayId, StableHasher};
 
-/// How many of the last partitions of each node are remembered individually. Older ones count as
-/// ended.
+/// How many recent partitions of each origin are tracked individually. Older ones count as
+/// resolved.
 const WINDOW: usize = 64;
-/// The ttl for the end of a partition: enough to cross any overlay.
-const FAR: u8 = u8::MAX;
+/// The TTL of a `Resolve` message, which is enough to cross any overlay.
+const RESOLVE_TTL: u8 = u8::MAX;
 
 /// The injected partitions that a node is in.
 #[derive(Debug, Default)]
@@ -66,13 +65,13 @@ impl Partitions {
         let Instance { node: origin, incarnation } = cx.me.instance;
         self.injected += 1;
         let id = PartitionId { origin, incarnation, number: self.injected };
-        self.take_part(cx, None, id, ttl);
+        self.on_inject(cx, None, id, ttl);
         Ok(id)
     }
 
     /// Ends a partition, wherever it was injected.
     pub(crate) fn resolve(&mut self, cx: &mut Context<'_>, id: PartitionId) {
-        self.end(cx, None, id, FAR);
+        self.on_resolve(cx, None, id, RESOLVE_TTL);
     }
 
     /// The partitions that this node is in, with the nodes to which it sends nothing.
@@ -94,25 +93,24 @@ impl Partitions {
         let from = from.node;
         match message {
             PartitionMessage::Inject { id, ttl } => {
-                if self.is_over(id) {
-                    return tell_over(cx, from, id);
+                if self.is_resolved(id) {
+                    return send_resolve(cx, from, id);
                 }
-                self.take_part(cx, Some(from), id, ttl);
+                self.on_inject(cx, Some(from), id, ttl);
             }
-            PartitionMessage::Resolve { id, ttl } => self.end(cx, Some(from), id, ttl),
+            PartitionMessage::Resolve { id, ttl } => self.on_resolve(cx, Some(from), id, ttl),
             PartitionMessage::Active(ids) => {
-                for id in ids.iter().filter(|id| self.is_over(**id)) {
-                    tell_over(cx, from, *id);
+                for id in ids.iter().filter(|id| self.is_resolved(**id)) {
+                    send_resolve(cx, from, *id);
                 }
             }
         }
     }
 
-    /// Handles a change in another part of the node.
+    /// Handles a change from another component.
     pub(crate) fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
-            // The peer may have been a neighbor before and may have missed the end while
-            // disconnected.
+            // This node may have missed a `Resolve` while it was disconnected, so ask the peer.
             Change::PeerUp { instance, .. }
             | Change::NeighborUp { instance }
             | Change::NeighborSwapped { instance, .. }
@@ -131,10 +129,11 @@ impl Partitions {
         }
     }
 
-    fn take_part(&mut self, cx: &mut Context<'_>, from: Option<NodeId>, id: PartitionId, ttl: u8) {
+    fn on_inject(&mut self, cx: &mut Context<'_>, from: Option<NodeId>, id: PartitionId, ttl: u8) {
         let full = self.active.len() >= cx.config.partitions.max_active;
         match self.active.get_mut(&id) {
-            // A longer path was faster. The message on the shorter path has more hops left.
+            // The copy on a longer path arrived first. This one has more hops left, so forward it
+            // too.
             Some(active) if active.ttl < ttl => active.ttl = ttl,
             Some(_) => return,
             None if full => {
@@ -150,36 +149,37 @@ impl Partitions {
         }
         if let Some(ttl) = ttl.checked_sub(1) {
             let neighbors: Vec<NodeId> = cx.neighbors.iter().map(|peer| peer.node).collect();
-            spread(cx, from, neighbors, &PartitionMessage::Inject { id, ttl });
+            flood(cx, from, neighbors, &PartitionMessage::Inject { id, ttl });
         }
     }
 
-    fn end(&mut self, cx: &mut Context<'_>, from: Option<NodeId>, id: PartitionId, ttl: u8) {
-        let known = self.resolved.has_met(number(id));
+    fn on_resolve(&mut self, cx: &mut Context<'_>, from: Option<NodeId>, id: PartitionId, ttl: u8) {
+        let known = self.resolved.has_seen(number(id));
         let bounds = Bounds { nodes: cx.config.partitions.max_resolved, window: WINDOW };
-        self.resolved.meet(cx.now, number(id), cx.me.instance.node, bounds);
+        self.resolved.record(cx.now, number(id), cx.me.instance.node, bounds);
         if self.active.remove(&id).is_some() {
             self.publish(cx);
             cx.notify(Notification::PartitionResolved { id });
         } else if known && from.is_some() {
-            // The application can resolve a partition again, for nodes that missed the first time.
-            // So only messages from other nodes stop here.
+            // Stop only duplicates from peers. A repeated local command is flooded again, to reach
+            // the nodes that missed the first one.
             return;
         }
-        // If the memory is too small to recognize the message, the ttl still ends its spread.
+        // If the cache is too small to recognize a duplicate, the TTL still ends the flood.
         if let Some(ttl) = ttl.checked_sub(1) {
-            // All peers, because this node may be a neighbor for a peer that is none for this node.
+            // Send to all peers, not just neighbors, because the neighbor relation can be
+            // asymmetric.
             let peers = cx.routes.peers().map(|peer| peer.instance.node).collect();
-            spread(cx, from, peers, &PartitionMessage::Resolve { id, ttl });
+            flood(cx, from, peers, &PartitionMessage::Resolve { id, ttl });
         }
     }
 
     /// Whether a partition has ended, or is so old that it counts as ended.
-    fn is_over(&self, id: PartitionId) -> bool {
-        !self.active.contains_key(&id) && self.resolved.has_met(number(id))
+    fn is_resolved(&self, id: PartitionId) -> bool {
+        !self.active.contains_key(&id) && self.resolved.has_seen(number(id))
     }
 
-    /// Gives the routes the list of nodes to which nothing may be sent. All senders consult it.
+    /// Publishes the blocked nodes in the routing table, which all senders consult.
     fn publish(&self, cx: &mut Context<'_>) {
         let mut nodes: Vec<NodeId> =
             self.active.values().flat_map(|active| active.nodes.iter().copied()).collect();
@@ -206,11 +206,11 @@ fn number(PartitionId { origin, incarnation, number }: PartitionId) -> RelayId {
     RelayId { origin, incarnation, sequence: u64::from(number) }
 }
 
-fn tell_over(cx: &mut Context<'_>, node: NodeId, id: PartitionId) {
-    send(cx, node, PartitionMessage::Resolve { id, ttl: FAR });
+fn send_resolve(cx: &mut Context<'_>, node: NodeId, id: PartitionId) {
+    send(cx, node, PartitionMessage::Resolve { id, ttl: RESOLVE_TTL });
 }
 
-fn spread(
+fn flood(
     cx: &mut Context<'_>,
     from: Option<NodeId>,
     nodes: Vec<NodeId>,
@@ -222,7 +222,7 @@ fn spread(
 }
 
 fn send(cx: &mut Context<'_>, node: NodeId, message: PartitionMessage) {
-    // A node that has disconnected meanwhile asks when it is a peer again.
+    // Ignore failure: a disconnected node asks about its partitions when it reconnects.
     cx.send(node, ControlMessage::Partition(message));
 }
 

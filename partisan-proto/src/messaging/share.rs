@@ -1,6 +1,7 @@
-//! The share of a lane that each frame takes.
+//! Maps each frame to its traffic class ([`Share`]), which has its own quota in a lane's send
+//! queue.
 //!
-//! The frame alone decides, so the node and its driver always agree.
+//! The class depends only on the frame, so the node and its driver always agree.
 
 use crate::interface::Share;
 use crate::interface::declaration::{is_between_servers, is_control_handler};
@@ -55,7 +56,7 @@ mod tests {
     use crate::types::HandlerName;
 
     #[test]
-    fn the_news_of_groups_take_the_share_of_the_library() {
+    fn group_control_traffic_uses_the_library_share() {
         for name in [GROUP_HANDLER, NEWS_HANDLER] {
             let handler = HandlerId::of(&HandlerName::new(name).unwrap());
             assert_eq!(Share::of_broadcast(handler, 2), Share::Library);

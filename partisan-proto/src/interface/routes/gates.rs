@@ -1,4 +1,4 @@
-//! Which nodes a sender must wait for, because their sessions on demand open or end.
+//! Per-node gates, which pause or fail senders while a session on demand is opening or closing.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -8,7 +8,7 @@ use crate::types::shared_map::SharedMap;
 use crate::types::{CommandError, ConnectionId, NodeId, ReachError};
 use crate::wire::FEATURE_ON_DEMAND;
 
-/// The nodes to which nothing can be sent at present.
+/// The nodes to which sending is currently restricted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Gates {
     /// In a full mesh, a member without a session is down.
@@ -18,11 +18,12 @@ pub(super) struct Gates {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gate {
-    /// Senders wait, so that none overtakes what waits already.
+    /// Senders wait, so that they cannot overtake messages that are already queued.
     Closed,
-    /// Senders fail, because the last attempt did.
+    /// Senders fail, because the last attempt to open a session failed.
     Failed(ReachError),
-    /// Either node is short of room for sessions. Publications are relayed, and other senders wait.
+    /// One of the two nodes is at its session limit. Publications are relayed, and other senders
+    /// wait.
     Crowded,
 }
 
@@ -46,8 +47,8 @@ impl Routes {
         self.sessions().filter(|routes| self.peer(routes.instance.node).is_none())
     }
 
-    /// Whether a message for another node waits for a session on demand. A driver that sends without the
-    /// node then reports [`Event::SessionWanted`](crate::Event::SessionWanted), and waits for new routes.
+    /// Whether a message to `node` must wait for a session on demand. If so, a sender on the fast
+    /// path reports [`Event::SessionWanted`](crate::Event::SessionWanted) and waits for new routes.
     #[inline]
     #[must_use]
     pub fn awaits_session(&self, node: NodeId) -> bool {
@@ -63,7 +64,8 @@ impl Routes {
         awaits && !self.is_partitioned(node)
     }
 
-    /// Replaces an error for a missing session by the reason why it could not be opened. For drivers.
+    /// Replaces a "not connected" error with the reason why the session failed to open. For
+    /// drivers.
     #[doc(hidden)]
     #[must_use]
     pub fn explain(&self, error: CommandError) -> CommandError {
@@ -81,7 +83,7 @@ impl Routes {
         self.gates = Some(Box::new(Gates { is_full_mesh, nodes: SharedMap::new() }));
     }
 
-    /// As [`Routes::membership_connection`], for sessions of both kinds.
+    /// Like [`Routes::membership_connection`], but includes sessions on demand.
     pub(crate) fn control_connection(&self, node: NodeId) -> Option<ConnectionId> {
         match self.peers.get(node)? {
             Route::Up { anchor, .. } => Some(*anchor),
@@ -113,7 +115,7 @@ impl Routes {
         }
     }
 
-    /// Lets senders use the session with a node, whichever lanes it has.
+    /// Lets senders use the session with a node, even if some of its lanes are not open.
     pub(crate) fn open_gate(&mut self, node: NodeId) {
         self.set_gate(node, None);
         if let Some(Route::Up { was_full: was_full @ false, .. }) = self.peers.get_mut(node) {
@@ -127,9 +129,9 @@ impl Routes {
         matches!(self.peers.get(node), Some(Route::Up { was_full: true, .. }))
     }
 
-    pub(crate) fn set_overlay(&mut self, node: NodeId, is_part: bool) {
+    pub(crate) fn set_overlay(&mut self, node: NodeId, is_in_overlay: bool) {
         if let Some(Route::Up { is_overlay, .. }) = self.peers.get_mut(node) {
-            *is_overlay = is_part;
+            *is_overlay = is_in_overlay;
             self.version += 1;
         }
     }

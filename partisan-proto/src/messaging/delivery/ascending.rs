@@ -1,20 +1,21 @@
 //! A map for keys that are added in ascending order, and mostly removed in the same order.
 //!
-//! It is one queue, so an entry needs no allocation, and the first and the last one need no search.
+//! It is a single deque, so entries need no allocation of their own, and the first and last entry
+//! are found in constant time.
 
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
-/// For how many entries a map keeps memory when it becomes empty.
-const KEPT_CAPACITY: usize = 64;
+/// The capacity below which the map does not shrink.
+const MIN_CAPACITY: usize = 64;
 
-/// A map whose new keys are greater than all that it has.
+/// A map in which each inserted key must be greater than all existing keys.
 #[derive(Debug)]
 pub(super) struct AscendingMap<K, V> {
-    /// A removed entry stays for a while, without its value. The two at the ends have theirs.
+    /// A removed entry leaves a tombstone (`None`). The first and last entry are never tombstones.
     entries: VecDeque<(K, Option<V>)>,
-    /// How many entries have no value. They are at most half of all.
-    removed: usize,
+    /// The number of tombstones, at most half of all entries.
+    tombstones: usize,
 }
 
 impl<K: Copy + Ord, V> AscendingMap<K, V> {
@@ -26,7 +27,7 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         self.entries.front().map(|(key, _)| *key)
     }
 
-    /// Whether a key is great enough for [`Self::push`].
+    /// Whether `key` is greater than all existing keys, as [`Self::push`] requires.
     pub(super) fn can_push(&self, key: K) -> bool {
         self.entries.back().is_none_or(|(last, _)| *last < key)
     }
@@ -38,12 +39,12 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
     }
 
     pub(super) fn get(&self, key: K) -> Option<&V> {
-        self.entries[self.place(key)?].1.as_ref()
+        self.entries[self.index(key)?].1.as_ref()
     }
 
     pub(super) fn get_mut(&mut self, key: K) -> Option<&mut V> {
-        let place = self.place(key)?;
-        self.entries[place].1.as_mut()
+        let index = self.index(key)?;
+        self.entries[index].1.as_mut()
     }
 
     /// Returns whether the key had a value.
@@ -51,17 +52,17 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         if self.first_key() == Some(key) {
             self.entries.pop_front();
         } else {
-            let value = self.place(key).map(|place| &mut self.entries[place].1);
+            let value = self.index(key).map(|index| &mut self.entries[index].1);
             let Some(value @ Some(_)) = value else { return false };
             *value = None;
-            self.removed += 1;
+            self.tombstones += 1;
         }
-        if self.removed > 0 {
-            self.drop_removed();
+        if self.tombstones > 0 {
+            self.drop_tombstones();
         }
-        // Nearly all memory is unused.
-        if self.entries.capacity() > KEPT_CAPACITY.max(64 * self.entries.len()) {
-            self.entries.shrink_to(KEPT_CAPACITY.max(2 * self.entries.len()));
+        // Release memory once nearly all of the capacity is unused.
+        if self.entries.capacity() > MIN_CAPACITY.max(64 * self.entries.len()) {
+            self.entries.shrink_to(MIN_CAPACITY.max(2 * self.entries.len()));
         }
         true
     }
@@ -90,7 +91,7 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
     }
 
     #[inline]
-    fn place(&self, key: K) -> Option<usize> {
+    fn index(&self, key: K) -> Option<usize> {
         if self.entries.back()?.0 == key {
             Some(self.entries.len() - 1)
         } else if self.first_key() == Some(key) {
@@ -100,25 +101,26 @@ impl<K: Copy + Ord, V> AscendingMap<K, V> {
         }
     }
 
-    /// Not inlined, so that the search for one of the ends is.
+    /// Never inlined, which keeps the fast path for the first and last entry small enough to
+    /// inline.
     #[inline(never)]
     fn search(&self, key: K) -> Option<usize> {
         self.entries.binary_search_by_key(&key, |(key, _)| *key).ok()
     }
 
-    /// Drops the removed entries at the ends, and all if they are more than half.
-    fn drop_removed(&mut self) {
+    /// Drops the tombstones at both ends, and compacts the map if more than half are tombstones.
+    fn drop_tombstones(&mut self) {
         while let Some((_, None)) = self.entries.front() {
             self.entries.pop_front();
-            self.removed -= 1;
+            self.tombstones -= 1;
         }
         while let Some((_, None)) = self.entries.back() {
             self.entries.pop_back();
-            self.removed -= 1;
+            self.tombstones -= 1;
         }
-        if self.removed > self.entries.len() / 2 {
+        if self.tombstones > self.entries.len() / 2 {
             self.entries.retain(|(_, value)| value.is_some());
-            self.removed = 0;
+            self.tombstones = 0;
         }
     }
 }
@@ -129,14 +131,14 @@ fn present<K: Copy, V>((key, value): &(K, Option<V>)) -> Option<(K, &V)> {
 
 impl<K, V> Default for AscendingMap<K, V> {
     fn default() -> Self {
-        Self { entries: VecDeque::new(), removed: 0 }
+        Self { entries: VecDeque::new(), tombstones: 0 }
     }
 }
 
-/// Removed entries do not count.
+/// Tombstones do not affect the hash.
 impl<K: Copy + Ord + Hash, V: Hash> Hash for AscendingMap<K, V> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        hasher.write_usize(self.entries.len() - self.removed);
+        hasher.write_usize(self.entries.len() - self.tombstones);
         self.iter().for_each(|entry| entry.hash(hasher));
     }
 }
@@ -149,7 +151,7 @@ mod tests {
     use crate::types::Random;
 
     #[test]
-    fn it_has_the_entries_that_an_ordinary_map_has() {
+    fn behaves_like_a_btree_map() {
         let mut random = Random::fork(&[1; 32], "steps");
         let mut map = AscendingMap::default();
         let mut model = BTreeMap::new();
@@ -161,7 +163,7 @@ mod tests {
             }
             assert_eq!(map.get(key), model.get(&key));
             assert_eq!(map.remove(key), model.remove(&key).is_some());
-            assert!(map.removed <= map.entries.len() / 2);
+            assert!(map.tombstones <= map.entries.len() / 2);
             assert_eq!(map.first_key(), model.keys().next().copied());
             let range = |keys| model.range(keys).map(|(key, value)| (*key, value));
             assert!(map.between(key - 1, key + 9).eq(range(key - 1..=key + 9)));
@@ -170,11 +172,11 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_stays_does_not_keep_the_memory_of_all_that_go() {
+    fn a_long_lived_entry_does_not_pin_the_memory_of_removed_ones() {
         let mut map = AscendingMap::default();
         (0..10_000).for_each(|key| map.push(key, ()));
         (1..10_000).for_each(|key| _ = map.remove(key));
         assert_eq!(map.first_key(), Some(0));
-        assert!(map.entries.len() <= 2 && map.entries.capacity() <= 2 * KEPT_CAPACITY);
+        assert!(map.entries.len() <= 2 && map.entries.capacity() <= 2 * MIN_CAPACITY);
     }
 }

@@ -1,11 +1,18 @@
-//! The causal order of one label: which messages precede others, and which wait for others.
+//! Causal delivery for one label, with causal barriers (Prakash, Raynal and Singhal, 1997).
+//!
+//! - The sender keeps a *barrier*: the messages that causally precede its next one and may still be
+//!   undelivered. It copies the barrier into each message's header.
+//! - A message *subsumes* the earlier messages to the same receiver, because its header lists them
+//!   as dependencies. It replaces them in the barrier, which keeps headers small.
+//! - The receiver buffers a message until its dependencies are delivered, or until a timeout. It
+//!   then merges the header's dependencies for other receivers into its own barrier.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use super::incoming::Arrival;
 use super::reused_numbers::MAX_NUMBER;
-use super::stamp::{Before, Date, Stamp, lifetime};
+use super::stamp::{Predecessor, Stamp, Timestamp, lifetime};
 use crate::config::DeliveryConfig;
 use crate::interface::Context;
 use crate::types::ordered::OrderedMap;
@@ -13,19 +20,19 @@ use crate::types::planted::Bug;
 use crate::types::{Bounded, CommandError, Duration, Instance, Instant, LabelId};
 use crate::wire::{CausalHeader, Dependency, Elsewhere, MAX_DEPENDENCIES};
 
-/// A message that may have to wait for others.
+/// A received message that may have to wait for its causal dependencies.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Waiting {
+pub(super) struct Pending {
     pub(super) from: Instance,
     pub(super) sequence: u64,
     pub(super) header: CausalHeader,
     pub(super) arrival: Arrival,
     pub(super) since: Instant,
-    /// When its header arrived. The ages in the header count from then.
+    /// When the latest header arrived. The ages in the header are relative to this time.
     pub(super) dated: Instant,
 }
 
-impl Waiting {
+impl Pending {
     /// Whether the headers show that `earlier` precedes this message, at the receiver `me`.
     fn follows(&self, earlier: &Self, me: Instance) -> bool {
         let number = earlier.header.number;
@@ -35,46 +42,46 @@ impl Waiting {
     }
 }
 
-/// The number of a message and when it was sent or delivered.
+/// A message's sequence number, and when it was sent or delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Dated {
+struct Timestamped {
     number: u64,
-    at: Date,
+    at: Timestamp,
 }
 
 /// The state of one label.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Causal {
-    /// The number of the last message that this node has sent.
+    /// The sequence number of the last message that this node sent.
     sent: u64,
     /// The last message of each origin that was delivered here.
-    delivered: OrderedMap<Instance, Dated>,
-    /// The last message of each origin that was missing when a later one was delivered. It and the
-    /// earlier ones of its origin have lost their place in the order.
-    passed: OrderedMap<Instance, Dated>,
+    delivered: OrderedMap<Instance, Timestamped>,
+    /// For each origin, the last message that was still missing when a causal successor was
+    /// delivered. That message and all earlier ones can no longer be delivered in causal order.
+    skipped: OrderedMap<Instance, Timestamped>,
     /// The causal barrier: for each receiver and origin, the last message that precedes the next
     /// message of this node and is not known to be delivered.
-    barrier: OrderedMap<(Instance, Instance), Dated>,
-    /// Messages that wait for others, in the order of arrival.
-    waiting: VecDeque<Waiting>,
+    barrier: OrderedMap<(Instance, Instance), Timestamped>,
+    /// Messages that wait for their dependencies, in order of arrival.
+    waiting: VecDeque<Pending>,
     /// When old entries were last removed.
-    tidied: Instant,
+    last_cleanup: Instant,
     /// When waiting messages were last examined.
-    looked: Instant,
+    last_poll: Instant,
 }
 
 impl Causal {
-    /// Whether the next message has at most `most` dependencies, if necessary without the old ones.
-    /// The settings keep `most` within what a header holds.
-    pub(super) fn fits(&mut self, now: Instant, patience: Duration, most: usize) -> bool {
-        if self.barrier.len() >= most {
-            self.forget_old(now, patience);
+    /// Whether the next message would have at most `limit` dependencies, after removing expired
+    /// ones if necessary. Config validation ensures that `limit` dependencies fit in a header.
+    pub(super) fn fits(&mut self, now: Instant, timeout: Duration, limit: usize) -> bool {
+        if self.barrier.len() >= limit {
+            self.remove_expired(now, timeout);
         }
-        self.barrier.len() <= most
+        self.barrier.len() <= limit
     }
 
-    /// Stamps the next message to `to`. It replaces all earlier messages to `to` in the barrier,
-    /// because it names them itself.
+    /// Creates the stamp of the next message to `to`. That message replaces all earlier messages to
+    /// `to` in the barrier, because its header lists them as dependencies.
     pub(super) fn stamp(
         &mut self,
         now: Instant,
@@ -87,26 +94,26 @@ impl Causal {
         for ((receiver, origin), dated) in &self.barrier {
             let message = Dependency { origin: *origin, number: dated.number };
             if *receiver != to {
-                stamp.add_elsewhere(*receiver, Before { message, at: dated.at });
+                stamp.add_elsewhere(*receiver, Predecessor { message, at: dated.at });
             } else {
-                stamp.add_after(Before { message, at: dated.at });
+                stamp.add_after(Predecessor { message, at: dated.at });
             }
         }
         if stamp.after().any(|before| before.message.origin != from) {
             self.barrier.retain(|(receiver, origin), _| *receiver != to || *origin == from);
         }
-        self.barrier.insert((to, from), Dated { number: self.sent, at: Date::of(now) });
+        self.barrier.insert((to, from), Timestamped { number: self.sent, at: Timestamp::of(now) });
         stamp
     }
 
-    /// Skips this many numbers.
+    /// Skips `count` sequence numbers.
     pub(super) fn skip(&mut self, count: u64) {
         if self.sent < MAX_NUMBER {
             self.sent += count;
         }
     }
 
-    /// Notes that a message of this node was delivered, so later messages need not wait for it.
+    /// Removes an acknowledged message from the barrier, because later ones need not wait for it.
     pub(super) fn delivered_to(&mut self, to: Instance, me: Instance, number: u64) {
         let known = self.barrier.get(&(to, me));
         if known.is_some_and(|dated| dated.number <= number) {
@@ -114,7 +121,7 @@ impl Causal {
         }
     }
 
-    /// Notes that a message of an earlier incarnation of this node now counts as one of `me`.
+    /// Reassigns a barrier entry from an earlier incarnation of this node to the current one, `me`.
     pub(super) fn rename(&mut self, to: Instance, message: Dependency, me: Instance) {
         let known = self.barrier.get(&(to, message.origin)).copied();
         if let Some(dated) = known.filter(|dated| dated.number == message.number) {
@@ -123,9 +130,11 @@ impl Causal {
         }
     }
 
-    /// Notes that a message of this node failed. The messages that it replaced return to the
-    /// barrier, with their own dates, so that they become old. It stays there itself as an expired
-    /// one, because its receiver may still get it and must not deliver it after its successors.
+    /// Updates the barrier after a message of this node has failed.
+    ///
+    /// The messages that it subsumed return to the barrier with their original timestamps, so they
+    /// still expire. The failed message stays, marked as expired, because it may yet arrive and
+    /// must not be delivered after its successors.
     pub(super) fn failed(&mut self, now: Instant, config: &DeliveryConfig, stamp: &Stamp) {
         let key = (stamp.to, stamp.from);
         let number = stamp.number;
@@ -133,14 +142,15 @@ impl Causal {
             return;
         };
         self.barrier.remove(&key);
-        for Before { message, at } in stamp.after() {
-            self.learn(stamp.to, message.origin, Dated { number: message.number, at });
+        for Predecessor { message, at } in stamp.after() {
+            self.learn(stamp.to, message.origin, Timestamped { number: message.number, at });
         }
-        // An expired message stands for the earlier ones of this node, so they must be over, too.
-        let is_over = |earlier: &Dated| earlier.at.plus(config.expire_after) <= now;
-        if self.barrier.get(&key).is_none_or(is_over) {
-            let at = own.at.min(Date::before(now, lifetime(config)));
-            self.barrier.insert(key, Dated { number, at });
+        // An expired entry subsumes this node's earlier messages, so add it only once they have
+        // expired too.
+        let has_expired = |earlier: &Timestamped| earlier.at.plus(config.expire_after) <= now;
+        if self.barrier.get(&key).is_none_or(has_expired) {
+            let at = own.at.min(Timestamp::before(now, lifetime(config)));
+            self.barrier.insert(key, Timestamped { number, at });
         }
     }
 
@@ -148,9 +158,9 @@ impl Causal {
     pub(super) fn past(
         &mut self,
         now: Instant,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Bounded<Elsewhere, MAX_DEPENDENCIES>, CommandError> {
-        self.forget_old(now, patience);
+        self.remove_expired(now, timeout);
         let mut past = Bounded::new();
         for ((to, origin), dated) in &self.barrier {
             let message = Dependency { origin: *origin, number: dated.number };
@@ -168,32 +178,32 @@ impl Causal {
     pub(super) fn recall(&mut self, now: Instant, me: Instance, past: &[Elsewhere]) {
         for Elsewhere { to, message, age } in past.iter().copied() {
             if to.node != me.node {
-                let at = Date::before(now, Duration::from_millis(age.into()));
-                self.learn(to, message.origin, Dated { number: message.number, at });
+                let at = Timestamp::before(now, Duration::from_millis(age.into()));
+                self.learn(to, message.origin, Timestamped { number: message.number, at });
             }
         }
     }
 
     /// Adds a message to the barrier: it precedes the next messages of this node.
-    fn learn(&mut self, to: Instance, origin: Instance, dated: Dated) {
+    fn learn(&mut self, to: Instance, origin: Instance, dated: Timestamped) {
         let known = self.barrier.entry((to, origin)).or_insert(dated);
         if known.number < dated.number {
             *known = dated;
         }
     }
 
-    /// Whether neither a message nor any other one has to wait.
-    pub(super) fn can_pass(&self, cx: &Context<'_>, header: &CausalHeader) -> bool {
+    /// Whether a message can bypass the buffer: its dependencies are met and the buffer is empty.
+    pub(super) fn can_deliver_now(&self, cx: &Context<'_>, header: &CausalHeader) -> bool {
         self.waiting.is_empty() && self.is_ready(cx, header, cx.now)
     }
 
-    /// Accepts a message that arrived, or returns `false` if too many messages wait. A message that
-    /// need not wait is always accepted, because others may wait for it.
-    pub(super) fn take(&mut self, cx: &Context<'_>, mut waiting: Waiting, most: usize) -> bool {
+    /// Buffers a received message, or returns `false` if the buffer is full. A message whose
+    /// dependencies are met is always accepted, because buffered messages may depend on it.
+    pub(super) fn take(&mut self, cx: &Context<'_>, mut waiting: Pending, limit: usize) -> bool {
         if !self.is_ready(cx, &waiting.header, waiting.since) {
             let bytes: usize =
                 self.waiting.iter().map(|it| it.arrival.delivery.payload.len()).sum();
-            if self.waiting.len() >= most || bytes >= cx.config.delivery.max_outstanding_bytes {
+            if self.waiting.len() >= limit || bytes >= cx.config.delivery.max_outstanding_bytes {
                 return false;
             }
             waiting.arrival.unshare();
@@ -202,11 +212,11 @@ impl Causal {
         true
     }
 
-    /// Handles a waiting message that arrived again. Returns whether it names other messages now,
-    /// because some have failed or expired.
+    /// Handles a retransmission of a buffered message. Returns whether its dependencies changed,
+    /// which happens when some of them have failed or expired.
     pub(super) fn update(&mut self, now: Instant, from: Instance, header: CausalHeader) -> bool {
-        let is_it = |one: &&mut Waiting| one.header.number == header.number && one.from == from;
-        let found = self.waiting.iter_mut().find(is_it);
+        let is_match = |one: &&mut Pending| one.header.number == header.number && one.from == from;
+        let found = self.waiting.iter_mut().find(is_match);
         let Some(waiting) = found.filter(|one| one.header.after != header.after) else {
             return false;
         };
@@ -214,48 +224,48 @@ impl Causal {
         true
     }
 
-    /// Takes out the next message to deliver. The flag is `false` if a message has waited too long,
-    /// so that this one is delivered although another one is missing.
-    pub(super) fn next(&mut self, cx: &Context<'_>, patience: Duration) -> Option<(Waiting, bool)> {
-        self.looked = cx.now;
-        let is_ready = |one: &Waiting| self.is_ready(cx, &one.header, one.since);
+    /// Removes the next message to deliver from the buffer. The flag is `false` if the wait timed
+    /// out, so that the message is delivered with a dependency missing.
+    pub(super) fn next(&mut self, cx: &Context<'_>, timeout: Duration) -> Option<(Pending, bool)> {
+        self.last_poll = cx.now;
+        let is_ready = |one: &Pending| self.is_ready(cx, &one.header, one.since);
         let ready = self.waiting.iter().position(is_ready);
-        if ready.is_none() && self.waiting.front()?.since + patience > cx.now {
+        if ready.is_none() && self.waiting.front()?.since + timeout > cx.now {
             return None;
         }
-        let place = self.first_before(ready.unwrap_or(0), cx.me.instance);
-        Some((self.waiting.remove(place)?, ready.is_some()))
+        let index = self.first_before(ready.unwrap_or(0), cx.me.instance);
+        Some((self.waiting.remove(index)?, ready.is_some()))
     }
 
-    /// The place of the first waiting message that precedes the one at `place`, or else `place`. A
-    /// message that stops waiting for an earlier one must not overtake it if that is here.
-    fn first_before(&self, mut place: usize, me: Instance) -> usize {
-        // Each step ends at the first message of an origin. Only forged headers lead back to one.
+    /// The index of the earliest buffered causal predecessor of the message at `index`, or `index`
+    /// if there is none. A message whose wait ends must not overtake a predecessor that has
+    /// arrived.
+    fn first_before(&self, mut index: usize, me: Instance) -> usize {
+        // Visit each origin once. Only forged headers can form a cycle, which would loop forever.
         let mut origins = Vec::new();
         loop {
-            let one = &self.waiting[place];
+            let one = &self.waiting[index];
             let earlier = self.waiting.iter().enumerate();
             let earlier = earlier
                 .filter(|(_, other)| one.follows(other, me) && !origins.contains(&other.from));
             let Some((first, other)) = earlier.min_by_key(|(_, other)| other.header.number) else {
-                return place;
+                return index;
             };
             origins.push(other.from);
-            place = first;
+            index = first;
         }
     }
 
     fn is_ready(&self, cx: &Context<'_>, header: &CausalHeader, since: Instant) -> bool {
-        header.after.iter().all(|before| self.is_over(cx, *before, since))
+        header.after.iter().all(|before| self.is_resolved(cx, *before, since))
     }
 
-    /// Whether a message for this node was delivered, or neither it nor any message that it stands
-    /// for can still arrive.
-    fn is_over(&self, cx: &Context<'_>, before: Dependency, since: Instant) -> bool {
+    /// Whether a dependency no longer blocks delivery: it was delivered or skipped, or neither it
+    /// nor any message that it subsumes can still arrive.
+    fn is_resolved(&self, cx: &Context<'_>, before: Dependency, since: Instant) -> bool {
         let origin = before.origin;
-        // A later incarnation of the sender has connected, so nothing more comes from this one. But
-        // the lost message may stand for messages of other nodes, which they retransmit until
-        // `expire_after`.
+        // Once a later incarnation of the origin has connected, the missing message cannot arrive.
+        // But it may subsume messages of other nodes, which retransmit them until `expire_after`.
         let later = || {
             if since + cx.config.delivery.expire_after > cx.now {
                 return false;
@@ -266,31 +276,31 @@ impl Causal {
         !self.is_missing(before) || origin == cx.me.instance || later()
     }
 
-    /// Whether a message for this node was neither delivered nor passed.
+    /// Whether a message for this node was neither delivered nor skipped.
     fn is_missing(&self, message: Dependency) -> bool {
-        !reaches(&self.delivered, message) && !self.has_passed(message)
+        !reaches(&self.delivered, message) && !self.is_skipped(message)
     }
 
     /// Whether a successor of this message was delivered without it.
-    pub(super) fn has_passed(&self, message: Dependency) -> bool {
-        reaches(&self.passed, message)
+    pub(super) fn is_skipped(&self, message: Dependency) -> bool {
+        reaches(&self.skipped, message)
     }
 
-    /// Takes out the next waiting message that may precede `next` although no header says so.
-    /// Headers leave out old messages, and those that a lost one stands for. A sender that has not
-    /// given such a message up retransmits it.
-    pub(super) fn next_overtaken(&mut self, cx: &Context<'_>, next: &Waiting) -> Option<Waiting> {
+    /// Removes the next buffered message that may precede `next` although no header shows it. This
+    /// can happen because headers omit old messages, and those that a lost message subsumes.
+    /// Dropping it is safe, because its sender retransmits it unless it has already failed.
+    pub(super) fn next_overtaken(&mut self, cx: &Context<'_>, next: &Pending) -> Option<Pending> {
         self.waiting.front()?;
         let me = cx.me.instance;
         let follows_a_loss = expired(&next.header, me).any(|before| self.is_missing(before));
         let span = if follows_a_loss { Duration::ZERO } else { cx.config.delivery.expire_after };
         let mut earlier = self.waiting.iter().take_while(|one| one.since + span < next.since);
-        let place = earlier.position(|one| !one.follows(next, me))?;
-        self.waiting.remove(place)
+        let index = earlier.position(|one| !one.follows(next, me))?;
+        self.waiting.remove(index)
     }
 
-    /// Notes a delivered message whose header arrived at `dated`. The messages that precede it also
-    /// precede the next messages of this node.
+    /// Records the delivery of a message whose header arrived at `dated`. Its dependencies are
+    /// merged into the barrier, because they also precede this node's next messages.
     pub(super) fn deliver(
         &mut self,
         cx: &Context<'_>,
@@ -304,39 +314,38 @@ impl Causal {
         raise(&mut self.delivered, Dependency { origin: from, number }, now);
         for before in predecessors(header, me) {
             if self.is_missing(before) {
-                raise(&mut self.passed, before, now);
+                raise(&mut self.skipped, before, now);
             }
         }
         for Elsewhere { to, message, age } in header.elsewhere.iter().copied() {
-            // This node knows best which of its own messages can still arrive.
+            // Skip this node's own messages, because its barrier is authoritative for them.
             if to == me || message.origin == me || Bug::ForgetsCausalPast.is_planted() {
                 continue;
             }
-            let at = Date::before(dated, Duration::from_millis(age.into()));
-            self.learn(to, message.origin, Dated { number: message.number, at });
+            let at = Timestamp::before(dated, Duration::from_millis(age.into()));
+            self.learn(to, message.origin, Timestamped { number: message.number, at });
         }
     }
 
     /// Removes entries that are older than any message that can still arrive.
-    pub(super) fn forget_old(&mut self, now: Instant, patience: Duration) {
-        self.tidied = now;
-        self.barrier.retain(|_, dated| dated.at.plus(patience) > now);
-        // Waiting messages may need these entries for longer than the barrier does.
-        self.delivered.retain(|_, dated| dated.at.plus(2 * patience) > now);
-        self.passed.retain(|_, dated| dated.at.plus(2 * patience) > now);
+    pub(super) fn remove_expired(&mut self, now: Instant, timeout: Duration) {
+        self.last_cleanup = now;
+        self.barrier.retain(|_, dated| dated.at.plus(timeout) > now);
+        // Keep these twice as long as barrier entries, because buffered messages may refer to them.
+        self.delivered.retain(|_, dated| dated.at.plus(2 * timeout) > now);
+        self.skipped.retain(|_, dated| dated.at.plus(2 * timeout) > now);
     }
 
-    /// When this label needs attention next: a message has waited long enough, or entries may be
-    /// old.
-    pub(super) fn due(&self, patience: Duration, expiry: Duration) -> Option<Instant> {
-        let waits = self.waiting.front().map(|first| first.since + patience);
+    /// The next deadline of this label: a buffered message times out, or entries may have expired.
+    pub(super) fn due(&self, timeout: Duration, expiry: Duration) -> Option<Instant> {
+        let waits = self.waiting.front().map(|first| first.since + timeout);
         let expired = self.waiting.iter().map(|one| one.since + expiry);
-        let expires = expired.into_iter().find(|at| *at > self.looked);
-        let tidy = (!self.is_empty()).then_some(self.tidied + patience);
-        waits.into_iter().chain(expires).chain(tidy).min()
+        let expires = expired.into_iter().find(|at| *at > self.last_poll);
+        let cleanup = (!self.is_empty()).then_some(self.last_cleanup + timeout);
+        waits.into_iter().chain(expires).chain(cleanup).min()
     }
 
-    /// Whether there are no entries that could become old. The first one needs the timer.
+    /// Whether there are no entries that could expire. Adding the first one must set the timer.
     pub(super) const fn is_empty(&self) -> bool {
         self.barrier.is_empty() && self.delivered.is_empty()
     }
@@ -350,7 +359,7 @@ impl Causal {
     }
 }
 
-/// The messages for `me` that a header names: those to wait for, and the expired ones.
+/// A header's dependencies that are addressed to `me`, both pending and expired.
 fn predecessors(header: &CausalHeader, me: Instance) -> impl Iterator<Item = Dependency> {
     header.after.iter().copied().chain(expired(header, me))
 }
@@ -360,14 +369,14 @@ fn expired(header: &CausalHeader, me: Instance) -> impl Iterator<Item = Dependen
 }
 
 /// Whether `last` has this message or a later one of its origin.
-fn reaches(last: &OrderedMap<Instance, Dated>, message: Dependency) -> bool {
+fn reaches(last: &OrderedMap<Instance, Timestamped>, message: Dependency) -> bool {
     last.get(&message.origin).is_some_and(|last| last.number >= message.number)
 }
 
-/// Makes a message the last one of its origin, unless `last` has a later one.
-fn raise(last: &mut OrderedMap<Instance, Dated>, message: Dependency, now: Instant) {
+/// Advances the entry in `last` for the message's origin, and refreshes its timestamp.
+fn raise(last: &mut OrderedMap<Instance, Timestamped>, message: Dependency, now: Instant) {
     let number = message.number;
-    let at = Date::of(now);
-    let last = last.entry(message.origin).or_insert(Dated { number, at });
-    *last = Dated { number: last.number.max(number), at };
+    let at = Timestamp::of(now);
+    let last = last.entry(message.origin).or_insert(Timestamped { number, at });
+    *last = Timestamped { number: last.number.max(number), at };
 }

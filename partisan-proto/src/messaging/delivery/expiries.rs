@@ -1,7 +1,7 @@
-//! When the messages to one node expire.
+//! The expiry deadlines of the messages to one node.
 //!
-//! Most messages are kept equally long, so they expire in the order of their numbers. Only those that
-//! expire before an earlier one need an entry here.
+//! Most messages have the same timeout, so they expire in sequence order. Only a message that
+//! expires before one with a lower sequence number needs an entry here.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -9,19 +9,19 @@ use core::hash::{Hash, Hasher};
 use crate::types::Instant;
 use crate::types::ordered::OrderedSet;
 
-/// When a message expires, and its number.
+/// A message's deadline and sequence number.
 pub(super) type Expiry = (Instant, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Expiries {
     /// The latest expiry of all messages so far.
     latest: Instant,
-    /// The messages that expired before `latest` when they were added.
+    /// The messages whose deadline was earlier than `latest` when they were added.
     early: OrderedSet<Expiry>,
 }
 
 impl Expiries {
-    /// Notes a message whose number is higher than all others.
+    /// Adds a message. Its sequence number must be higher than all others.
     pub(super) fn add(&mut self, (at, number): Expiry) {
         if at < self.latest {
             self.early.insert((at, number));
@@ -34,13 +34,13 @@ impl Expiries {
         self.early.remove(&expiry);
     }
 
-    /// The next expiry. `oldest` is that of the message with the lowest number.
+    /// The next expiry. `oldest` is the expiry of the message with the lowest sequence number.
     pub(super) fn next(&self, oldest: Option<Expiry>) -> Option<Expiry> {
         let oldest = oldest?;
         Some(self.early.first().map_or(oldest, |early| oldest.min(*early)))
     }
 
-    /// The messages that have expired, in the order of their times. `all` is in the order of numbers.
+    /// The expired messages, sorted by deadline. `all` must be in sequence order.
     pub(super) fn due(&self, now: Instant, all: impl Iterator<Item = Expiry>) -> Vec<u64> {
         let is_due = |(at, _): &Expiry| *at <= now;
         let early = self.early.iter().copied().take_while(is_due);
@@ -51,7 +51,7 @@ impl Expiries {
     }
 }
 
-/// The messages themselves say their times.
+/// Hashes nothing, because the deadlines are already hashed as part of the messages.
 impl Hash for Expiries {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
@@ -64,9 +64,9 @@ mod tests {
     use super::*;
 
     proptest! {
-            /// They always say what a look at all messages would say.
+            /// Compares the results with those of a full scan.
             #[test]
-            fn expiries_are_those_of_the_messages_that_were_not_removed(
+            fn expiries_match_a_full_scan(
                 steps in prop::collection::vec((0..20_u64, any::<Option<Index>>()), 1..100),
             ) {
                 let mut expiries = Expiries::default();

@@ -1,4 +1,4 @@
-//! The messages from one node, and which of them were delivered.
+//! Receiver state for one sender: duplicate detection, reordering and pending acknowledgements.
 
 use alloc::collections::VecDeque;
 
@@ -13,32 +13,32 @@ use crate::types::ranges::Ranges;
 use crate::types::{Bounded, ChannelId, Duration, Epoch, Instance, Instant};
 use crate::wire::{Acknowledgement, Destination, InOrder, MAX_RANGES, NewestHeader, Terms};
 
-/// The most gaps among the messages of one session, and among those since an acknowledgement.
+/// The maximum number of gaps tracked per session, and of entries queued for acknowledgement.
 const MAX_GAPS: usize = 1 << 16;
 
-/// What to do with a message that arrived.
+/// The result of duplicate detection for a received message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Novelty {
+pub(super) enum Receipt {
     /// It has not arrived before.
     New,
-    /// It was delivered, or given up by its sender.
+    /// It was already delivered, or its sender has abandoned it.
     Known,
-    /// It has arrived and waits for others.
-    Waits,
-    /// Earlier messages are missing, and there is no room to record that.
-    TooFar,
+    /// It is already buffered, waiting for its causal dependencies.
+    Buffered,
+    /// Earlier messages are missing, and the limit on tracked gaps has been reached.
+    TooFarAhead,
 }
 
 /// A message to deliver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Arrival {
     pub(super) delivery: Delivery,
-    /// The order that it keeps, and the identifier that the application gave it.
+    /// Its position in an ordered stream, and its application-assigned identifier.
     pub(super) terms: Terms,
 }
 
 impl Arrival {
-    /// Copies a message that has to wait. It would keep the driver's whole read buffer alive.
+    /// Copies the message before it is buffered, because a slice would pin the whole read buffer.
     pub(super) fn unshare(&mut self) {
         let Delivery { destination, payload, .. } = &mut self.delivery;
         *payload = Bytes::copy_from_slice(payload);
@@ -48,7 +48,7 @@ impl Arrival {
     }
 }
 
-/// An ordered message that waits for another one.
+/// An ordered message that arrived before its predecessor.
 #[derive(Debug, Hash)]
 pub(super) struct EarlyMessage {
     after: u64,
@@ -62,44 +62,44 @@ impl EarlyMessage {
     }
 }
 
-/// The messages of one incarnation of a node, by number.
+/// Receiver state for one incarnation of a sender. Messages are identified by sequence number.
 #[derive(Debug, Hash)]
 pub(super) struct Incoming {
     from: Instance,
     /// The application's identifiers of messages that were delivered here, from any incarnation of
     /// the node.
     ids: Ids,
-    /// The channel of the last message that came through other nodes.
+    /// The channel of the last relayed message.
     relayed: Option<ChannelId>,
-    /// The messages that were delivered, or given up by their sender.
+    /// The messages that were delivered, or abandoned by their sender.
     known: Ranges,
-    /// Those of them behind a gap that arrived since the last acknowledgement.
-    fresh: Ranges,
-    /// The messages that have arrived and wait for others.
+    /// Those in `known` that lie beyond a gap and arrived since the last acknowledgement.
+    unreported: Ranges,
+    /// The causal messages that are buffered until their dependencies are delivered.
     waiting: OrderedSet<u64>,
-    /// The messages that wait for an earlier one of the same order, by number.
+    /// The reorder buffer: ordered messages that wait for their predecessor.
     held: OrderedMap<u64, EarlyMessage>,
-    /// The bytes of their payloads.
+    /// The total payload size of `held`.
     pub(super) held_bytes: usize,
-    /// The same messages, as pairs of the number that they wait for and their own.
+    /// An index of `held`, as `(predecessor, message)` pairs.
     after: OrderedSet<(u64, u64)>,
-    /// Those of them whose predecessor behind a gap was delivered.
+    /// The messages in `held` whose predecessor lies beyond a gap and has been delivered.
     released: OrderedSet<u64>,
-    /// For each order, the last message behind a gap that was delivered.
+    /// For each ordered stream, the last delivered message that lies beyond a gap.
     orders: OrderedMap<u64, u64>,
     /// How many messages were delivered since old entries of `orders` were last removed.
-    untidied: usize,
+    since_cleanup: usize,
     /// The newest messages of monotonic channels, by place.
     newest: OrderedMap<u64, Latest>,
     /// The places that received messages since the last acknowledgement.
     seen: OrderedSet<u64>,
-    /// The messages since the last acknowledgement whose process has ended.
+    /// The messages since the last acknowledgement whose destination process has exited.
     rejected: OrderedSet<u64>,
     /// Whether an acknowledgement is due.
-    owed: bool,
+    ack_pending: bool,
     /// When the first and the last message arrived.
-    began: Option<Instant>,
-    heard: Instant,
+    first_heard: Option<Instant>,
+    last_heard: Instant,
     content_hashes: ContentHashes,
     /// The last session with the node.
     epoch: Option<Epoch>,
@@ -114,7 +114,7 @@ struct Latest {
     content_hash: u64,
     at: Instant,
     /// Whether a message for the place has arrived in this session.
-    settled: bool,
+    is_from_this_session: bool,
 }
 
 impl Incoming {
@@ -124,65 +124,65 @@ impl Incoming {
             ids: Ids::default(),
             relayed: None,
             known: Ranges::default(),
-            fresh: Ranges::default(),
+            unreported: Ranges::default(),
             waiting: OrderedSet::new(),
             held: OrderedMap::new(),
             held_bytes: 0,
             after: OrderedSet::new(),
             released: OrderedSet::new(),
             orders: OrderedMap::new(),
-            untidied: 0,
+            since_cleanup: 0,
             newest: OrderedMap::new(),
             seen: OrderedSet::new(),
             rejected: OrderedSet::new(),
-            owed: false,
-            began: None,
-            heard: Instant::default(),
+            ack_pending: false,
+            first_heard: None,
+            last_heard: Instant::default(),
             content_hashes: ContentHashes::default(),
             epoch: None,
             session: None,
         }
     }
 
-    /// Notes an arrival from this incarnation of the node. If it is another one, its record starts
-    /// empty.
+    /// Records that a message arrived from `from`. A different incarnation resets the state, except
+    /// for the application's identifiers and the pending acknowledgement.
     pub(super) fn begin(&mut self, from: Instance, now: Instant) {
         if Bug::IgnoresIncarnations.is_planted() && self.from != from {
             (self.from, self.content_hashes) = (from, ContentHashes::default());
         }
         if self.from != from {
-            let owed = self.owed;
+            let ack_pending = self.ack_pending;
             let ids = core::mem::take(&mut self.ids);
-            *self = Self { owed, ids, ..Self::new(from) };
+            *self = Self { ack_pending, ids, ..Self::new(from) };
         }
-        self.began.get_or_insert(now);
-        self.heard = now;
+        self.first_heard.get_or_insert(now);
+        self.last_heard = now;
     }
 
     /// Whether the first message from this incarnation arrived within the given time.
     pub(super) fn began_since(&self, now: Instant, within: Duration) -> bool {
-        self.began.is_some_and(|began| now < began + within)
+        self.first_heard.is_some_and(|first_heard| now < first_heard + within)
     }
 
     /// Whether a message from this incarnation arrived within the given time.
     pub(super) fn heard_since(&self, now: Instant, within: Duration) -> bool {
-        now < self.heard + within
+        now < self.last_heard + within
     }
 
-    /// Notes the current session with the node. In a later session with the same incarnation, the
-    /// node may have been restored to an earlier state, and then uses known numbers for new
-    /// messages.
+    /// Records the current session with the sender. Between two sessions, the sender may have been
+    /// restored from a VM snapshot, and would then reuse sequence numbers. So a new session tracks
+    /// separately which messages it may acknowledge.
     pub(super) fn set_session(&mut self, session: Epoch) {
         if self.epoch.replace(session).is_none_or(|before| before == session) {
             return;
         }
         self.session = Some(Ranges::default());
-        self.fresh = Ranges::default();
-        self.newest.values_mut().for_each(|latest| latest.settled = false);
+        self.unreported = Ranges::default();
+        self.newest.values_mut().for_each(|latest| latest.is_from_this_session = false);
     }
 
-    /// Whether another message arrived before under the same number.
-    pub(super) fn is_repeated(&mut self, sequence: u64, content_hash: u64) -> bool {
+    /// Whether this sequence number was already used for a message with different content.
+    pub(super) fn is_sequence_reused(&mut self, sequence: u64, content_hash: u64) -> bool {
         let repeated = self.content_hashes.get(sequence).is_some_and(|known| known != content_hash);
         if repeated {
             self.orders.clear();
@@ -195,8 +195,8 @@ impl Incoming {
         self.content_hashes.add(sequence, content_hash);
     }
 
-    /// Handles a delivered message that has arrived again. If its hash is no longer kept, all known
-    /// messages are acknowledged. A restored sender then notices numbers that it never used.
+    /// Handles a duplicate of a delivered message. If its hash has been evicted, all known messages
+    /// are acknowledged, so that a restored sender sees sequence numbers that it never used.
     pub(super) fn on_duplicate(&mut self, sequence: u64) {
         if self.content_hashes.get(sequence).is_none() {
             self.session = None;
@@ -209,8 +209,8 @@ impl Incoming {
             session.insert(sequence);
         }
         self.session.take_if(|session| session.gaps() > MAX_GAPS);
-        if sequence > self.to_acknowledge().upto() && self.fresh.len() < MAX_GAPS {
-            self.fresh.insert(sequence);
+        if sequence > self.to_acknowledge().upto() && self.unreported.len() < MAX_GAPS {
+            self.unreported.insert(sequence);
         }
     }
 
@@ -218,13 +218,12 @@ impl Incoming {
         self.session.as_ref().unwrap_or(&self.known)
     }
 
-    /// Notes that a message came through other nodes. Acknowledgements to the node then go through
-    /// them, too.
+    /// Records that a message was relayed, so that acknowledgements can be relayed back.
     pub(super) const fn note_relayed(&mut self, channel: ChannelId) {
         self.relayed = Some(channel);
     }
 
-    /// The channel for messages to the node through other nodes, if it has sent any that way.
+    /// The channel for relayed acknowledgements, if the sender has sent any relayed message.
     pub(super) const fn relayed(&self) -> Option<ChannelId> {
         self.relayed
     }
@@ -234,27 +233,28 @@ impl Incoming {
         self.from
     }
 
-    pub(super) const fn heard(&self) -> Instant {
-        self.heard
+    pub(super) const fn last_heard(&self) -> Instant {
+        self.last_heard
     }
 
-    /// What to do with a message. One that is more than `most` ahead is accepted only while there
-    /// are fewer gaps than that, and fewer orders behind them.
-    pub(super) fn judge(&self, sequence: u64, most: usize) -> Novelty {
-        let is_full = self.known.gaps().max(self.orders.len()) >= most;
+    /// Classifies a received message. One that is more than `limit` ahead of the first gap is
+    /// accepted only while fewer than `limit` gaps, and fewer than `limit` ordered streams, are
+    /// tracked.
+    pub(super) fn classify(&self, sequence: u64, limit: usize) -> Receipt {
+        let is_full = self.known.gaps().max(self.orders.len()) >= limit;
         if self.has(sequence) {
-            Novelty::Known
+            Receipt::Known
         } else if self.waiting.contains(&sequence) {
-            Novelty::Waits
-        } else if is_full && sequence - self.known.upto() > most as u64 {
-            Novelty::TooFar
+            Receipt::Buffered
+        } else if is_full && sequence - self.known.upto() > limit as u64 {
+            Receipt::TooFarAhead
         } else {
-            Novelty::New
+            Receipt::New
         }
     }
 
-    /// Stops waiting for missing messages below `floor`, which the sender has given up.
-    pub(super) fn give_up_below(&mut self, floor: u64) {
+    /// Stops waiting for missing messages below `floor`, which the sender has abandoned.
+    pub(super) fn advance_floor(&mut self, floor: u64) {
         let last = floor.saturating_sub(1);
         if let Some(session) = &mut self.session {
             session.insert_range(0, last);
@@ -265,12 +265,12 @@ impl Incoming {
         }
     }
 
-    /// Whether a message was delivered, or given up by its sender.
+    /// Whether a message was delivered, or abandoned by its sender.
     pub(super) fn has(&self, sequence: u64) -> bool {
         sequence <= self.known.upto() || self.known.contains(sequence)
     }
 
-    /// Keeps a message that waits for another one.
+    /// Buffers an ordered message until its predecessor `after` is delivered.
     pub(super) fn hold(&mut self, sequence: u64, after: u64, since: Instant, mut arrival: Arrival) {
         arrival.unshare();
         self.held_bytes += arrival.delivery.payload.len();
@@ -279,7 +279,7 @@ impl Incoming {
         self.after.insert((after, sequence));
     }
 
-    /// Takes out a message that waited for another one. Returns since when it waited.
+    /// Removes a message from the reorder buffer. Also returns when it was first buffered.
     pub(super) fn take_held(&mut self, sequence: u64) -> Option<(Instant, Arrival)> {
         let EarlyMessage { after, since, arrival } = self.held.remove(&sequence)?;
         self.held_bytes -= arrival.delivery.payload.len();
@@ -288,20 +288,20 @@ impl Incoming {
         Some((since, arrival))
     }
 
-    /// How many messages wait for others of their order.
+    /// The number of messages in the reorder buffer.
     pub(super) fn held(&self) -> usize {
         self.held.len()
     }
 
-    /// The next message that need not wait for its predecessor any longer.
+    /// Removes the next buffered message whose predecessor was delivered or abandoned.
     pub(super) fn next_released(&mut self) -> Option<(u64, Arrival)> {
         let below = self.after.first().filter(|(after, _)| *after <= self.known.upto());
         let next = below.map(|(_, sequence)| *sequence).or_else(|| self.released.first().copied());
         next.and_then(|sequence| Some((sequence, self.take_held(sequence)?.1)))
     }
 
-    /// The longest time that a message has waited for another one of its order, given as the start
-    /// of the wait, and the first waiting message of that order.
+    /// When the oldest message in the reorder buffer arrived, and the lowest buffered sequence
+    /// number of the same ordered stream.
     pub(super) fn longest_held(&self) -> Option<(Instant, u64)> {
         let longest = self.held.values().min_by_key(|held| held.since)?;
         let order = longest.order();
@@ -310,45 +310,45 @@ impl Incoming {
     }
 
     /// Records the application's identifier of a message to deliver. Returns whether it is new
-    /// among the last `most` identifiers.
-    pub(super) fn is_new_id(&mut self, id: Option<u128>, most: usize) -> bool {
-        id.is_none_or(|id| self.ids.add(id, most))
+    /// among the last `limit` identifiers.
+    pub(super) fn is_new_id(&mut self, id: Option<u128>, limit: usize) -> bool {
+        id.is_none_or(|id| self.ids.add(id, limit))
     }
 
-    /// Whether a later message of the same order was delivered. Then the sender had given this one
-    /// up, because it told the receiver not to wait for it.
+    /// Whether a later message of the same ordered stream was already delivered. That happens only
+    /// if the sender abandoned this one and told the receiver not to wait for it.
     pub(super) fn is_overtaken(&self, sequence: u64, order: Option<InOrder>) -> bool {
         let last = order.and_then(|order| self.orders.get(&order.order));
         last.is_some_and(|last| *last > sequence)
     }
 
-    /// Records that a message of an order was delivered.
-    pub(super) fn keeps(&mut self, sequence: u64, order: Option<InOrder>) {
+    /// Records the delivery of a message in its ordered stream, if it has one.
+    pub(super) fn record_in_stream(&mut self, sequence: u64, order: Option<InOrder>) {
         let upto = self.known.upto();
-        self.untidied += 1;
-        // So seldom that it costs a few steps for each message, however many orders there are.
-        if self.known.gaps() == 0 || 4 * self.untidied >= self.orders.len() {
-            // Numbers up to `upto` are known as delivered, whatever their order.
+        self.since_cleanup += 1;
+        // Clean up rarely enough that the amortized cost per message is constant.
+        if self.known.gaps() == 0 || 4 * self.since_cleanup >= self.orders.len() {
+            // `known` already covers everything up to `upto`, whichever stream it belongs to.
             self.orders.retain(|_, last| *last > upto);
-            self.untidied = 0;
+            self.since_cleanup = 0;
         }
         if let Some(InOrder { order, .. }) = order.filter(|_| sequence > upto) {
             self.orders.insert(order, sequence);
         }
     }
 
-    /// Notes that a message has arrived and waits for others.
+    /// Records that a causal message is buffered.
     pub(super) fn wait(&mut self, sequence: u64) {
         self.waiting.insert(sequence);
     }
 
-    /// Notes that a message was dropped, so it is new if it arrives again.
+    /// Records that a message was dropped, so it is new if it arrives again.
     pub(super) fn dropped(&mut self, sequence: u64) {
         self.waiting.remove(&sequence);
     }
 
-    /// Notes that the next acknowledgement must tell that a message has no receiver. Beyond the
-    /// bound, a retransmission is told.
+    /// Queues a "no receiver" report for the next acknowledgement. If the queue is full, the sender
+    /// gets the report when it retransmits the message.
     pub(super) fn reject(&mut self, sequence: u64) {
         if self.rejected.len() < MAX_GAPS {
             self.rejected.insert(sequence);
@@ -364,10 +364,10 @@ impl Incoming {
         self.released.clear();
         self.seen.clear();
         self.rejected.clear();
-        self.owed = false;
+        self.ack_pending = false;
     }
 
-    /// Notes that a message was delivered. Returns `false` if it is from another incarnation of the
+    /// Records a delivery. Returns `false` if it is from another incarnation of the
     /// node.
     pub(super) fn delivered(&mut self, from: Instance, sequence: u64) -> bool {
         if self.from != from {
@@ -383,77 +383,77 @@ impl Incoming {
         true
     }
 
-    /// Notes a message of a monotonic channel. Returns whether it is newer than all before it. If
-    /// there are `most` places already, the one that was silent for longest is removed.
+    /// Records a message of a monotonic channel, and returns whether it is the newest for its
+    /// place. If `limit` places are already tracked, evicts the least recently updated one.
     pub(super) fn is_newest(
         &mut self,
         header: &NewestHeader,
         content_hash: u64,
         at: Instant,
-        most: usize,
+        limit: usize,
     ) -> bool {
         let place = header.place;
         let number = header.number;
         self.seen.insert(place);
-        let fresh = Latest { number, content_hash, at, settled: true };
+        let received = Latest { number, content_hash, at, is_from_this_session: true };
         if let Some(latest) = self.newest.get_mut(&place) {
-            // A session begins with the newest message. If the sender was restored to an earlier
-            // state, its number may be lower; then only the content shows that it is new.
-            let newer = match latest.settled {
+            // The sender starts each session with its newest message. After a restore from a VM
+            // snapshot its sequence number may be lower, so any different message counts as newer.
+            let newer = match latest.is_from_this_session {
                 true => latest.number < number,
                 false => (latest.number, latest.content_hash) != (number, content_hash),
             };
-            (latest.at, latest.settled) = (at, true);
+            (latest.at, latest.is_from_this_session) = (at, true);
             if newer {
-                *latest = fresh;
+                *latest = received;
             }
             return newer;
         }
-        if self.newest.len() >= most
+        if self.newest.len() >= limit
             && let Some(oldest) = self.newest.iter().min_by_key(|(_, latest)| latest.at)
         {
             let oldest = *oldest.0;
             self.newest.remove(&oldest);
             self.seen.remove(&oldest);
         }
-        self.newest.insert(place, fresh);
+        self.newest.insert(place, received);
         true
     }
 
-    /// Notes that an acknowledgement is due. Returns whether none was due before.
-    pub(super) const fn owe(&mut self) -> bool {
-        !core::mem::replace(&mut self.owed, true)
+    /// Marks an acknowledgement as pending. Returns `false` if one was already pending.
+    pub(super) const fn mark_ack_pending(&mut self) -> bool {
+        !core::mem::replace(&mut self.ack_pending, true)
     }
 
-    /// The next acknowledgement to send, if one is due. When one has no room for all ranges, they
-    /// name only the messages that have arrived since the last one.
+    /// The next acknowledgement to send, if one is pending. If the selective ranges do not all fit
+    /// in one, it lists only the messages that arrived since the previous acknowledgement.
     pub(super) fn acknowledgement(&mut self) -> Option<Acknowledgement> {
-        if !core::mem::take(&mut self.owed) {
+        if !core::mem::take(&mut self.ack_pending) {
             return None;
         }
         let also = if self.to_acknowledge().gaps() <= MAX_RANGES {
-            self.fresh = Ranges::default();
+            self.unreported = Ranges::default();
             Bounded::from_first(self.to_acknowledge().iter().filter(|(first, _)| *first > 1))
         } else {
-            Bounded::from_first(core::iter::from_fn(|| self.fresh.pop_first()))
+            Bounded::from_first(core::iter::from_fn(|| self.unreported.pop_first()))
         };
         let upto = self.to_acknowledge().upto();
         let of = |place: u64| Some((place, self.newest.get(&place)?.number));
         let mut newest = Bounded::from_first(self.seen.iter().copied().filter_map(of));
-        // Places without room here go into the next acknowledgement.
-        let told = newest.last().map_or(0, |(place, _)| *place);
-        self.seen.remove_below(&told.saturating_add(u64::from(!newest.is_empty())));
+        // Places that did not fit stay in `seen` for the next acknowledgement.
+        let last_reported = newest.last().map_or(0, |(place, _)| *place);
+        self.seen.remove_below(&last_reported.saturating_add(u64::from(!newest.is_empty())));
         while let Some(sequence) = self.rejected.first().copied()
             && newest.push((NO_RECEIVER, sequence)).is_ok()
         {
             self.rejected.remove(&sequence);
         }
-        self.owed = self.fresh.len() > 0 || !self.rejected.is_empty();
+        self.ack_pending = self.unreported.len() > 0 || !self.rejected.is_empty();
         Some(Acknowledgement { upto, also, newest })
     }
 }
 
-/// The last identifiers that the application gave to messages.
+/// The most recent application-assigned message identifiers, for deduplication.
 #[derive(Debug, Default, Hash)]
 struct Ids {
     known: OrderedSet<u128>,
@@ -462,14 +462,14 @@ struct Ids {
 }
 
 impl Ids {
-    /// Adds an identifier. Returns whether it is new. If there are more than `most`, the oldest is
+    /// Adds an identifier. Returns whether it is new. If there are more than `limit`, the oldest is
     /// removed.
-    fn add(&mut self, id: u128, most: usize) -> bool {
+    fn add(&mut self, id: u128, limit: usize) -> bool {
         if !self.known.insert(id) {
             return false;
         }
         self.in_order.push_back(id);
-        if self.in_order.len() > most
+        if self.in_order.len() > limit
             && let Some(oldest) = self.in_order.pop_front()
         {
             self.known.remove(&oldest);
@@ -491,7 +491,7 @@ mod tests {
     }
 
     proptest! {
-            /// Compares it with a set of all delivered numbers.
+            /// Compares `Incoming` with a plain set of the delivered sequence numbers.
             #[test]
             fn behaves_like_a_set(numbers in prop::collection::vec((1..40u64, 1..40u64), 0..60)) {
                 let mut incoming = Incoming::new(from(1));
@@ -501,18 +501,18 @@ mod tests {
                     let floor = floor.min(sequence);
                     lowest = lowest.max(floor);
                     let expected = match sequence < lowest || known.contains(&sequence) {
-                        true => Novelty::Known,
-                        false => Novelty::New,
+                        true => Receipt::Known,
+                        false => Receipt::New,
                     };
-                    incoming.give_up_below(floor);
-                    prop_assert_eq!(incoming.judge(sequence, 100), expected);
+                    incoming.advance_floor(floor);
+                    prop_assert_eq!(incoming.classify(sequence, 100), expected);
                     incoming.delivered(from(1), sequence);
                     known.insert(sequence);
-                    incoming.owe();
-                    let told = incoming.acknowledgement().unwrap();
+                    incoming.mark_ack_pending();
+                    let ack = incoming.acknowledgement().unwrap();
                     let covers = |number: &u64| {
-                        *number <= told.upto
-                            || told.also.iter().any(|(first, last)| (first..=last).contains(&number))
+                        *number <= ack.upto
+                            || ack.also.iter().any(|(first, last)| (first..=last).contains(&number))
                     };
                     let all: Vec<u64> = (1..45).filter(covers).collect();
                     let expected: Vec<u64> =
@@ -526,18 +526,21 @@ mod tests {
     fn a_message_far_ahead_is_refused_only_when_there_are_too_many_gaps() {
         let mut incoming = Incoming::new(from(1));
         for sequence in (2..100).chain([200]) {
-            assert_eq!(incoming.judge(sequence, 2), Novelty::New);
+            assert_eq!(incoming.classify(sequence, 2), Receipt::New);
             incoming.delivered(from(1), sequence);
         }
-        assert_eq!((incoming.judge(300, 2), incoming.judge(1, 2)), (Novelty::TooFar, Novelty::New));
+        assert_eq!(
+            (incoming.classify(300, 2), incoming.classify(1, 2)),
+            (Receipt::TooFarAhead, Receipt::New)
+        );
         incoming.delivered(from(1), 1);
-        assert_eq!(incoming.judge(300, 2), Novelty::New);
+        assert_eq!(incoming.classify(300, 2), Receipt::New);
     }
 
     #[test]
     fn every_arrival_is_acknowledged_however_many_gaps_there_are() {
         let acknowledged = |incoming: &mut Incoming| {
-            incoming.owe();
+            incoming.mark_ack_pending();
             let all = core::iter::from_fn(|| incoming.acknowledgement()).flat_map(|one| one.also);
             all.flat_map(|(first, last)| first..=last).collect::<Vec<_>>()
         };
@@ -554,8 +557,8 @@ mod tests {
         let mut incoming = Incoming::new(from(1));
         incoming.delivered(from(1), 1);
         incoming.begin(from(2), Instant::default());
-        assert_eq!(incoming.judge(1, 4), Novelty::New);
+        assert_eq!(incoming.classify(1, 4), Receipt::New);
         assert!(!incoming.delivered(from(1), 1));
-        assert_eq!(incoming.judge(1, 4), Novelty::New);
+        assert_eq!(incoming.classify(1, 4), Receipt::New);
     }
 }

@@ -1,95 +1,113 @@
-//! Acknowledged messages, which are retransmitted until they arrive, and messages in causal order.
+//! Reliable delivery: acknowledgements, retransmission, deduplication, and FIFO or causal order.
 //!
 //! ```text
 //! sender                                    receiver
-//! | Reliable {sequence, floor} -----------> |  on the lane of its choice; kept until acknowledged
-//! | <---------- Acknowledgement {upto, also} |  membership channel, once for all of a turn
+//! | Reliable {sequence, floor} -----------> |  on any lane; kept until acknowledged
+//! | <---------- Acknowledgement {upto, also} |  on the membership channel; batched
 //! ```
 //!
-//! **Acknowledged messages.** Each incarnation of a node numbers its messages to each other node.
-//! The sender keeps a message until it is acknowledged, and retransmits it in these cases: the
-//! connection that carried it is lost, the next session begins, or no acknowledgement arrives for
-//! some time, because a node on the way may have dropped the message. The receiver delivers each
-//! number once for each incarnation of the sender. Its acknowledgements are cumulative and list
-//! gaps.
+//! # Acknowledged messages
 //!
-//! A message that is not acknowledged in time fails, and the sender's application is told once. The
-//! message may have arrived all the same. The price is one acknowledgement for all messages that
-//! arrive in one turn of the driver, and one timer for each peer.
+//! Each incarnation of a node assigns sequence numbers to its messages, per receiver. The sender
+//! keeps a message until it is acknowledged. It retransmits when the connection is lost, when the
+//! next session begins, and after a timeout, because an intermediate node may have dropped the
+//! message. The receiver delivers each sequence number once per incarnation of the sender. As in
+//! TCP with SACK, an acknowledgement is cumulative (`upto`) and lists the ranges beyond gaps
+//! (`also`). `floor` is the lowest sequence number that the sender still retransmits.
 //!
-//! **Receivers.** A message is acknowledged only if its mailbox takes it ([`Receivers`]). While a name
-//! is not registered, the sender retransmits the message, and later ones of its order wait. A
-//! message for a process that has ended fails at once ([`CommandError::NoReceiver`]).
+//! A message that is not acknowledged in time fails, which is reported to the application once. It
+//! may still have been delivered. The overhead is one acknowledgement for all messages that arrive
+//! in one iteration of the driver's loop, and one timer per peer.
 //!
-//! **Causal messages** are acknowledged, too. Of two messages with the same label for the same
-//! node, the receiver delivers the one that causally precedes the other first. Each message names
-//! the messages that its receiver must deliver before it, and those that other nodes must deliver.
-//! These are the causal barriers of Prakash, Raynal and Singhal, *An adaptive causal ordering
-//! algorithm suited to mobile computing environments*, 1997. They need no matrix over all nodes,
-//! because they contain only messages that are not known to be delivered. A message to a node
-//! stands for all earlier ones to that node, and acknowledgements remove it.
+//! A message is acknowledged only if its mailbox accepts it ([`Receivers`]). While the destination
+//! name is unregistered, the sender retransmits, and messages ordered after this one wait. A
+//! message for a process that has exited fails immediately ([`CommandError::NoReceiver`]).
 //!
-//! A causal message may wait for one that never arrives. If a message fails, its sender's later ones
-//! skip it: they name the messages that it stood for instead. Other nodes stop naming it shortly
-//! after `delivery.expire_after`, which all nodes must therefore have in common. In both cases the
-//! message that waits is transmitted again at once. If its sender has ended or given up, too, it
-//! waits for `delivery.causal_patience`. Messages that waited are delivered in their causal order.
-//! A failed message is delivered in its place or not at all: headers go on naming it as expired,
-//! and the receiver drops it once it has delivered a message that may follow it.
+//! # Causal order
 //!
-//! **Restarts.** An acknowledged message is delivered once for each start of its receiver. Only the
-//! application knows whether it had processed a message before it died, so a message that was not
-//! acknowledged is delivered again after the next start. A causal message is for one incarnation of
-//! its receiver, and fails with it ([`CommandError::PeerRestarted`]).
+//! Causal messages are acknowledged too. Messages with the same label and receiver are delivered in
+//! causal order. Each header lists the messages that the receiver must deliver first, and the
+//! earlier messages to other nodes. These are the causal barriers of Prakash, Raynal and Singhal,
+//! *An adaptive causal ordering algorithm suited to mobile computing environments*, 1997. They need
+//! no matrix clock, because they contain only messages that are not known to be delivered. A
+//! message *subsumes* all earlier ones to the same node, and its acknowledgement removes it from
+//! the barrier.
+//!
+//! A dependency may never arrive. If a message fails, its sender's later messages skip it and
+//! depend on the messages that it subsumed. Other nodes drop it as a dependency shortly after
+//! `delivery.expire_after`, so that setting must be the same on all nodes. In both cases the
+//! blocked message is retransmitted immediately with its new dependencies. If its sender has
+//! stopped or abandoned it too, the receiver delivers it after `delivery.causal_patience`. Buffered
+//! messages are still delivered in causal order.
+//!
+//! A failed message is delivered in causal order or not at all. Headers keep listing it as expired,
+//! and the receiver drops it once it has delivered a possible successor.
+//!
+//! # FIFO order
+//!
+//! Plain acknowledged messages are unordered, because a retransmission arrives after later
+//! messages. Messages with the same label, sender and receiver are FIFO on any channel and ordering
+//! key.
+//!
+//! *Ordered* messages ([`SendReliable::ordered`](crate::SendReliable::ordered)) are FIFO per
+//! channel and ordering key, which together identify an *ordered stream*. Each refers to its
+//! predecessor while that is unacknowledged, and the receiver buffers it until the predecessor is
+//! delivered. If a message fails, its successor is retransmitted with an earlier predecessor, or
+//! none. The receiver therefore needs no long-lived state per stream. The timeout is the same as
+//! for causal messages.
+//!
+//! # Restarts
+//!
+//! Deduplication does not survive a restart of the receiver. Only the application knows whether it
+//! processed a message before it crashed, so an unacknowledged message is delivered again. A causal
+//! message is bound to one incarnation of its receiver, and fails if the receiver restarts
+//! ([`CommandError::PeerRestarted`]).
 //!
 //! A restarted application may remember messages of its previous incarnation. They precede its new
-//! messages only if its node knows them as well. For this, the application can request the causal
-//! past ([`Command::CausalPast`](crate::Command::CausalPast)). This is a few bytes that it stores
-//! together with its state, in one atomic step, and returns after a restart
-//! ([`Command::RecallCausalPast`](crate::Command::RecallCausalPast)). The node does not store the
-//! causal past itself, because it could not do so in the same step. The original Partisan keeps
-//! none of this across restarts.
+//! messages only if the node knows them too. So the application can request the causal past
+//! ([`Command::CausalPast`](crate::Command::CausalPast)), persist those few bytes atomically with
+//! its own state, and restore them after a restart
+//! ([`Command::RecallCausalPast`](crate::Command::RecallCausalPast)). The node does not persist
+//! them itself, because it could not do so atomically with the application's state.
 //!
-//! **Order.** Acknowledged messages alone keep no order: a retransmitted one arrives after later
-//! ones. Messages with the same label from one node to another keep their order, on any channel and
-//! with any key. *Ordered* messages ([`SendReliable::ordered`](crate::SendReliable::ordered)) keep
-//! their order on one channel with one key. Each names its predecessor while that is not
-//! acknowledged, and the receiver holds it until the predecessor is delivered. If a message fails,
-//! the later ones skip it: they are retransmitted and name an earlier predecessor, or none. So the
-//! receiver needs no lasting state for an order. An ordered message waits no longer than a causal
-//! one.
+//! An application can also attach an idempotency key
+//! ([`SendReliable::id`](crate::SendReliable::id)). It lets the receiver recognize a message that
+//! the application resends after a failure or restart, under a new sequence number.
 //!
-//! **Identifiers.** An application can give a message an identifier
-//! ([`SendReliable::id`](crate::SendReliable::id)). With it, the receiver recognizes a message that
-//! the application sends again after it failed or after a restart, when the message has a new
-//! number.
+//! # Relayed messages
 //!
-//! **Relayed messages.** While the receiver is not connected, messages that permit it go through
-//! other nodes (`relay`), a few at a time, and so do their acknowledgements. They are numbered,
-//! kept, retransmitted and delivered once like all others. No node reports whether an attempt
-//! succeeded, and the next attempt may take another path. But a message that is too long for a node
-//! on its path fails at once ([`CommandError::RelayTooLarge`]). Two kinds of messages are refused
-//! instead of relayed: causal ones, because they need a known incarnation of their receiver, and
-//! those of monotonic channels.
+//! While the receiver is not connected, messages that allow it are relayed through other nodes
+//! (`relay`) within a small window, and so are their acknowledgements. Retransmission and
+//! deduplication work as for direct messages. Relays do not report whether an attempt succeeded,
+//! and the next attempt may take another path. But a message that is too large for a node on its
+//! path fails immediately ([`CommandError::RelayTooLarge`]). Messages of monotonic channels cannot
+//! be relayed. Neither can causal ones, because the sender must know the receiver's incarnation.
 //!
-//! **Snapshots of virtual machines.** A sender that is restored to an earlier state does not get a
-//! success for messages that did not arrive (`reused_numbers`). Messages from before the snapshot
-//! may arrive twice. So may the messages of a node that takes a later incarnation while it runs,
-//! because its clock was set back: it waits a second for acknowledgements, and then sends the other
-//! messages again. Third nodes may know causal ones by the earlier incarnation; their messages that
-//! depend on them then wait for `delivery.expire_after`.
+//! # VM snapshots and clock changes
 //!
-//! On a **monotonic** channel only the newest message matters (`newest`).
+//! A sender that is restored from a snapshot never gets a false acknowledgement (`reused_numbers`),
+//! but messages from before the snapshot may be delivered twice. Duplicates are also possible when
+//! a running node moves to a later incarnation because its clock was set back: it waits one second
+//! for acknowledgements, and then resends the rest. Third nodes may still refer to its causal
+//! messages by the earlier incarnation, so their dependent messages wait for
+//! `delivery.expire_after`.
 //!
-//! **Leaving.** When a node leaves its cluster, its incarnation ends. Its messages that are not
-//! acknowledged fail ([`CommandError::Left`]). Messages that others have sent to it fail as well if
-//! it has not acknowledged them ([`CommandError::PeerLeft`]), as soon as the senders learn that it
-//! left. Messages sent to it later wait for its return. After its return, it does not deliver
-//! messages again that it delivered before, unless it was restarted.
+//! # Monotonic channels
 //!
-//! The models are Partisan's `partisan_acknowledgement_backend` and `partisan_causality_backend`.
-//! Unlike them, this module drops duplicates, keeps causality across third parties and for many
-//! labels, and bounds its tables.
+//! On a monotonic channel, a newer message replaces an older one that is still unsent (`newest`).
+//!
+//! # Leaving the cluster
+//!
+//! When a node leaves, its incarnation ends and its unacknowledged messages fail
+//! ([`CommandError::Left`]). Unacknowledged messages to it fail as soon as their senders learn that
+//! it left ([`CommandError::PeerLeft`]). Messages sent later wait for it to rejoin. It then still
+//! recognizes the messages that it delivered before, unless it has restarted.
+//!
+//! # Differences from Erlang's Partisan
+//!
+//! This module corresponds to `partisan_acknowledgement_backend` and `partisan_causality_backend`.
+//! Unlike them, it drops duplicates, preserves causality through third nodes, for many labels and
+//! across restarts, and bounds its tables.
 
 mod ascending;
 mod causal;
@@ -125,7 +143,7 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, CommandError, Instance, LabelId, NodeId, Random, Seed};
 use crate::wire::StableHasher;
 
-/// The minimum number of message numbers to skip after new randomness, and the range above it.
+/// After a reseed, the node skips `MIN_GAP` sequence numbers plus a random count below `MAX_GAP`.
 const MIN_GAP: usize = 1 << 16;
 const MAX_GAP: usize = 1 << 28;
 
@@ -147,32 +165,34 @@ pub struct DeliveryCounters {
     pub delivered: u64,
     /// Messages that had been delivered here before.
     pub duplicates: u64,
-    /// Arrivals of messages that had no receiver here, or came before earlier ones when there was
-    /// no room for that. Their senders retransmit them, or are told. Also relayed messages of an
+    /// Messages refused because they had no receiver, or arrived out of order while the buffer was
+    /// full. Their senders retransmit them or get an error. Also counts relayed messages from an
     /// earlier incarnation of their sender.
     pub refused: u64,
-    /// Ordered and causal messages that a later one of their order has overtaken. They are not
-    /// delivered, and not acknowledged.
+    /// Ordered and causal messages that arrived after a successor had been delivered. They are
+    /// neither delivered nor acknowledged.
     pub overtaken: u64,
     /// Causal messages with a label that is not configured here.
     pub unknown_label: u64,
-    /// Causal messages that were delivered although an earlier message had not arrived in time.
+    /// Causal messages that were delivered after the wait for a dependency timed out.
+    #[doc(alias = "causal_timeouts")]
     pub out_of_patience: u64,
     /// Ordered messages that were delivered although an earlier one had not arrived in time.
     pub out_of_order: u64,
 }
 
-/// The acknowledged messages to and from other nodes.
+/// The reliable delivery component: sender and receiver state for all peers.
 #[derive(Debug)]
 pub(crate) struct Deliveries {
     outgoing: OrderedMap<NodeId, Outgoing>,
     incoming: OrderedMap<NodeId, Incoming>,
     labels: OrderedMap<LabelId, Causal>,
-    /// For all nodes together.
+    /// The number of unacknowledged messages, summed over all peers like `bytes` and `places`.
     outstanding: usize,
     bytes: usize,
     places: usize,
-    /// The highest number that may have been used, for any receiver. New numbers are higher.
+    /// The highest sequence number that may have been used for any receiver. New ones start above
+    /// it.
     used: u64,
     counters: DeliveryCounters,
 }
@@ -192,8 +212,8 @@ impl Deliveries {
         }
     }
 
-    /// Skips a random count of numbers. If this node was restored to an earlier state, its next
-    /// messages then do not get the numbers of messages that it sent after that state.
+    /// Skips a random count of sequence numbers, so that a node restored from a VM snapshot does
+    /// not reuse the ones that it assigned after the snapshot.
     pub(crate) fn reseed(&mut self, seed: &Seed) {
         let last = self.outgoing.values().map(Outgoing::last).fold(self.used, u64::max);
         let gap = MIN_GAP + Random::fork(seed, "message numbers").below(MAX_GAP);
@@ -225,7 +245,7 @@ impl Deliveries {
         change: &Change,
     ) {
         match change {
-            Change::PeerUp { instance, .. } => self.peer_up(cx, *instance),
+            Change::PeerUp { instance, .. } => self.on_peer_up(cx, *instance),
             Change::LaneOpened { node } => self.flush(cx, transport, *node),
             Change::LaneClosed { node, connection } => {
                 if let Some(outgoing) = self.outgoing.get_mut(node) {
@@ -236,23 +256,23 @@ impl Deliveries {
             Change::PeerDown { instance, reason, .. } => {
                 if let Some(outgoing) = self.outgoing.get_mut(&instance.node) {
                     outgoing.lost(|_| true);
-                    if is_over(*reason) {
-                        self.peer_left(cx, instance.node);
+                    if has_left(*reason) {
+                        self.on_peer_left(cx, instance.node);
                     }
                     self.flush(cx, transport, instance.node);
-                    self.forget_idle(cx, instance.node);
+                    self.remove_if_idle(cx, instance.node);
                 }
             }
-            Change::Release { node, reason } if is_over(*reason) => {
-                self.peer_left(cx, *node);
+            Change::Release { node, reason } if has_left(*reason) => {
+                self.on_peer_left(cx, *node);
                 self.set_timer(cx, *node);
-                self.forget_idle(cx, *node);
+                self.remove_if_idle(cx, *node);
             }
             Change::Relayed { from, parcel } => self.receive_relayed(cx, transport, *from, parcel),
             Change::RelayTooLarge { to, sequence }
                 if self.outgoing.get(to).is_some_and(|all| all.is_relayed(*sequence)) =>
             {
-                self.settle(cx, *to, &[*sequence], Some(&CommandError::RelayTooLarge(*to)));
+                self.complete(cx, *to, &[*sequence], Some(&CommandError::RelayTooLarge(*to)));
                 self.flush(cx, transport, *to);
             }
             Change::Partitioned => {
@@ -266,10 +286,15 @@ impl Deliveries {
     }
 
     /// Handles the start of a session. Messages for an earlier incarnation of the peer fail.
-    fn peer_up(&mut self, cx: &mut Context<'_>, instance: Instance) {
+    fn on_peer_up(&mut self, cx: &mut Context<'_>, instance: Instance) {
         if let Some(outgoing) = self.outgoing.get(&instance.node) {
             let old = outgoing.for_other_incarnations(instance);
-            self.settle(cx, instance.node, &old, Some(&CommandError::PeerRestarted(instance.node)));
+            self.complete(
+                cx,
+                instance.node,
+                &old,
+                Some(&CommandError::PeerRestarted(instance.node)),
+            );
         }
         if let Some(outgoing) = self.outgoing.get_mut(&instance.node) {
             outgoing.connected();
@@ -281,20 +306,20 @@ impl Deliveries {
         self.deliver_all_causal(cx);
     }
 
-    /// Handles a peer that has left the cluster. Messages that are not on their way on a connection
-    /// fail.
-    fn peer_left(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let lost = self.outgoing.get(&node).map(Outgoing::not_under_way).unwrap_or_default();
-        self.settle(cx, node, &lost, Some(&CommandError::PeerLeft(node)));
+    /// Handles a peer that has left the cluster: fails the messages that are not in flight on a
+    /// direct connection.
+    fn on_peer_left(&mut self, cx: &mut Context<'_>, node: NodeId) {
+        let lost = self.outgoing.get(&node).map(Outgoing::not_in_flight).unwrap_or_default();
+        self.complete(cx, node, &lost, Some(&CommandError::PeerLeft(node)));
     }
 
-    /// Ends this incarnation of the node. Delivered messages stay known, because the application
-    /// continues in the next one.
+    /// Fails all pending messages when this incarnation ends. The deduplication state is kept,
+    /// because the application keeps running in the next incarnation.
     fn end(&mut self, cx: &mut Context<'_>, error: &CommandError) {
         let peers: Vec<NodeId> = self.outgoing.keys().copied().collect();
         for to in peers {
             let all = self.outgoing.get(&to).map(Outgoing::all).unwrap_or_default();
-            self.settle(cx, to, &all, Some(error));
+            self.complete(cx, to, &all, Some(error));
             cx.timers.cancel(Timer::Retransmit(to));
         }
         for (node, incoming) in self.incoming.iter_mut() {
@@ -328,6 +353,6 @@ impl Deliveries {
 }
 
 /// Whether a session ended because its peer left the cluster or was removed.
-const fn is_over(reason: CloseReason) -> bool {
+const fn has_left(reason: CloseReason) -> bool {
     matches!(reason, CloseReason::Left | CloseReason::Removed)
 }

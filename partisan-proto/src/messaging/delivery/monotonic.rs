@@ -1,11 +1,11 @@
-//! Messages of monotonic channels: sending and receiving. [`Newest`](super::newest::Newest) keeps
-//! the newest message of each place.
+//! Sends and receives on monotonic channels. [`Newest`](super::newest::Newest) stores the latest
+//! message for each *place*: a combination of channel, ordering key and destination.
 
 use bytes::Bytes;
 
 use super::Deliveries;
 use super::outgoing::Outgoing;
-use super::receivers::is_missing_for_good;
+use super::receivers::is_permanently_missing;
 use super::reused_numbers::hash_content;
 use super::sending::{is_permanent, want_session};
 use crate::interface::{Action, Answer, Context, Delivery, Lane, Send, Transport};
@@ -35,10 +35,10 @@ impl Deliveries {
         }
         let limit = cx.config.delivery.max_places;
         let lane = Lane { channel, key };
-        let room = self.places < limit;
+        let can_add_place = self.places < limit;
         let outgoing = self.outgoing.entry(to).or_insert_with(|| Outgoing::after(self.used));
         let before = outgoing.newest.len();
-        let put = outgoing.newest.put(lane, destination, payload, room);
+        let put = outgoing.newest.put(lane, destination, payload, can_add_place);
         self.places += outgoing.newest.len() - before;
         let (place, superseded) = put.ok_or(CommandError::TooManyPlaces { limit })?;
         outgoing.newest_at = cx.now;
@@ -49,21 +49,21 @@ impl Deliveries {
         Ok(Answer::Done)
     }
 
-    /// Transmits the waiting messages of these places as far as there is room, except on lanes in
-    /// `full`.
+    /// Transmits the pending messages of these places, as far as their windows allow. Skips the
+    /// lanes in `congested`, and adds any others that it finds.
     pub(super) fn flush_newest(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
         to: NodeId,
         places: &[u64],
-        full: &mut OrderedSet<Lane>,
+        congested: &mut OrderedSet<Lane>,
     ) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let window = cx.config.delivery.monotonic_window;
         for &place in places {
             let Some((lane, frame)) = outgoing.newest.frame(place, window) else { continue };
-            if full.contains(&lane) || cx.routes.holds(to, &frame) {
+            if congested.contains(&lane) || cx.routes.holds(to, &frame) {
                 continue;
             }
             match transport.transmit(cx, to, lane, frame) {
@@ -73,7 +73,7 @@ impl Deliveries {
                     self.places -= 1;
                     self.counters.expired += 1;
                 }
-                Err(_) => _ = full.insert(lane),
+                Err(_) => _ = congested.insert(lane),
             }
         }
     }
@@ -86,17 +86,18 @@ impl Deliveries {
         header: NewestHeader,
         payload: Bytes,
     ) {
-        let most = cx.config.delivery.max_places;
+        let limit = cx.config.delivery.max_places;
         let content_hash = hash_content(&header.destination, &payload);
         let is_awaited =
-            !is_missing_for_good(&header.destination) && !cx.has_receiver(&header.destination);
+            !is_permanently_missing(&header.destination) && !cx.has_receiver(&header.destination);
         let Some(incoming) = self.incoming_of(cx, from) else { return };
-        // These messages do not expire within a session, so their sender is made to repeat them only while
-        // a node that has just started may still register the name.
+        // A node that has just started may still register the name, so withhold the acknowledgement
+        // to force a retransmission. Do so only for a limited time, because monotonic messages
+        // never expire within a session.
         if is_awaited && incoming.began_since(cx.now, cx.config.delivery.expire_after) {
             return self.counters.refused += 1;
         }
-        if incoming.is_newest(&header, content_hash, cx.now, most) {
+        if incoming.is_newest(&header, content_hash, cx.now, limit) {
             self.counters.delivered += 1;
             let from = from.node;
             let relayed = false;
@@ -108,8 +109,9 @@ impl Deliveries {
         self.acknowledge_soon(cx, from.node);
     }
 
-    /// Drops the messages for a node that has left, was removed, or has been unreachable for too long.
-    pub(super) fn forget_newest(&mut self, cx: &Context<'_>, to: NodeId) {
+    /// Drops the messages for a node that has left, was removed, or has been unreachable for too
+    /// long.
+    pub(super) fn drop_monotonic_if_gone(&mut self, cx: &Context<'_>, to: NodeId) {
         if let Err(CommandError::UnknownNode(_)) = cx.routes.reachable(to)
             && let Some(outgoing) = self.outgoing.get_mut(&to)
             && match outgoing.unreachable {

@@ -1,11 +1,11 @@
-//! Messages of monotonic channels: for each place, only the newest message matters (`monotonic` of
-//! Partisan's channels).
+//! Sender state for monotonic channels, where only the latest value matters (the `monotonic`
+//! channel option in Erlang's Partisan).
 //!
-//! A place is a destination with a key on a channel. While few messages for a place are on their
-//! way, each new one is sent at once. Above this limit, the newest one waits and replaces the one
-//! that waited before it. The newest message is kept until it is acknowledged, so it arrives even
-//! if connections fail. The receiver drops messages that are older than the newest one it has, so
-//! values never go back.
+//! Messages are conflated per *place*: a combination of channel, ordering key and destination.
+//! While a place's window of in-flight messages is not full, each new message is sent immediately.
+//! Otherwise it waits, and replaces the message that was waiting. The newest message is kept until
+//! it is acknowledged, so it arrives even if connections fail. The receiver drops messages older
+//! than the newest one that it has, so values never go backward.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -22,26 +22,26 @@ use crate::wire::{Destination, Frame, NewestHeader, StableHasher};
 /// The newest messages to one node, by place.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Newest {
-    /// The last number. All places share the numbers, so a place that is removed and used again
-    /// continues with higher ones.
+    /// The last sequence number. All places share one counter, so a place that is removed and
+    /// created again continues with higher numbers.
     last: u64,
     places: OrderedMap<u64, Place>,
-    /// The places whose newest message is not on its way.
+    /// The places whose newest message is not in flight.
     unsent: OrderedSet<u64>,
     /// When the last transmission for each place began.
-    on_the_way: OrderedSet<(Instant, u64)>,
+    in_flight: OrderedSet<(Instant, u64)>,
 }
 
 #[derive(Debug, Hash)]
 struct Place {
     lane: Lane,
     destination: Destination,
-    /// The number of the newest message, and its payload.
+    /// The sequence number and payload of the newest message.
     newest: (u64, Bytes),
-    /// The messages on their way, with their connections.
-    flying: OrderedMap<u64, ConnectionId>,
+    /// The sequence numbers in flight, each with its connection.
+    unacknowledged: OrderedMap<u64, ConnectionId>,
     sent: Option<Instant>,
-    /// Whether its message got a new number in this session.
+    /// Whether the message was already renumbered in this session.
     renumbered: bool,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn place_of(lane: Lane, destination: &Destination) -> u64 {
 }
 
 impl Newest {
-    /// An empty record whose numbers begin after `used`.
+    /// Creates an empty state whose sequence numbers begin after `used`.
     pub(super) fn after(used: u64) -> Self {
         Self { last: used, ..Self::default() }
     }
@@ -68,18 +68,18 @@ impl Newest {
         self.last = self.last.max(used);
     }
 
-    /// Takes a message. Returns its place and whether it replaced one that was never sent, or
-    /// `None` if there is no room for another place.
+    /// Stores a message. Returns its place and whether it replaced an unsent one, or `None` if it
+    /// needs a new place and `can_add_place` is `false`.
     pub(super) fn put(
         &mut self,
         lane: Lane,
         destination: Destination,
         payload: Bytes,
-        room: bool,
+        can_add_place: bool,
     ) -> Option<(u64, bool)> {
         let number = place_of(lane, &destination);
         let known = self.places.get_mut(&number);
-        if known.is_none() && !room {
+        if known.is_none() && !can_add_place {
             return None;
         }
         self.last += 1;
@@ -88,9 +88,15 @@ impl Newest {
         match known {
             Some(place) => place.newest = newest,
             None => {
-                let flying = OrderedMap::new();
-                let place =
-                    Place { lane, destination, newest, flying, sent: None, renumbered: false };
+                let unacknowledged = OrderedMap::new();
+                let place = Place {
+                    lane,
+                    destination,
+                    newest,
+                    unacknowledged,
+                    sent: None,
+                    renumbered: false,
+                };
                 self.places.insert(number, place);
             }
         }
@@ -116,10 +122,10 @@ impl Newest {
         !self.unsent.is_empty()
     }
 
-    /// The newest message for a place with its lane, if it waits and may be sent now.
+    /// The lane and frame of a place's newest message, if it is unsent and the window is not full.
     pub(super) fn frame(&self, place: u64, window: usize) -> Option<(Lane, Frame)> {
-        let Place { lane, destination, newest, flying, .. } = self.places.get(&place)?;
-        if flying.len() >= window || !self.unsent.contains(&place) {
+        let Place { lane, destination, newest, unacknowledged, .. } = self.places.get(&place)?;
+        if unacknowledged.len() >= window || !self.unsent.contains(&place) {
             return None;
         }
         let destination = destination.clone();
@@ -128,15 +134,15 @@ impl Newest {
         Some((*lane, frame))
     }
 
-    /// Notes that the newest message for a place is on its way.
+    /// Marks the newest message of a place as in flight.
     pub(super) fn sent(&mut self, number: u64, by: ConnectionId, now: Instant) {
         if let Some(place) = self.places.get_mut(&number) {
-            place.flying.insert(place.newest.0, by);
+            place.unacknowledged.insert(place.newest.0, by);
             self.unsent.remove(&number);
             if let Some(before) = place.sent.replace(now) {
-                self.on_the_way.remove(&(before, number));
+                self.in_flight.remove(&(before, number));
             }
-            self.on_the_way.insert((now, number));
+            self.in_flight.insert((now, number));
         }
     }
 
@@ -146,59 +152,59 @@ impl Newest {
         if let Some(place) = self.places.remove(&number)
             && let Some(sent) = place.sent
         {
-            self.on_the_way.remove(&(sent, number));
+            self.in_flight.remove(&(sent, number));
         }
     }
 
-    /// Notes that the receiver has a message or a newer one. Returns whether the place exists.
+    /// Handles an acknowledgement of sequence number `upto`. Returns whether the place exists.
     pub(super) fn acknowledged(&mut self, place: u64, upto: u64) -> bool {
         let Some(known) = self.places.get_mut(&place) else { return false };
         if upto > known.newest.0 && upto < MAX_NUMBER && !known.renumbered {
-            // This number was never sent. The node was restored to an earlier state, so the
-            // receiver takes the message for an old one.
+            // This sequence number was never sent, so this node was restored from a VM snapshot.
+            // Renumber the message, because the receiver would discard it as old.
             self.last = self.last.max(upto) + 1;
             (known.newest.0, known.renumbered) = (self.last, true);
-            known.flying.clear();
+            known.unacknowledged.clear();
             self.unsent.insert(place);
             return true;
         }
-        known.flying.retain(|number, _| *number > upto);
+        known.unacknowledged.retain(|number, _| *number > upto);
         if known.newest.0 <= upto {
             self.remove(place);
         }
         true
     }
 
-    /// Notes that the messages on these connections are lost.
+    /// Records that the messages on these connections are lost.
     pub(super) fn lost(&mut self, which: impl Fn(ConnectionId) -> bool) {
         for (number, place) in self.places.iter_mut() {
-            place.flying.retain(|_, by| !which(*by));
-            place.renumbered &= !place.flying.is_empty();
-            if !place.is_flying() {
+            place.unacknowledged.retain(|_, by| !which(*by));
+            place.renumbered &= !place.unacknowledged.is_empty();
+            if !place.is_newest_in_flight() {
                 self.unsent.insert(*number);
             }
-            if place.flying.is_empty()
+            if place.unacknowledged.is_empty()
                 && let Some(sent) = place.sent.take()
             {
-                self.on_the_way.remove(&(sent, *number));
+                self.in_flight.remove(&(sent, *number));
             }
         }
     }
 
-    /// When the first transmission has waited for its acknowledgement for `patience`.
-    pub(super) fn due(&self, patience: Duration) -> Option<Instant> {
-        self.on_the_way.first().map(|(at, _)| *at + patience)
+    /// When the oldest transmission times out.
+    pub(super) fn due(&self, timeout: Duration) -> Option<Instant> {
+        self.in_flight.first().map(|(at, _)| *at + timeout)
     }
 
     /// Marks messages that were not acknowledged in time as unsent. Returns their places.
-    pub(super) fn retransmit(&mut self, now: Instant, patience: Duration) -> Vec<u64> {
+    pub(super) fn retransmit(&mut self, now: Instant, timeout: Duration) -> Vec<u64> {
         let mut late = Vec::new();
-        while let Some((at, number)) = self.on_the_way.first().copied()
-            && at + patience <= now
+        while let Some((at, number)) = self.in_flight.first().copied()
+            && at + timeout <= now
         {
-            self.on_the_way.pop_first();
+            self.in_flight.pop_first();
             if let Some(place) = self.places.get_mut(&number) {
-                place.flying.clear();
+                place.unacknowledged.clear();
                 self.unsent.insert(number);
                 place.sent = None;
                 late.push(number);
@@ -209,7 +215,7 @@ impl Newest {
 }
 
 impl Place {
-    fn is_flying(&self) -> bool {
-        self.flying.contains_key(&self.newest.0)
+    fn is_newest_in_flight(&self) -> bool {
+        self.unacknowledged.contains_key(&self.newest.0)
     }
 }

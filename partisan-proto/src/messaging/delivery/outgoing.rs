@@ -1,4 +1,4 @@
-//! The messages to one node that are not acknowledged.
+//! Sender state for one receiver: the unacknowledged messages and their retransmission deadlines.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,7 +13,7 @@ use super::newest::Newest;
 use super::receivers::NO_RECEIVER;
 use super::reused_numbers::MAX_NUMBER;
 use super::stamp::Stamp;
-use super::times::Times;
+use super::times::SendTimes;
 use crate::config::DeliveryConfig;
 use crate::interface::{Context, Lane, Parcel, Routes};
 use crate::types::ordered::{OrderedMap, OrderedSet};
@@ -25,8 +25,8 @@ use crate::wire::{
     StableHasher, Terms,
 };
 
-/// How long the node collects failures before it transmits the messages that skip them. Messages
-/// fail in bursts, and only the one behind the burst is needed.
+/// The delay between a message's failure and the retransmission of its successor. Messages tend to
+/// fail in bursts, and only the first message after a burst must be retransmitted.
 const SKIP_AFTER: Duration = Duration::from_millis(1);
 
 /// A message that is kept until it is acknowledged.
@@ -36,26 +36,25 @@ pub(super) struct Outstanding {
     pub(super) lane: Lane,
     pub(super) destination: Destination,
     pub(super) payload: Bytes,
-    /// Whether it may go through other nodes.
+    /// Whether it may be relayed.
     pub(super) relay: bool,
-    /// Its place in a causal order, if it has a label.
+    /// Its causal dependencies, if it has a label.
     pub(super) causal: Option<Stamp>,
     /// Whether the receiver must deliver it after the earlier messages of its lane.
     pub(super) ordered: bool,
     /// The identifier that the application gave it.
     pub(super) id: Option<u128>,
     pub(super) expires: Instant,
-    /// The connection on which it is on its way and since when. The connection is `None` if it goes
-    /// through other nodes.
+    /// While it is in flight: its connection (`None` if it is relayed), and when it was sent.
     pub(super) sent: Option<(Option<ConnectionId>, Instant)>,
     /// Whether it was transmitted at least once.
-    pub(super) tried: bool,
+    pub(super) transmitted: bool,
 }
 
 impl Outstanding {
-    /// The lane for its next transmission. Messages of one order stay on one lane while that is open,
-    /// even without a key: on several they would overtake each other, and the receiver has room for
-    /// few that wait.
+    /// The lane for the next transmission. Ordered and causal messages stay on one lane while it is
+    /// open, even without an ordering key. On several lanes they would be reordered, and the
+    /// receiver's reorder buffer is small.
     fn next_lane(&self, routes: &Routes, to: NodeId) -> Lane {
         let Lane { channel, key } = self.lane;
         let label = self.causal.as_ref().map(|stamp| stamp.label.as_u64());
@@ -65,12 +64,12 @@ impl Outstanding {
     }
 }
 
-/// The messages to one node, by number.
+/// The unacknowledged messages to one node, by sequence number.
 #[derive(Debug, Default, Hash)]
 pub(super) struct Outgoing {
     /// Why the last session on demand did not open.
     pub(super) unreachable: Option<ReachError>,
-    /// The number of the last one.
+    /// The last sequence number that was assigned.
     last: u64,
     messages: AscendingMap<u64, Outstanding>,
     /// The messages that wait for transmission.
@@ -79,23 +78,23 @@ pub(super) struct Outgoing {
     ordered: OrderedMap<Lane, OrderedSet<u64>>,
     expiries: Expiries,
     /// When the last transmission of each message began.
-    on_the_way: Times,
-    /// When messages must be transmitted again because they wait for one that will not arrive.
+    in_flight: SendTimes,
+    /// Scheduled retransmissions of messages whose predecessor will never arrive.
     stale: OrderedSet<(Instant, u64)>,
-    /// How many messages may go through other nodes, and how many are on their way through them.
+    /// How many messages may be relayed, and how many of them are in flight through relays.
     relayable: usize,
     relayed: usize,
-    /// How many times in a row an acknowledgement was late.
-    waits: u32,
-    /// Whether all messages got new numbers in this session.
+    /// The number of consecutive retransmission timeouts, which is the backoff exponent.
+    timeouts: u32,
+    /// Whether the messages were already renumbered in this session.
     renumbered: bool,
     pub(super) newest: Newest,
-    /// When the last of those was accepted.
+    /// When the last monotonic message was accepted for sending.
     pub(super) newest_at: Instant,
 }
 
 impl Outgoing {
-    /// An empty record whose numbers begin after `used`.
+    /// Creates an empty state whose sequence numbers begin after `used`.
     pub(super) fn after(used: u64) -> Self {
         Self { last: used, newest: Newest::after(used), ..Self::default() }
     }
@@ -105,9 +104,8 @@ impl Outgoing {
         self.last.max(self.newest.last())
     }
 
-    /// Skips the numbers up to `used`. While messages wait for acknowledgement, their numbers
-    /// continue without a gap, because nodes of 0.1.0 refuse numbers that are far ahead
-    /// of a missing one.
+    /// Skips the sequence numbers up to `used`, unless messages are still unacknowledged. Version
+    /// 0.1.0 refuses sequence numbers that are far ahead of a missing one.
     pub(super) fn skip_to(&mut self, used: u64) {
         if self.messages.is_empty() {
             self.last = self.last.max(used);
@@ -115,10 +113,10 @@ impl Outgoing {
         self.newest.skip_to(used);
     }
 
-    /// Gives all messages new numbers if the receiver acknowledges numbers that were never used.
-    /// This means that this node was restored to an earlier state, and that the receiver takes its
-    /// messages for old ones. This happens at most once a session. Returns whether the numbers
-    /// changed.
+    /// Renumbers all messages if the receiver acknowledges sequence numbers that were never used.
+    /// That means that this node was restored from a VM snapshot, and that the receiver would
+    /// discard its messages as duplicates. Renumbers at most once per session, and returns whether
+    /// it did.
     pub(super) fn renumber(&mut self, of: &Acknowledgement) -> bool {
         let known = of.also.last().map_or(of.upto, |(_, last)| of.upto.max(*last));
         if known <= self.last || known >= MAX_NUMBER || self.renumbered {
@@ -128,14 +126,14 @@ impl Outgoing {
         let old = core::mem::replace(self, Self { last: known, newest, ..Self::default() });
         self.renumbered = true;
         for message in old.messages.into_values() {
-            let sequence = self.add(Outstanding { sent: None, tried: false, ..message });
-            self.wait_unless_sent(sequence);
+            let sequence = self.add(Outstanding { sent: None, transmitted: false, ..message });
+            self.queue_unless_sent(sequence);
         }
         true
     }
 
-    /// Adds a message, and returns its number. The caller may try to transmit it, and then calls
-    /// [`Self::wait_unless_sent`].
+    /// Adds a message and returns its sequence number. The caller may try to transmit it, and must
+    /// then call [`Self::queue_unless_sent`].
     #[inline]
     pub(super) fn add(&mut self, message: Outstanding) -> u64 {
         self.last += 1;
@@ -148,8 +146,8 @@ impl Outgoing {
         self.last
     }
 
-    /// Lets a new message wait for transmission, unless it is on its way or has failed.
-    pub(super) fn wait_unless_sent(&mut self, sequence: u64) {
+    /// Queues a new message for transmission, unless it is already in flight or has failed.
+    pub(super) fn queue_unless_sent(&mut self, sequence: u64) {
         if self.get(sequence).is_some_and(|message| message.sent.is_none()) {
             self.unsent.insert(sequence);
         }
@@ -159,10 +157,10 @@ impl Outgoing {
         self.messages.get(sequence)
     }
 
-    /// Removes a message, after `last_look` has seen it.
-    pub(super) fn remove(&mut self, sequence: u64, last_look: impl FnOnce(&Outstanding)) {
+    /// Calls `before_removal` with a message, and then removes the message.
+    pub(super) fn remove(&mut self, sequence: u64, before_removal: impl FnOnce(&Outstanding)) {
         let Some(message) = self.messages.get(sequence) else { return };
-        last_look(message);
+        before_removal(message);
         self.expiries.remove((message.expires, sequence));
         self.relayable -= usize::from(message.relay);
         if message.ordered
@@ -176,7 +174,7 @@ impl Outgoing {
         match message.sent {
             None => _ = self.unsent.remove(&sequence),
             Some((by, at)) => {
-                self.on_the_way.remove(at, sequence);
+                self.in_flight.remove(at, sequence);
                 self.relayed -= usize::from(by.is_none());
             }
         }
@@ -186,8 +184,8 @@ impl Outgoing {
         }
     }
 
-    /// Lets the next message of its order skip a message that fails. The receiver may hold that
-    /// one, so it is transmitted again soon.
+    /// Makes the successor of a failed message skip it. Schedules the successor for retransmission,
+    /// because the receiver may be buffering it.
     pub(super) fn skip(&mut self, sequence: u64, now: Instant, config: &DeliveryConfig) {
         let Some(message) = self.messages.get(sequence) else { return };
         let next = match message.causal.clone() {
@@ -202,23 +200,23 @@ impl Outgoing {
         self.stale.extend(next.map(|next| (at, next)));
     }
 
-    /// Returns the message that named the failed one.
+    /// Returns the next message with the same label, if it depended on the failed one.
     fn skip_causal(
         &mut self,
         sequence: u64,
         failed: &Stamp,
         now: Instant,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<u64> {
         let has_label =
             |it: &Outstanding| it.causal.as_ref().is_some_and(|stamp| stamp.label == failed.label);
         let (next, _) =
             self.messages.between(sequence + 1, u64::MAX).find(|(_, it)| has_label(it))?;
         let stamp = self.messages.get_mut(next)?.causal.as_mut()?;
-        stamp.skip(failed, now, patience).then_some(next)
+        stamp.skip(failed, now, timeout).then_some(next)
     }
 
-    /// The first message with one of these numbers that waits for transmission.
+    /// The first unsent message in this range of sequence numbers.
     pub(super) fn first_unsent(&self, numbers: &RangeInclusive<u64>) -> Option<u64> {
         if numbers.is_empty() {
             return None;
@@ -226,8 +224,8 @@ impl Outgoing {
         self.unsent.range(numbers.start()..).next().copied().filter(|first| first <= numbers.end())
     }
 
-    /// Whether another message may go through other nodes, if up to `window` may at a time.
-    pub(super) const fn has_room(&self, window: usize) -> bool {
+    /// Whether a relayable message is not being relayed yet, and the relay window is not full.
+    pub(super) const fn can_relay_another(&self, window: usize) -> bool {
         self.relayable > self.relayed && self.relayed < window
     }
 
@@ -235,7 +233,7 @@ impl Outgoing {
         !self.unsent.is_empty() || self.newest.has_unsent()
     }
 
-    /// Whether a message waits that no other node may relay.
+    /// Whether any pending message needs a direct session, because it cannot be relayed.
     pub(super) fn has_direct(&self) -> bool {
         self.newest.len() > 0 || self.messages.iter().any(|(_, message)| !message.relay)
     }
@@ -244,10 +242,10 @@ impl Outgoing {
         self.messages.iter().map(|(sequence, _)| sequence).collect()
     }
 
-    /// The messages that are not on their way on a connection.
-    pub(super) fn not_under_way(&self) -> Vec<u64> {
-        let waits = |message: &Outstanding| !matches!(message.sent, Some((Some(_), _)));
-        let waiting = self.messages.iter().filter(|(_, message)| waits(message));
+    /// The messages that are not in flight on a direct connection.
+    pub(super) fn not_in_flight(&self) -> Vec<u64> {
+        let is_pending = |message: &Outstanding| !matches!(message.sent, Some((Some(_), _)));
+        let waiting = self.messages.iter().filter(|(_, message)| is_pending(message));
         waiting.map(|(sequence, _)| sequence).collect()
     }
 
@@ -260,17 +258,17 @@ impl Outgoing {
         others.map(|(sequence, _)| sequence).collect()
     }
 
-    /// Whether a message may go through other nodes now, if up to `window` may at a time.
+    /// Whether this message is relayable and the relay window is not full.
     pub(super) fn may_relay(&self, sequence: u64, window: usize) -> bool {
         self.relayed < window && self.messages.get(sequence).is_some_and(|message| message.relay)
     }
 
-    /// Whether a message is on its way through other nodes.
+    /// Whether this message is in flight through relays.
     pub(super) fn is_relayed(&self, sequence: u64) -> bool {
         self.messages.get(sequence).is_some_and(|message| matches!(message.sent, Some((None, _))))
     }
 
-    /// A message in the form for other nodes to forward.
+    /// Packages a message for the relay component.
     pub(super) fn parcel(&self, to: NodeId, sequence: u64) -> Option<Parcel> {
         let message = self.messages.get(sequence)?;
         let Lane { channel, key } = message.lane;
@@ -287,8 +285,8 @@ impl Outgoing {
         self.messages.first_key().unwrap_or(sequence)
     }
 
-    /// The order and identifier of a message for its receiver. The order skips messages that
-    /// failed.
+    /// The ordering metadata and identifier for a message's header. Its predecessor is the previous
+    /// unacknowledged message of its stream, so failed messages are skipped.
     fn terms(&self, sequence: u64, message: &Outstanding) -> Terms {
         let order = message.ordered.then(|| self.ordered.get(&message.lane)).flatten();
         let order = order.map(|order| InOrder {
@@ -298,17 +296,19 @@ impl Outgoing {
         Terms { order, id: message.id }
     }
 
-    /// A message in the form for transmission, and its lane. `None` if the lane is in `full`.
+    /// Builds a message's frame and selects its lane. Returns `None` if that lane is in
+    /// `congested`.
     pub(super) fn frame(
         &self,
         cx: &Context<'_>,
         to: NodeId,
         sequence: u64,
-        full: &OrderedSet<Lane>,
+        congested: &OrderedSet<Lane>,
     ) -> Option<(Lane, Frame)> {
         let message = self.messages.get(sequence)?;
-        let lane = Some(message.next_lane(cx.routes, to)).filter(|lane| !full.contains(lane))?;
-        // Allocated first, so that the fields are written to their place and not copied there.
+        let lane =
+            Some(message.next_lane(cx.routes, to)).filter(|lane| !congested.contains(lane))?;
+        // Allocate first, so that the header is built in place rather than copied into the box.
         let header = Box::new_uninit();
         let floor = self.floor(sequence);
         let terms = self.terms(sequence, message);
@@ -319,35 +319,35 @@ impl Outgoing {
         Some((lane, Frame::Reliable { header, payload: message.payload.clone() }))
     }
 
-    /// Notes that a message is on its way, on a connection or through other nodes (`None`). Returns
-    /// whether it was transmitted before.
+    /// Marks a message as in flight on a connection, or through relays if `by` is `None`. Returns
+    /// whether this is a retransmission.
     pub(super) fn sent(&mut self, sequence: u64, by: Option<ConnectionId>, now: Instant) -> bool {
         self.unsent.remove(&sequence);
         let Some(message) = self.messages.get_mut(sequence) else { return false };
         message.sent = Some((by, now));
-        self.on_the_way.insert(now, sequence);
+        self.in_flight.insert(now, sequence);
         self.relayed += usize::from(by.is_none());
-        core::mem::replace(&mut message.tried, true)
+        core::mem::replace(&mut message.transmitted, true)
     }
 
-    /// Notes that the messages on these connections are lost.
+    /// Records that the messages on these connections are lost.
     pub(super) fn lost(&mut self, which: impl Fn(ConnectionId) -> bool) {
         self.send_again(|by| by.is_some_and(&which));
         self.newest.lost(&which);
-        self.waits = 0;
+        self.timeouts = 0;
     }
 
-    /// Handles the start of a session: messages on their way through other nodes are sent again
-    /// directly. The receiver drops duplicates.
+    /// Handles the start of a session: messages in flight through relays are resent directly. The
+    /// receiver drops the duplicates.
     pub(super) fn connected(&mut self) {
         self.unreachable = None;
         self.renumbered = false;
         self.send_again(|by| by.is_none());
     }
 
-    /// Makes the causal messages of earlier incarnations of this node messages of `me`, also where
-    /// they name each other: the receiver takes the sender of a message from the session. Returns
-    /// their old names.
+    /// Reassigns causal messages from earlier incarnations of this node to `me`, including their
+    /// dependencies on each other. This is needed because the receiver attributes each message to
+    /// the session's incarnation. Returns the old identities of the messages.
     pub(super) fn rename(&mut self, me: Instance) -> OrderedSet<(LabelId, Dependency)> {
         let mut renamed = OrderedSet::new();
         for stamp in self.messages.iter_mut().filter_map(|(_, message)| message.causal.as_mut()) {
@@ -366,7 +366,7 @@ impl Outgoing {
     fn send_again(&mut self, which: impl Fn(Option<ConnectionId>) -> bool) {
         for (sequence, message) in self.messages.iter_mut() {
             if let Some((by, at)) = message.sent.take_if(|(by, _)| which(*by)) {
-                self.on_the_way.remove(at, sequence);
+                self.in_flight.remove(at, sequence);
                 self.unsent.insert(sequence);
                 self.relayed -= usize::from(by.is_none());
             }
@@ -377,7 +377,7 @@ impl Outgoing {
     pub(super) fn seen(&mut self, of: &Acknowledgement) {
         for (place, upto) in of.newest.iter() {
             if self.newest.acknowledged(*place, *upto) {
-                self.waits = 0;
+                self.timeouts = 0;
             }
         }
     }
@@ -389,43 +389,43 @@ impl Outgoing {
 
     /// The messages in a range of numbers that were transmitted at least once. Only a faulty peer
     /// acknowledges others.
-    pub(super) fn tried(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
-        let tried = self.messages.between(first, last).filter(|(_, message)| message.tried);
-        tried.map(|(sequence, _)| sequence)
+    pub(super) fn transmitted(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
+        let transmitted =
+            self.messages.between(first, last).filter(|(_, message)| message.transmitted);
+        transmitted.map(|(sequence, _)| sequence)
     }
 
     /// The messages that an acknowledgement confirms.
     pub(super) fn acknowledged(&mut self, of: &Acknowledgement) -> Vec<u64> {
-        let mut found: Vec<u64> = self.tried(0, of.upto).collect();
+        let mut found: Vec<u64> = self.transmitted(0, of.upto).collect();
         for (first, last) in of.also.iter() {
-            found.extend(self.tried(*first, *last));
+            found.extend(self.transmitted(*first, *last));
         }
         found.dedup();
         if !found.is_empty() {
-            self.waits = 0;
+            self.timeouts = 0;
         }
         found
     }
 
-    /// The messages of which an acknowledgement says that their process has ended.
+    /// The messages that an acknowledgement rejects, because their destination process has exited.
     pub(super) fn rejected(&self, of: &Acknowledgement) -> Vec<u64> {
         let rejected = of.newest.iter().filter(|(place, _)| *place == NO_RECEIVER);
-        rejected.flat_map(|(_, sequence)| self.tried(*sequence, *sequence)).collect()
+        rejected.flat_map(|(_, sequence)| self.transmitted(*sequence, *sequence)).collect()
     }
 
-    /// How long to wait for the next acknowledgement. The time doubles after each late one, up to
-    /// `retransmit_most`.
-    fn patience(&self, config: &DeliveryConfig) -> Duration {
-        let doubled = config.retransmit_after.checked_mul(1 << self.waits.min(16));
+    /// The retransmission timeout. It doubles after each timeout, up to `retransmit_most`.
+    fn timeout(&self, config: &DeliveryConfig) -> Duration {
+        let doubled = config.retransmit_after.checked_mul(1 << self.timeouts.min(16));
         doubled.map_or(config.retransmit_most, |span| span.min(config.retransmit_most))
     }
 
-    /// When this record needs attention next: a message expires or must be retransmitted.
+    /// The next deadline at which a message expires or must be retransmitted.
     pub(super) fn due(&self, config: &DeliveryConfig) -> Option<Instant> {
         let expires = self.next_expiry().map(|(at, _)| at);
-        let patience = self.patience(config);
-        let again = self.on_the_way.first().map(|at| at + patience);
-        let newest = self.newest.due(patience);
+        let timeout = self.timeout(config);
+        let again = self.in_flight.first().map(|at| at + timeout);
+        let newest = self.newest.due(timeout);
         let stale = self.stale.first().map(|(at, _)| *at);
         expires.into_iter().chain(again).chain(newest).chain(stale).min()
     }
@@ -433,7 +433,7 @@ impl Outgoing {
     /// Whether [`Self::due`] may depend on this message.
     pub(super) fn may_be_due_first(&self, sequence: u64) -> bool {
         self.next_expiry().is_some_and(|(_, first)| first == sequence)
-            || self.on_the_way.may_be_first(sequence)
+            || self.in_flight.may_be_first(sequence)
     }
 
     pub(super) fn expired(&self, now: Instant) -> Vec<u64> {
@@ -448,16 +448,16 @@ impl Outgoing {
         self.messages.iter().map(|(sequence, message)| (message.expires, sequence))
     }
 
-    /// Marks messages as unsent that were not acknowledged in time, or are stale. Returns their
-    /// numbers in ascending order, and the places of those on monotonic channels.
+    /// Marks messages as unsent if they timed out or are due in `stale`. Returns their sequence
+    /// numbers in ascending order, and the places of the monotonic messages that timed out.
     pub(super) fn retransmit(
         &mut self,
         now: Instant,
         config: &DeliveryConfig,
     ) -> (Vec<u64>, Vec<u64>) {
-        let patience = self.patience(config);
-        let mut late = self.on_the_way.due(now, patience);
-        let places = self.newest.retransmit(now, patience);
+        let timeout = self.timeout(config);
+        let mut late = self.in_flight.due(now, timeout);
+        let places = self.newest.retransmit(now, timeout);
         let again = !places.is_empty() || !late.is_empty();
         while let Some((_, sequence)) = self.stale.first().copied().filter(|(at, _)| *at <= now) {
             self.stale.pop_first();
@@ -470,17 +470,17 @@ impl Outgoing {
             let expiry = message.causal.as_ref().and_then(|stamp| stamp.next_expiry(now, config));
             self.stale.extend(expiry.filter(|at| *at < message.expires).map(|at| (at, sequence)));
             if let Some((by, at)) = message.sent.take() {
-                self.on_the_way.remove(at, sequence);
+                self.in_flight.remove(at, sequence);
                 self.relayed -= usize::from(by.is_none());
             }
             self.unsent.insert(sequence);
         }
-        self.waits = self.waits.saturating_add(u32::from(again));
+        self.timeouts = self.timeouts.saturating_add(u32::from(again));
         (late, places)
     }
 }
 
-/// The identifier of the order of a channel and a key.
+/// The identifier of an ordered stream: a hash of its channel and ordering key.
 fn order_of(lane: Lane) -> u64 {
     let mut hasher = StableHasher::default();
     lane.hash(&mut hasher);

@@ -1,4 +1,4 @@
-//! The causal past of the application's knowledge, which it stores together with its state.
+//! Exports and restores the causal past, which the application persists together with its state.
 //!
 //! ```text
 //! past = version:u8 (1)  postcard(list of Elsewhere)

@@ -1,5 +1,4 @@
-//! Received messages: each is delivered once, causal and ordered ones in their order, and
-//! acknowledged.
+//! The receiver side: deduplicates messages, restores causal or FIFO order, and acknowledges them.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -7,9 +6,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::Deliveries;
-use super::causal::Waiting;
-use super::incoming::{Arrival, Incoming, Novelty};
-use super::receivers::is_missing_for_good;
+use super::causal::Pending;
+use super::incoming::{Arrival, Incoming, Receipt};
+use super::receivers::is_permanently_missing;
 use super::reused_numbers::hash_content;
 use crate::interface::{Action, Change, Context, Delivery, Parcel, Step, Timer, Transport};
 use crate::messaging::relay::known::OLD_INCARNATION_TIMEOUT;
@@ -21,8 +20,8 @@ use crate::wire::{
 };
 
 impl Deliveries {
-    /// The record of messages from this incarnation of a node. `None` if a later one is known: its
-    /// relayed messages can arrive before the session with the earlier one ends.
+    /// The receiver state for this incarnation of a sender, or `None` if a later incarnation is
+    /// known. Relayed messages of a restarted node can arrive before its old session has closed.
     pub(super) fn incoming_of(
         &mut self,
         cx: &mut Context<'_>,
@@ -40,7 +39,7 @@ impl Deliveries {
             return None;
         }
         if known.is_none() {
-            self.make_room(cx);
+            self.evict_sender_if_full(cx);
         }
         let incoming = self.incoming.entry(from.node).or_insert_with(|| Incoming::new(from));
         incoming.begin(from, cx.now);
@@ -62,11 +61,11 @@ impl Deliveries {
         let Some(incoming) = self.incoming_of(cx, from) else { return };
         let sequence = header.sequence;
         let mut terms = header.terms;
-        // The sender has given up the messages below the floor. Messages that waited for them are
-        // delivered first.
-        incoming.give_up_below(header.floor.min(sequence));
-        let holds = incoming.held() > 0;
-        if holds {
+        // The sender has abandoned all missing messages below the floor, so first deliver the
+        // buffered messages that were waiting for them.
+        incoming.advance_floor(header.floor.min(sequence));
+        let has_buffered = incoming.held() > 0;
+        if has_buffered {
             self.deliver_released(cx, from);
         }
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
@@ -74,12 +73,12 @@ impl Deliveries {
         if Bug::ComparesContents.is_planted() {
             terms.id.get_or_insert_with(|| content_hash.into());
         }
-        let novelty = match incoming.judge(sequence, ahead) {
-            Novelty::Known if incoming.is_repeated(sequence, content_hash) => Novelty::New,
-            novelty => novelty,
+        let receipt = match incoming.classify(sequence, ahead) {
+            Receipt::Known if incoming.is_sequence_reused(sequence, content_hash) => Receipt::New,
+            receipt => receipt,
         };
-        match novelty {
-            Novelty::New => {
+        match receipt {
+            Receipt::New => {
                 incoming.note_content_hash(sequence, content_hash);
                 let from_node = from.node;
                 let destination = header.destination;
@@ -90,19 +89,19 @@ impl Deliveries {
                     None => self.take(cx, from, sequence, arrival),
                 }
             }
-            Novelty::Known => {
+            Receipt::Known => {
                 incoming.on_duplicate(sequence);
                 self.counters.duplicates += 1;
                 self.acknowledge_soon(cx, from.node);
             }
-            // It is acknowledged when it is delivered.
-            Novelty::Waits => {
+            // Do not acknowledge it yet, because it has not been delivered.
+            Receipt::Buffered => {
                 self.counters.duplicates += 1;
                 header.causal.into_iter().for_each(|causal| self.update_causal(cx, from, causal));
             }
-            Novelty::TooFar => self.counters.refused += 1,
+            Receipt::TooFarAhead => self.counters.refused += 1,
         }
-        if holds {
+        if has_buffered {
             self.deliver_released(cx, from);
         }
     }
@@ -115,32 +114,33 @@ impl Deliveries {
         (header, mut arrival): (CausalHeader, Arrival),
     ) {
         let config = &cx.config.delivery;
-        let patience = config.causal_patience;
-        let most = config.max_waiting;
+        let timeout = config.causal_patience;
+        let limit = config.max_waiting;
         let label = header.label;
         let since = cx.now;
         let Some(barrier) = self.labels.get_mut(&label) else {
             return self.counters.unknown_label += 1;
         };
-        // One sender's messages with a label are an order, so a late one that failed is dropped.
+        // Treat one sender's messages with this label as an ordered stream, so that a failed
+        // message is dropped if it arrives late.
         arrival.terms.order = Some(InOrder { order: label.as_u64(), after: None });
-        // The first message takes the long way, which sets the timer.
-        let passes = !barrier.is_empty() && barrier.can_pass(cx, &header);
-        let waiting = Waiting { from, sequence, header, arrival, since, dated: since };
-        if passes {
+        // The label's first message must take the slow path, which sets the cleanup timer.
+        let is_ready = !barrier.is_empty() && barrier.can_deliver_now(cx, &header);
+        let waiting = Pending { from, sequence, header, arrival, since, dated: since };
+        if is_ready {
             return self.deliver_in_causal_order(cx, waiting);
         }
-        if barrier.take(cx, waiting, most) {
+        if barrier.take(cx, waiting, limit) {
             if let Some(incoming) = self.incoming.get_mut(&from.node) {
                 incoming.wait(sequence);
             }
-            self.deliver_causal(cx, label, patience);
+            self.deliver_causal(cx, label, timeout);
         } else {
             self.counters.refused += 1;
         }
     }
 
-    /// Handles a waiting causal message that arrived again.
+    /// Handles a retransmission of a buffered causal message.
     fn update_causal(&mut self, cx: &mut Context<'_>, from: Instance, header: CausalHeader) {
         let label = header.label;
         if self.labels.get_mut(&label).is_some_and(|causal| causal.update(cx.now, from, header)) {
@@ -148,8 +148,8 @@ impl Deliveries {
         }
     }
 
-    /// Delivers a message, or holds it if its predecessor is missing. A held message can arrive
-    /// again with another predecessor, if the first one has failed.
+    /// Delivers a message, or buffers it if its predecessor is missing. If that predecessor fails,
+    /// the sender retransmits the buffered message with a different one.
     fn take(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, arrival: Arrival) {
         let Some(incoming) = self.incoming.get_mut(&from.node) else { return };
         let after = arrival.terms.order.and_then(|order| order.after);
@@ -163,9 +163,9 @@ impl Deliveries {
             self.deliver(cx, from, sequence, arrival);
             return;
         };
-        let most = cx.config.delivery.max_waiting;
-        let patience = cx.config.delivery.causal_patience;
-        if incoming.held() >= most
+        let limit = cx.config.delivery.max_waiting;
+        let timeout = cx.config.delivery.causal_patience;
+        if incoming.held() >= limit
             || incoming.held_bytes >= cx.config.delivery.max_outstanding_bytes
         {
             return self.counters.refused += 1;
@@ -173,7 +173,7 @@ impl Deliveries {
         let since = since.unwrap_or(cx.now);
         incoming.hold(sequence, after, since, arrival);
         if cx.timers.due(timer).is_none() {
-            cx.timers.set(timer, since + patience);
+            cx.timers.set(timer, since + timeout);
         }
     }
 
@@ -190,14 +190,14 @@ impl Deliveries {
     }
 
     /// Delivers the ordered messages of a node that have waited for `causal_patience`. Their
-    /// predecessors have failed by now, or the sender has ended.
+    /// predecessors have failed by now, or the sender has stopped.
     pub(super) fn deliver_overdue_ordered(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let patience = cx.config.delivery.causal_patience;
+        let timeout = cx.config.delivery.causal_patience;
         while let Some(incoming) = self.incoming.get_mut(&node)
             && let Some((since, sequence)) = incoming.longest_held()
         {
-            if since + patience > cx.now {
-                return cx.timers.set(Timer::Ordered(node), since + patience);
+            if since + timeout > cx.now {
+                return cx.timers.set(Timer::Ordered(node), since + timeout);
             }
             let from = incoming.from();
             if let Some((_, arrival)) = incoming.take_held(sequence) {
@@ -216,12 +216,12 @@ impl Deliveries {
         from: Instance,
         id: Option<u128>,
     ) -> bool {
-        let most = cx.config.delivery.max_ids;
+        let limit = cx.config.delivery.max_ids;
         id.is_none()
-            || self.incoming_of(cx, from).is_none_or(|incoming| incoming.is_new_id(id, most))
+            || self.incoming_of(cx, from).is_none_or(|incoming| incoming.is_new_id(id, limit))
     }
 
-    /// Handles a message or an acknowledgement that came through other nodes.
+    /// Handles a relayed message or acknowledgement.
     pub(super) fn receive_relayed(
         &mut self,
         cx: &mut Context<'_>,
@@ -237,7 +237,8 @@ impl Deliveries {
                 let causal = None;
                 let destination = parcel.destination.clone();
                 let header = ReliableHeader { sequence, floor, causal, terms, destination };
-                self.receive(cx, (from, parcel.channel, true), header, parcel.payload.clone());
+                let relayed = true;
+                self.receive(cx, (from, parcel.channel, relayed), header, parcel.payload.clone());
             }
             RelayedFrame::Acknowledgement { life } => {
                 if life == cx.me.instance.incarnation
@@ -249,7 +250,7 @@ impl Deliveries {
         }
     }
 
-    /// Delivers a message whose turn has come. Returns whether later messages may follow it.
+    /// Delivers a message that is next in order. Returns whether its successors may be delivered.
     fn deliver(
         &mut self,
         cx: &mut Context<'_>,
@@ -259,20 +260,20 @@ impl Deliveries {
     ) -> bool {
         let Arrival { delivery, terms } = arrival;
         if !cx.has_receiver(&delivery.destination) {
-            let for_good = is_missing_for_good(&delivery.destination);
-            self.refuse(cx, from, sequence, for_good);
-            return for_good;
+            let is_permanent = is_permanently_missing(&delivery.destination);
+            self.refuse(cx, from, sequence, is_permanent);
+            return is_permanent;
         }
-        let most = cx.config.delivery.max_ids;
-        // A causal message may have waited until its sender was forgotten or was restarted.
+        let limit = cx.config.delivery.max_ids;
+        // While a causal message was buffered, its sender may have been evicted or have restarted.
         let incoming = self.incoming.get_mut(&from.node);
         let mut incoming = incoming.filter(|incoming| incoming.from() == from);
         if incoming.as_ref().is_some_and(|known| known.is_overtaken(sequence, terms.order)) {
-            // It is not acknowledged, because its sender has given it up.
+            // Do not acknowledge it, because its sender has abandoned it.
             self.counters.overtaken += 1;
             return false;
         }
-        if incoming.as_mut().is_none_or(|known| known.is_new_id(terms.id, most)) {
+        if incoming.as_mut().is_none_or(|known| known.is_new_id(terms.id, limit)) {
             self.counters.delivered += 1;
             cx.act(Action::Deliver(delivery));
         } else {
@@ -282,30 +283,30 @@ impl Deliveries {
         if let Some(incoming) = incoming
             && incoming.delivered(from, sequence)
         {
-            incoming.keeps(sequence, terms.order);
+            incoming.record_in_stream(sequence, terms.order);
             self.acknowledge_soon(cx, from.node);
         }
         true
     }
 
-    /// Drops a message that has no receiver, without acknowledging it. Its sender retransmits it,
-    /// unless it is told that the receiver is missing for good.
-    fn refuse(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, for_good: bool) {
+    /// Drops a message that has no receiver, without acknowledging it. The sender retransmits it,
+    /// unless `is_permanent` is set: then the next acknowledgement rejects the message.
+    fn refuse(&mut self, cx: &mut Context<'_>, from: Instance, sequence: u64, is_permanent: bool) {
         self.counters.refused += 1;
         let incoming = self.incoming.get_mut(&from.node);
         let Some(incoming) = incoming.filter(|incoming| incoming.from() == from) else { return };
         incoming.dropped(sequence);
-        if for_good {
+        if is_permanent {
             incoming.reject(sequence);
             self.acknowledge_soon(cx, from.node);
         }
     }
 
-    fn deliver_in_causal_order(&mut self, cx: &mut Context<'_>, waiting: Waiting) {
+    fn deliver_in_causal_order(&mut self, cx: &mut Context<'_>, waiting: Pending) {
         let label = waiting.header.label;
         let number = waiting.header.number;
         let message = Dependency { origin: waiting.from, number };
-        if self.labels.get(&label).is_some_and(|causal| causal.has_passed(message)) {
+        if self.labels.get(&label).is_some_and(|causal| causal.is_skipped(message)) {
             return self.drop_overtaken(&waiting);
         }
         while let Some(causal) = self.labels.get_mut(&label)
@@ -313,7 +314,7 @@ impl Deliveries {
         {
             self.drop_overtaken(&overtaken);
         }
-        let Waiting { from, sequence, header, arrival, dated, .. } = waiting;
+        let Pending { from, sequence, header, arrival, dated, .. } = waiting;
         if self.deliver(cx, from, sequence, arrival)
             && let Some(causal) = self.labels.get_mut(&label)
         {
@@ -321,8 +322,8 @@ impl Deliveries {
         }
     }
 
-    /// Drops a causal message that has lost its place in the order, without acknowledging it.
-    fn drop_overtaken(&mut self, waiting: &Waiting) {
+    /// Drops a causal message that can no longer be delivered in order, without acknowledging it.
+    fn drop_overtaken(&mut self, waiting: &Pending) {
         self.counters.overtaken += 1;
         let incoming = self.incoming.get_mut(&waiting.from.node);
         if let Some(incoming) = incoming.filter(|incoming| incoming.from() == waiting.from) {
@@ -330,40 +331,40 @@ impl Deliveries {
         }
     }
 
-    /// Delivers the causal messages that need not wait, and those that have waited too long.
-    fn deliver_causal(&mut self, cx: &mut Context<'_>, label: LabelId, patience: Duration) {
+    /// Delivers the causal messages whose dependencies are met, and those whose wait timed out.
+    fn deliver_causal(&mut self, cx: &mut Context<'_>, label: LabelId, timeout: Duration) {
         while let Some(causal) = self.labels.get_mut(&label)
-            && let Some((waiting, patient)) = causal.next(cx, patience)
+            && let Some((waiting, is_in_time)) = causal.next(cx, timeout)
         {
-            self.counters.out_of_patience += u64::from(!patient);
+            self.counters.out_of_patience += u64::from(!is_in_time);
             self.deliver_in_causal_order(cx, waiting);
         }
         self.set_causal_timer(cx);
     }
 
-    /// Delivers the causal messages of all labels that need not wait.
+    /// Delivers the causal messages that are ready, for all labels.
     pub(super) fn deliver_all_causal(&mut self, cx: &mut Context<'_>) {
-        let patience = cx.config.delivery.causal_patience;
+        let timeout = cx.config.delivery.causal_patience;
         let waits = self.labels.iter().filter(|(_, causal)| causal.is_waiting());
         let labels: Vec<LabelId> = waits.map(|(label, _)| *label).collect();
         for label in labels {
-            self.deliver_causal(cx, label, patience);
+            self.deliver_causal(cx, label, timeout);
         }
     }
 
     /// Delivers causal messages that have waited long enough, and removes old dependencies.
     pub(super) fn deliver_overdue_causal(&mut self, cx: &mut Context<'_>) {
-        let patience = cx.config.delivery.causal_patience;
-        self.labels.values_mut().for_each(|causal| causal.forget_old(cx.now, patience));
+        let timeout = cx.config.delivery.causal_patience;
+        self.labels.values_mut().for_each(|causal| causal.remove_expired(cx.now, timeout));
         self.deliver_all_causal(cx);
         self.set_causal_timer(cx);
     }
 
     pub(super) fn set_causal_timer(&self, cx: &mut Context<'_>) {
         let config = &cx.config.delivery;
-        let patience = config.causal_patience;
+        let timeout = config.causal_patience;
         let expiry = config.expire_after;
-        let due = self.labels.values().filter_map(|causal| causal.due(patience, expiry)).min();
+        let due = self.labels.values().filter_map(|causal| causal.due(timeout, expiry)).min();
         match due {
             Some(due) => cx.timers.set(Timer::Causal, due),
             None => _ = cx.timers.cancel(Timer::Causal),
@@ -372,7 +373,7 @@ impl Deliveries {
 
     pub(super) fn acknowledge_soon(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(incoming) = self.incoming.get_mut(&node)
-            && incoming.owe()
+            && incoming.mark_ack_pending()
         {
             cx.set_timer(Timer::Acknowledge(node), cx.config.delivery.acknowledge_after);
         }
@@ -403,8 +404,8 @@ impl Deliveries {
                     let parcel = Parcel { to: node, channel, key, cargo, destination, payload };
                     cx.change(Change::Relay(Box::new(parcel)));
                 }
-                // A later incarnation has numbers of its own. Without a session, the sender
-                // retransmits after the next one begins, and the messages are acknowledged then.
+                // A later incarnation has its own sequence numbers and would misread this. Without
+                // a session, the sender retransmits in the next one and is acknowledged then.
                 _ => {}
             }
         }
@@ -412,19 +413,19 @@ impl Deliveries {
 
     /// Sends all acknowledgements that are due, without waiting for their timers.
     pub(crate) fn acknowledge_all(&mut self, cx: &mut Context<'_>) {
-        let mut owed: Vec<NodeId> = self.incoming.keys().copied().collect();
-        owed.retain(|node| cx.timers.cancel(Timer::Acknowledge(*node)));
-        owed.into_iter().for_each(|node| self.acknowledge(cx, node));
+        let mut ack_pending: Vec<NodeId> = self.incoming.keys().copied().collect();
+        ack_pending.retain(|node| cx.timers.cancel(Timer::Acknowledge(*node)));
+        ack_pending.into_iter().for_each(|node| self.acknowledge(cx, node));
     }
 
-    /// If there are `max_senders` records, removes the one that was silent for longest. Connected
-    /// senders are removed last.
-    fn make_room(&mut self, cx: &mut Context<'_>) {
+    /// Evicts the least recently heard sender if `max_senders` are tracked. Connected senders are
+    /// evicted last.
+    fn evict_sender_if_full(&mut self, cx: &mut Context<'_>) {
         if self.incoming.len() < cx.config.delivery.max_senders {
             return;
         }
         let age = |(node, incoming): &(&NodeId, &Incoming)| {
-            (cx.routes.session(**node).is_some(), incoming.heard(), **node)
+            (cx.routes.session(**node).is_some(), incoming.last_heard(), **node)
         };
         if let Some(oldest) = self.incoming.iter().min_by_key(age).map(|(node, _)| *node) {
             self.incoming.remove(&oldest);

@@ -1,23 +1,22 @@
-//! Message numbers that are used twice.
+//! Detects sequence numbers that are reused after a virtual machine is restored from a snapshot.
 //!
-//! A virtual machine that is restored from a snapshot continues with old memory. Its next messages
-//! get the numbers of messages that it sent after the snapshot.
+//! The restored node continues with its old counters, so it reuses the sequence numbers that it
+//! assigned after the snapshot. There are three defenses:
 //!
-//! - The receiver keeps hashes of the last messages. A message with a known number and another hash
-//!   is new. The receiver acknowledges only messages of the current session.
-//! - The sender does not accept acknowledgements of numbers that it never used. It gives its
-//!   messages new numbers and sends them again, so messages from before the snapshot may arrive
-//!   twice.
-//! - With new randomness from the driver, the sender skips a random count of numbers.
+//! - The receiver keeps content hashes of recent messages, and treats a known sequence number with
+//!   a different hash as new. It acknowledges only messages of the current session.
+//! - The sender rejects acknowledgements of sequence numbers that it never used. It renumbers and
+//!   resends its messages, so those from before the snapshot may be delivered twice.
+//! - When the driver reseeds the node, the sender skips a random count of sequence numbers.
 
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
 
 use crate::wire::{Destination, StableHasher};
 
-/// For how many messages of one sender hashes are kept.
+/// The maximum number of content hashes per sender.
 const MAX_HASHES: usize = 1_024;
-/// Higher numbers are forged: no node can send so many messages.
+/// Higher sequence numbers must be forged, because no node can send this many messages.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;
 
 /// A hash that distinguishes messages with the same number.
@@ -38,16 +37,16 @@ pub(crate) fn hash_payload(start: u64, payload: &[u8]) -> u64 {
     rest.iter().fold(hash, |hash, byte| add(hash, u64::from(*byte)))
 }
 
-/// The numbers of the last messages, in ascending order, with their hashes.
+/// The sequence numbers and content hashes of recent messages, in ascending order.
 #[derive(Debug, Default, Hash)]
 pub(super) struct ContentHashes(VecDeque<(u64, u64)>);
 
 impl ContentHashes {
     pub(super) fn add(&mut self, sequence: u64, content_hash: u64) {
-        match self.place(sequence) {
-            Ok(place) => self.0[place].1 = content_hash,
-            Err(place) if place == self.0.len() => self.0.push_back((sequence, content_hash)),
-            Err(place) => self.0.insert(place, (sequence, content_hash)),
+        match self.index(sequence) {
+            Ok(index) => self.0[index].1 = content_hash,
+            Err(index) if index == self.0.len() => self.0.push_back((sequence, content_hash)),
+            Err(index) => self.0.insert(index, (sequence, content_hash)),
         }
         if self.0.len() > MAX_HASHES {
             self.0.pop_front();
@@ -55,11 +54,11 @@ impl ContentHashes {
     }
 
     pub(super) fn get(&self, sequence: u64) -> Option<u64> {
-        self.place(sequence).ok().map(|place| self.0[place].1)
+        self.index(sequence).ok().map(|index| self.0[index].1)
     }
 
-    /// Where a number is, or else belongs. Most belong at the end.
-    fn place(&self, sequence: u64) -> Result<usize, usize> {
+    /// A binary search for `sequence`, with a fast path for the common case of appending.
+    fn index(&self, sequence: u64) -> Result<usize, usize> {
         match self.0.back() {
             Some((last, _)) if *last < sequence => Err(self.0.len()),
             _ => self.0.binary_search_by_key(&sequence, |(number, _)| *number),

@@ -1,10 +1,10 @@
-//! Messages to other nodes: kept until they are acknowledged, retransmitted, and failed after their
-//! time.
+//! The sender side: keeps messages until they are acknowledged, retransmits them, and fails them
+//! when they expire.
 //!
-//! A message waits while its lane is full or closed, or its receiver has asked for that. The event
-//! that ends such a state tries all waiting messages. Other events try only the messages that they
-//! concern: tens of thousands may wait, and a look at all of them for each new one would stall the
-//! node.
+//! A message waits while its lane is congested or closed, or while its receiver applies
+//! backpressure. Only the event that ends such a state retries all waiting messages. Other events
+//! retry just the messages that they affect, because scanning tens of thousands on every send would
+//! stall the node.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -23,8 +23,8 @@ use crate::types::{
 use crate::wire::Acknowledgement;
 
 impl Deliveries {
-    /// Sends a message of the application. The ticket is answered when the message is acknowledged
-    /// or fails.
+    /// Sends an application message. The command gets its reply when the message is acknowledged or
+    /// fails.
     pub(crate) fn send(
         &mut self,
         cx: &mut Context<'_>,
@@ -38,7 +38,7 @@ impl Deliveries {
             return cx.reply(ticket, Err(error));
         }
         if to == cx.me.instance.node {
-            return self.deliver_here(cx, ticket, send);
+            return self.deliver_locally(cx, ticket, send);
         }
         let sequence = match self.enqueue(cx, ticket, send) {
             Ok(sequence) => sequence,
@@ -49,7 +49,7 @@ impl Deliveries {
         }
         _ = self.transmit(cx, transport, to, sequence, &mut OrderedSet::new());
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
-        outgoing.wait_unless_sent(sequence);
+        outgoing.queue_unless_sent(sequence);
         if outgoing.may_be_due_first(sequence) {
             self.set_timer(cx, to);
         }
@@ -80,9 +80,9 @@ impl Deliveries {
         }
     }
 
-    /// Delivers a message for this node. Messages that precede it and are for this node have already
-    /// been delivered here.
-    fn deliver_here(&mut self, cx: &mut Context<'_>, ticket: Ticket, send: SendReliable) {
+    /// Delivers a message from this node to itself. It never waits, because its causal predecessors
+    /// for this node have already been delivered.
+    fn deliver_locally(&mut self, cx: &mut Context<'_>, ticket: Ticket, send: SendReliable) {
         let SendReliable { to: from, channel, destination, payload, id, .. } = send;
         if !cx.has_receiver(&destination) {
             return cx.reply(ticket, Err(CommandError::NoReceiver(from)));
@@ -94,7 +94,7 @@ impl Deliveries {
         cx.reply(ticket, Ok(Answer::Acknowledged));
     }
 
-    /// Keeps a message for transmission. Returns its number.
+    /// Stores a message for transmission and returns its sequence number.
     fn enqueue(
         &mut self,
         cx: &mut Context<'_>,
@@ -131,11 +131,12 @@ impl Deliveries {
             id: send.id,
             expires: cx.now + keep,
             sent: None,
-            tried: false,
+            transmitted: false,
         }))
     }
 
-    /// The incarnation of a node that a message with this label is for, if one can be sent.
+    /// The receiver incarnation to which a causal message is bound. Fails if the receiver is not
+    /// connected, or if the message would have too many dependencies.
     fn causal_receiver(
         &mut self,
         cx: &Context<'_>,
@@ -152,7 +153,7 @@ impl Deliveries {
         }
     }
 
-    /// Gives the next message to a node its place in the order of a label.
+    /// Creates the causal stamp for the next message to `to` with this label.
     fn stamp(&mut self, cx: &mut Context<'_>, label: LabelId, to: Instance) -> Stamp {
         let barrier = self.labels.entry(label).or_default();
         let was_empty = barrier.is_empty();
@@ -163,51 +164,52 @@ impl Deliveries {
         stamp
     }
 
-    /// Transmits all waiting messages as far as there is room, and sets the timer.
+    /// Transmits as many waiting messages as the lanes accept, and sets the retransmission timer.
     pub(super) fn flush(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
         to: NodeId,
     ) {
-        let mut full = OrderedSet::new();
-        self.flush_messages(cx, transport, to, 0..=u64::MAX, &mut full);
+        let mut congested = OrderedSet::new();
+        self.flush_messages(cx, transport, to, 0..=u64::MAX, &mut congested);
         let places = self.outgoing.get(&to).map(|outgoing| outgoing.newest.unsent());
-        self.flush_newest(cx, transport, to, &places.unwrap_or_default(), &mut full);
+        self.flush_newest(cx, transport, to, &places.unwrap_or_default(), &mut congested);
         self.set_timer(cx, to);
     }
 
-    /// Transmits the waiting messages with these numbers. Adds the lanes without room to `full`.
+    /// Transmits the unsent messages in this range. Adds blocked lanes to `congested`.
     fn flush_messages(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
         to: NodeId,
         mut numbers: RangeInclusive<u64>,
-        full: &mut OrderedSet<Lane>,
+        congested: &mut OrderedSet<Lane>,
     ) {
         while let Some(sequence) = self.outgoing.get(&to).and_then(|all| all.first_unsent(&numbers))
-            && self.transmit(cx, transport, to, sequence, full).is_continue()
+            && self.transmit(cx, transport, to, sequence, congested).is_continue()
         {
             numbers = sequence + 1..=*numbers.end();
         }
     }
 
-    /// Tries to transmit one message. Breaks if no other message to the node can go either.
+    /// Tries to transmit one message. Returns `Break` if no other message to `to` can be sent
+    /// either.
     fn transmit(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
         to: NodeId,
         sequence: u64,
-        full: &mut OrderedSet<Lane>,
+        congested: &mut OrderedSet<Lane>,
     ) -> ControlFlow<()> {
         let window = cx.config.delivery.relay_window;
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return ControlFlow::Break(()) };
-        let Some((lane, frame)) = outgoing.frame(cx, to, sequence, full) else {
+        let Some((lane, frame)) = outgoing.frame(cx, to, sequence, congested) else {
             return ControlFlow::Continue(());
         };
-        // The receiver's mailbox has asked to wait. Messages for others continue.
+        // The destination mailbox applies backpressure. Messages for other mailboxes continue.
         if cx.routes.holds(to, &frame) {
             return ControlFlow::Continue(());
         }
@@ -227,13 +229,12 @@ impl Deliveries {
                 self.counters.retransmitted += u64::from(again);
             }
             Err(CommandError::QueueFull(_) | CommandError::LaneDown(_)) => {
-                full.insert(lane);
+                congested.insert(lane);
             }
-            Err(error) if is_permanent(&error) => self.settle(cx, to, &[sequence], Some(&error)),
+            Err(error) if is_permanent(&error) => self.complete(cx, to, &[sequence], Some(&error)),
             Err(CommandError::Partitioned(_)) => return ControlFlow::Break(()),
-            // Not connected: the other messages cannot be sent either, except through other
-            // nodes.
-            Err(_) if outgoing.has_room(window) => {}
+            // The node is not connected, so continue only if other messages could be relayed.
+            Err(_) if outgoing.can_relay_another(window) => {}
             Err(_) => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
@@ -242,12 +243,13 @@ impl Deliveries {
     pub(super) fn set_timer(&self, cx: &mut Context<'_>, to: NodeId) {
         let config = &cx.config.delivery;
         let outgoing = self.outgoing.get(&to);
-        // Monotonic messages wait for a disconnected node as long as it is known, which is checked from time
-        // to time. If no session on demand opens, they are dropped `expire_after` after the last was accepted.
+        // Monotonic messages wait for a disconnected node while it is known, so poll for that. If
+        // no session on demand opens, they are dropped `expire_after` after the last one was
+        // accepted.
         let kept = outgoing.filter(|outgoing| outgoing.newest.len() > 0);
         let kept = kept.filter(|_| cx.routes.session(to).is_none());
-        let look = kept.map(|outgoing| {
-            // Each attempt to open a session on demand comes here, and must not put that check off.
+        let next_poll = kept.map(|outgoing| {
+            // Every attempt to open a session on demand runs this, and must not postpone the poll.
             let age =
                 outgoing.unreachable.map_or(0, |_| cx.now.since(outgoing.newest_at).as_nanos());
             let elapsed = age.checked_rem(config.expire_after.as_nanos()).unwrap_or(0);
@@ -257,14 +259,15 @@ impl Deliveries {
             planned.map_or(next, |planned| planned.min(next))
         });
         let due = outgoing.and_then(|outgoing| outgoing.due(config));
-        match due.into_iter().chain(look).min() {
+        match due.into_iter().chain(next_poll).min() {
             Some(due) => cx.timers.set(Timer::Retransmit(to), due),
             None => _ = cx.timers.cancel(Timer::Retransmit(to)),
         }
     }
 
-    /// Answers the tickets of messages that have failed with this error, or else are acknowledged.
-    pub(super) fn settle(
+    /// Removes these messages and replies to their commands: with `error` if it is set, and
+    /// otherwise with `Acknowledged`.
+    pub(super) fn complete(
         &mut self,
         cx: &mut Context<'_>,
         to: NodeId,
@@ -310,10 +313,9 @@ impl Deliveries {
         let numbers = outgoing.acknowledged(acknowledgement);
         let rejected = outgoing.rejected(acknowledgement);
         self.counters.acknowledged += numbers.len() as u64;
-        self.settle(cx, from.node, &numbers, None);
-        self.settle(cx, from.node, &rejected, Some(&CommandError::NoReceiver(from.node)));
-        // There may be room now for messages that waited for a window: that of their place, or that
-        // of relayed messages.
+        self.complete(cx, from.node, &numbers, None);
+        self.complete(cx, from.node, &rejected, Some(&CommandError::NoReceiver(from.node)));
+        // The acknowledgement may have freed space in the relay window or in a monotonic window.
         if self.can_relay_more(cx, from.node) {
             return self.flush(cx, transport, from.node);
         }
@@ -322,10 +324,10 @@ impl Deliveries {
         self.set_timer(cx, from.node);
     }
 
-    /// Whether messages wait that must go through other nodes, and the window has room for one.
+    /// Whether `to` has no session, and another of its messages fits in the relay window.
     fn can_relay_more(&self, cx: &Context<'_>, to: NodeId) -> bool {
         let window = cx.config.delivery.relay_window;
-        self.outgoing.get(&to).is_some_and(|outgoing| outgoing.has_room(window))
+        self.outgoing.get(&to).is_some_and(|outgoing| outgoing.can_relay_another(window))
             && cx.routes.session(to).is_none()
     }
 
@@ -336,34 +338,35 @@ impl Deliveries {
         transport: &mut impl Transport,
         to: NodeId,
     ) {
-        self.forget_newest(cx, to);
+        self.drop_monotonic_if_gone(cx, to);
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let mut expired = outgoing.expired(cx.now);
         self.counters.expired += expired.len() as u64;
         if let Some(reason) = outgoing.unreachable {
-            let unsent: Vec<u64> =
-                expired.extract_if(.., |it| outgoing.tried(*it, *it).next().is_none()).collect();
-            self.settle(cx, to, &unsent, Some(&CommandError::Unreachable { node: to, reason }));
+            let unsent: Vec<u64> = expired
+                .extract_if(.., |it| outgoing.transmitted(*it, *it).next().is_none())
+                .collect();
+            self.complete(cx, to, &unsent, Some(&CommandError::Unreachable { node: to, reason }));
         }
-        self.settle(cx, to, &expired, Some(&CommandError::NotAcknowledged(to)));
+        self.complete(cx, to, &expired, Some(&CommandError::NotAcknowledged(to)));
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let (messages, places) = outgoing.retransmit(cx.now, &cx.config.delivery);
         if self.can_relay_more(cx, to) {
             self.flush(cx, transport, to);
         } else {
-            let mut full = OrderedSet::new();
+            let mut congested = OrderedSet::new();
             for sequence in messages {
-                self.flush_messages(cx, transport, to, sequence..=sequence, &mut full);
+                self.flush_messages(cx, transport, to, sequence..=sequence, &mut congested);
             }
-            self.flush_newest(cx, transport, to, &places, &mut full);
+            self.flush_newest(cx, transport, to, &places, &mut congested);
             self.set_timer(cx, to);
         }
-        self.forget_idle(cx, to);
+        self.remove_if_idle(cx, to);
     }
 
-    /// Removes the record of a disconnected node without open messages. Only the numbers that were
-    /// used stay known.
-    pub(super) fn forget_idle(&mut self, cx: &Context<'_>, node: NodeId) {
+    /// Removes the sender state for a disconnected node that has no pending messages. Its last
+    /// sequence number is merged into `used`, so that none is reused.
+    pub(super) fn remove_if_idle(&mut self, cx: &Context<'_>, node: NodeId) {
         let connected = cx.routes.session(node).is_some();
         if let Some(outgoing) = self.outgoing.get(&node).filter(|idle| idle.is_empty())
             && !connected
@@ -378,19 +381,19 @@ impl Deliveries {
         self.outgoing.get(&node).is_some_and(|outgoing| !outgoing.is_empty())
     }
 
-    /// The nodes for which messages wait that no other node may relay.
+    /// The nodes that need a direct session, because their pending messages cannot be relayed.
     pub(crate) fn wanted(&self) -> impl Iterator<Item = NodeId> {
         self.outgoing.iter().filter(|(_, outgoing)| outgoing.has_direct()).map(|(node, _)| *node)
     }
 
-    /// A session on demand did not open. Its messages wait for further attempts until they expire.
+    /// Records that a session on demand failed to open. Its messages wait for a retry or expire.
     pub(crate) fn on_unreachable(&mut self, node: NodeId, reason: ReachError) {
         if let Some(outgoing) = self.outgoing.get_mut(&node) {
             outgoing.unreachable = Some(reason);
         }
     }
 
-    /// Continues after a lane to a node has room again.
+    /// Resumes sending after a lane to `node` has drained.
     pub(crate) fn drained(
         &mut self,
         cx: &mut Context<'_>,
@@ -403,7 +406,7 @@ impl Deliveries {
     }
 }
 
-/// Asks for a session on demand: now, or when the last failure is over.
+/// Requests a session on demand: immediately, or once the backoff after a failure has elapsed.
 pub(super) fn want_session(cx: &mut Context<'_>, to: NodeId) {
     if cx.routes.awaits_session(to) {
         cx.on_demand(Step::Wanted(to));

@@ -1,7 +1,7 @@
-//! The place of a sent message in its causal order. The sender keeps it until the acknowledgement.
+//! The causal dependencies of a sent message, which the sender keeps until it is acknowledged.
 //!
-//! A stamp names only messages that can still arrive. Otherwise the receiver would wait in vain, the
-//! message would expire, and the next one would wait for that, without end.
+//! A message may only wait for dependencies that can still arrive. Otherwise failures would
+//! cascade: the message would expire while it waits, and so would the next one, which waits for it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use crate::config::DeliveryConfig;
 use crate::types::{Bounded, Duration, Instance, Instant, LabelId};
 use crate::wire::{CausalHeader, Dependency, Elsewhere, MAX_DEPENDENCIES};
 
-/// A message, and the messages that precede it.
+/// The identity of a causal message, and its dependencies.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Stamp {
     /// The incarnations of this node and of the receiver.
@@ -18,9 +18,9 @@ pub(super) struct Stamp {
     pub(super) to: Instance,
     pub(super) label: LabelId,
     pub(super) number: u64,
-    /// A message that the receiver must deliver first. In a stream to one node there is no other,
-    /// so this one needs no allocation.
-    after: Option<Before>,
+    /// The first dependency that the receiver must deliver. It is stored inline to avoid an
+    /// allocation, because a stream to a single node has no others.
+    after: Option<Predecessor>,
     more: Option<Box<Dependencies>>,
 }
 
@@ -29,45 +29,45 @@ impl Stamp {
         Self { from, to, label, number, after: None, more: None }
     }
 
-    /// Names a message that the receiver must deliver first.
-    pub(super) fn add_after(&mut self, before: Before) {
+    /// Adds a dependency that the receiver must deliver first.
+    pub(super) fn add_after(&mut self, before: Predecessor) {
         match self.after {
             None => self.after = Some(before),
             Some(_) => self.more.get_or_insert_default().after.push(before),
         }
     }
 
-    /// Names an earlier message to another node.
-    pub(super) fn add_elsewhere(&mut self, to: Instance, before: Before) {
+    /// Adds a causally earlier message that is addressed to another node.
+    pub(super) fn add_elsewhere(&mut self, to: Instance, before: Predecessor) {
         self.more.get_or_insert_default().elsewhere.push((to, before));
     }
 
-    /// The message, as later ones name it.
+    /// This message as a dependency of later ones.
     pub(super) const fn message(&self) -> Dependency {
         Dependency { origin: self.from, number: self.number }
     }
 
     /// The messages that the receiver must deliver first.
-    pub(super) fn after(&self) -> impl Iterator<Item = Before> {
+    pub(super) fn after(&self) -> impl Iterator<Item = Predecessor> {
         self.after.iter().chain(self.more.iter().flat_map(|more| &more.after)).copied()
     }
 
-    /// As [`Self::after`], to rename them.
+    /// Like [`Self::after`], but mutable.
     pub(super) fn after_mut(&mut self) -> impl Iterator<Item = &mut Dependency> {
         let more = self.more.iter_mut().flat_map(|more| &mut more.after);
         self.after.iter_mut().chain(more).map(|before| &mut before.message)
     }
 
-    /// Replaces a message that failed by those that it stood for, except very old ones. Returns
-    /// whether this stamp named it.
-    pub(super) fn skip(&mut self, failed: &Self, now: Instant, patience: Duration) -> bool {
+    /// Replaces a failed dependency with its own dependencies, except those older than `timeout`.
+    /// Returns whether this message depended on the failed one.
+    pub(super) fn skip(&mut self, failed: &Self, now: Instant, timeout: Duration) -> bool {
         if self.after().all(|before| before.message != failed.message()) {
             return false;
         }
         let own = self.after().filter(|before| before.message != failed.message());
-        let inherited = failed.after().filter(|before| before.at.plus(patience) > now);
-        let mut all: Vec<Before> = own.chain(inherited).collect();
-        // The last message of an origin stands for its earlier ones.
+        let inherited = failed.after().filter(|before| before.at.plus(timeout) > now);
+        let mut all: Vec<Predecessor> = own.chain(inherited).collect();
+        // Keep only the last message of each origin, because it subsumes the earlier ones.
         all.sort_unstable_by_key(|before| core::cmp::Reverse(before.message));
         all.dedup_by_key(|before| before.message.origin);
         self.after = None;
@@ -76,19 +76,19 @@ impl Stamp {
         true
     }
 
-    /// When the next message of another node expires that this one waits for.
+    /// The next time at which a dependency that another node sent expires.
     pub(super) fn next_expiry(&self, now: Instant, config: &DeliveryConfig) -> Option<Instant> {
         let of_others = self.after().filter(|before| before.message.origin != self.from);
         of_others.map(|before| before.expires(config)).filter(|at| *at > now).min()
     }
 
-    /// The stamp as it is transmitted. Expired messages stand in `elsewhere`: the receiver does not
-    /// wait for them, but delivers them first if it has them.
+    /// Builds the wire header. Expired dependencies go in `elsewhere`: the receiver does not wait
+    /// for them, but delivers them first if they have arrived.
     #[inline]
     pub(super) fn header(&self, now: Instant, config: &DeliveryConfig) -> CausalHeader {
         let label = self.label;
         let number = self.number;
-        let can_arrive = |before: &Before| before.expires(config) > now;
+        let can_arrive = |before: &Predecessor| before.expires(config) > now;
         if self.more.is_none() && self.after.as_ref().is_none_or(can_arrive) {
             let after = self.after.map_or_else(Bounded::new, |it| Bounded::of_one(it.message));
             return CausalHeader { label, number, after, elsewhere: Bounded::new() };
@@ -97,7 +97,7 @@ impl Stamp {
         let expired = self.after().filter(|before| !can_arrive(before)).map(|it| (self.to, it));
         let others = self.more.iter().flat_map(|more| &more.elsewhere).copied();
         let elsewhere = others.chain(expired).take(MAX_DEPENDENCIES - after.len());
-        let elsewhere = elsewhere.map(|(to, Before { message, at })| Elsewhere {
+        let elsewhere = elsewhere.map(|(to, Predecessor { message, at })| Elsewhere {
             to,
             message,
             age: at.age(now),
@@ -108,20 +108,20 @@ impl Stamp {
 
 /// An earlier message, and the latest time at which it may have been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Before {
+pub(super) struct Predecessor {
     pub(super) message: Dependency,
-    pub(super) at: Date,
+    pub(super) at: Timestamp,
 }
 
-impl Before {
-    /// When the senders of this message and of all that it stands for have given up.
+impl Predecessor {
+    /// When this message, and all that it subsumes, can no longer arrive.
     fn expires(&self, config: &DeliveryConfig) -> Instant {
         self.at.plus(lifetime(config))
     }
 }
 
-/// How long a message can arrive after it was sent. A sixteenth is added for the last transmission,
-/// and for clocks that run at different rates.
+/// How long after it was sent a message can still arrive. The margin of 1/16 covers the last
+/// transmission and clock drift.
 pub(super) fn lifetime(config: &DeliveryConfig) -> Duration {
     config.expire_after + config.expire_after / 16
 }
@@ -129,16 +129,16 @@ pub(super) fn lifetime(config: &DeliveryConfig) -> Duration {
 /// Earlier messages to the same receiver, and to others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Dependencies {
-    after: Vec<Before>,
-    elsewhere: Vec<(Instance, Before)>,
+    after: Vec<Predecessor>,
+    elsewhere: Vec<(Instance, Predecessor)>,
 }
 
 /// When a message was sent, in nanoseconds. Unlike an [`Instant`], it can lie before the start of
 /// this node's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Date(i64);
+pub(super) struct Timestamp(i64);
 
-impl Date {
+impl Timestamp {
     pub(super) fn of(at: Instant) -> Self {
         Self(i64::try_from(at.as_nanos()).unwrap_or(i64::MAX))
     }

@@ -1,4 +1,4 @@
-//! The times at which something is due for numbered messages.
+//! The send times of in-flight messages, sorted for the retransmission timer.
 
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
@@ -7,18 +7,18 @@ use super::ascending::AscendingMap;
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant};
 
-/// Times with the numbers of their messages.
+/// A sorted set of `(send time, sequence number)` pairs.
 ///
-/// Most messages come and go in the order of their times. So most entries are added at the end of a
-/// queue and removed at its front. In any other order, one costs a search.
+/// Messages are usually acknowledged in the order in which they were sent, so this is optimized for
+/// FIFO use. Any other insertion or removal costs a search.
 #[derive(Debug, Default)]
-pub(super) struct Times {
+pub(super) struct SendTimes {
     queue: AscendingMap<(Instant, u64), ()>,
-    /// Entries that were added after later ones.
+    /// Entries that were inserted out of order.
     others: OrderedSet<(Instant, u64)>,
 }
 
-impl Times {
+impl SendTimes {
     pub(super) fn insert(&mut self, at: Instant, number: u64) {
         let key = (at, number);
         match self.queue.can_push(key) {
@@ -39,13 +39,14 @@ impl Times {
         queued.into_iter().chain(other).min()
     }
 
-    /// Whether a message may have the first time. `false` is certain.
+    /// Whether this message may be the earliest. False positives are possible, false negatives not.
     pub(super) fn may_be_first(&self, number: u64) -> bool {
-        let is_it = |(_, first): (Instant, u64)| first == number;
-        self.queue.first_key().is_some_and(is_it) || self.others.first().copied().is_some_and(is_it)
+        let is_match = |(_, first): (Instant, u64)| first == number;
+        self.queue.first_key().is_some_and(is_match)
+            || self.others.first().copied().is_some_and(is_match)
     }
 
-    /// The messages whose time was `delay` ago or earlier, in the order of their times.
+    /// The messages that were sent at least `delay` ago, oldest first.
     pub(super) fn due(&self, now: Instant, delay: Duration) -> Vec<u64> {
         let is_due = |(at, _): &(Instant, u64)| *at + delay <= now;
         let queued = self.queue.front(is_due).map(|(key, ())| key);
@@ -56,8 +57,8 @@ impl Times {
     }
 }
 
-/// The messages themselves say their times.
-impl Hash for Times {
+/// Hashes nothing, because the send times are already hashed as part of the messages.
+impl Hash for SendTimes {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -76,12 +77,12 @@ mod tests {
     proptest! {
             #![proptest_config(ProptestConfig::with_cases(256))]
 
-            /// They always say what a set of all entries would say.
+            /// Compares the results with those of a plain sorted set.
             #[test]
-            fn times_are_those_of_the_entries_that_were_not_removed(
+            fn behaves_like_a_sorted_set(
                 steps in prop::collection::vec((0..20_u64, 0..6_u64, any::<bool>()), 1..200),
             ) {
-                let mut times = Times::default();
+                let mut times = SendTimes::default();
     let mut all = BTreeSet::new();
                 for (second, number, add) in steps {
                     if add && all.insert((at(second), number)) {

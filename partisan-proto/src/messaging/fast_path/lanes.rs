@@ -1,38 +1,39 @@
-//! Which lane the messages of one thread take.
+//! Load balancing of one thread's messages across the lanes of a channel.
 
 use crate::interface::Routes;
 use crate::types::{ChannelId, CommandError, ConnectionId, NodeId};
 
-/// Lanes whose loads differ by less than this many bytes count as equally loaded. So small messages
-/// of many senders share a lane and its writes, instead of causing a write on each.
+/// The granularity of load comparisons, in bytes. Lanes with similar loads count as equal, so small
+/// messages from many senders are batched on one lane instead of causing a write on each.
 const LOAD_STEP: usize = 4 << 10;
 
 /// How many bytes a thread sends on a lane before it compares the lanes again.
-const STAY: usize = 8 << 10;
+const STICKY_BYTES: usize = 8 << 10;
 
 /// Picks the lanes for the messages of one thread.
 ///
-/// A thread stays with the lane of its last small message for a while, and moves only to a lane with
-/// less than half the load. So the threads use different lanes. Threads that compared the lanes for
-/// every small message would spend more time on that than on sending, and would meet on one lane.
+/// The choice is sticky: a thread keeps the lane of its last small message for a while, and
+/// switches only to a lane with less than half the load. This spreads threads across lanes.
+/// Comparing loads for every small message would cost more than sending it, and all threads would
+/// converge on one lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LanePicker(Option<Last>);
+pub struct LanePicker(Option<LastLane>);
 
-/// The lane of the last small message that had a choice.
+/// The lane chosen for the last small message that could use any of several lanes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Last {
+struct LastLane {
     to: NodeId,
     channel: ChannelId,
     lane: ConnectionId,
-    /// How many more bytes go there before the lanes are compared again.
-    stay: usize,
+    /// How many more bytes to send on this lane before comparing loads again.
+    remaining: usize,
 }
 
 impl LanePicker {
     /// A picker that prefers no lane.
     pub const NEW: Self = Self(None);
 
-    /// As [`Routes::lane`]. `load` says how many bytes wait on a lane.
+    /// Like [`Routes::lane`]. `load` returns the number of bytes queued on a lane.
     ///
     /// # Errors
     /// As [`Routes::lane`].
@@ -48,19 +49,19 @@ impl LanePicker {
     ) -> Result<ConnectionId, CommandError> {
         let is_small = frame < LOAD_STEP;
         let last = self.0.filter(|last| is_small && (last.to, last.channel) == (to, channel));
-        let staying = last.filter(|last| last.stay >= frame);
+        let sticky = last.filter(|last| last.remaining >= frame);
         let mut has_choice = false;
         let lane = routes.lane(to, channel, key, frame, |lane| {
             has_choice = true;
-            match (staying, last) {
+            match (sticky, last) {
                 (Some(last), _) => usize::from(lane != last.lane),
                 (None, Some(last)) if lane != last.lane => load(lane) / LOAD_STEP * 2 + 1,
                 _ => load(lane) / LOAD_STEP,
             }
         })?;
         if is_small && has_choice {
-            let stay = staying.map_or(STAY, |last| last.stay - frame);
-            self.0 = Some(Last { to, channel, lane, stay });
+            let remaining = sticky.map_or(STICKY_BYTES, |last| last.remaining - frame);
+            self.0 = Some(LastLane { to, channel, lane, remaining });
         }
         Ok(lane)
     }
@@ -102,19 +103,19 @@ mod tests {
     fn a_thread_moves_to_a_lane_with_less_than_half_the_load() {
         let mut picker = LanePicker::NEW;
         let mut loads = [0; 4];
-        fill(&mut picker, &mut loads, 100, STAY);
+        fill(&mut picker, &mut loads, 100, STICKY_BYTES);
         assert_eq!(loads.iter().filter(|load| **load > 0).count(), 1);
-        fill(&mut picker, &mut loads, 100, 8 * STAY);
+        fill(&mut picker, &mut loads, 100, 8 * STICKY_BYTES);
         loads.sort_unstable();
-        assert!(loads[3] <= 2 * loads[0] + STAY + 2 * LOAD_STEP, "{loads:?}");
+        assert!(loads[3] <= 2 * loads[0] + STICKY_BYTES + 2 * LOAD_STEP, "{loads:?}");
     }
 
     #[test]
     fn long_messages_take_the_least_loaded_lane() {
         let mut picker = LanePicker::NEW;
         let mut loads = [0; 4];
-        fill(&mut picker, &mut loads, 100, STAY);
-        fill(&mut picker, &mut loads, LOAD_STEP, 5 * STAY);
+        fill(&mut picker, &mut loads, 100, STICKY_BYTES);
+        fill(&mut picker, &mut loads, LOAD_STEP, 5 * STICKY_BYTES);
         loads.sort_unstable();
         assert!(loads[3] - loads[0] <= 2 * LOAD_STEP, "{loads:?}");
     }

@@ -1,19 +1,19 @@
-//! Which frames may go past the node, and in which order.
+//! Rules for messages that bypass the node's event loop, and for keeping them in order.
 //!
-//! A driver with several threads has one *event loop*, which owns the [`Node`](crate::Node). If all
-//! messages passed that loop, it would bound the whole node. So plain messages and calls take a
-//! *fast path*: from the sender's thread to the queue of a connection, and from the task of a
-//! connection to the mailbox. A driver that gives every frame to the node needs nothing from here.
+//! A multi-threaded driver has one *event loop*, which owns the [`Node`](crate::Node). If all
+//! messages went through that loop, it would be a bottleneck. So plain messages and calls take a
+//! *fast path*: from the sender's thread to a connection's send queue, and from the connection's
+//! task to the mailbox. A driver that passes every frame to the node does not need this module.
 //!
-//! The price is a second way, on which a message could overtake an earlier frame or signal that
-//! still waits for the loop. These rules keep the order:
+//! With two paths, a message could overtake an earlier frame or signal that is still queued for the
+//! loop. These types choose paths and preserve the order:
 //!
-//! | item | decides |
+//! | Type | Decides |
 //! |---|---|
-//! | [`SendPath`] | which way a plain message leaves |
-//! | [`LanePicker`] | which lane the messages of one thread take |
-//! | [`Fence`] | which senders wait until the loop has performed what a process did |
-//! | [`ReceiveOrder`] | which way a frame takes that has arrived |
+//! | [`SendPath`] | Which path an outgoing plain message takes |
+//! | [`LanePicker`] | Which lane one thread's messages use |
+//! | [`Fence`] | Which senders must wait until the loop has handled a process's operation |
+//! | [`ReceiveOrder`] | Which path a received frame takes |
 
 mod lanes;
 mod receiving;

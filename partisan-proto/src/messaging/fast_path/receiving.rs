@@ -1,43 +1,43 @@
-//! Which way the frames of one connection take at the receiver.
+//! Decides whether a received frame takes the fast path or goes through the event loop.
 
 use crate::types::ChannelId;
 use crate::wire::{Frame, ProcessMessage};
 
-/// At most this many frames in a row follow another one through the event loop only to keep their
-/// order. Otherwise a long stream of messages would never get back to the fast path.
+/// The maximum number of consecutive frames that are diverted through the event loop only to
+/// preserve order. Without a limit, a continuous stream would never return to the fast path.
 pub const FOLLOWERS_MAX: usize = 64;
 
 /// Keeps the order of the frames of one connection.
 ///
-/// Plain messages and the frames of calls take the fast path. All other frames go to the event
-/// loop. Signals and acknowledged messages have an order with those of the fast path, so later
-/// frames follow them through the loop until it has handled them. Control frames, broadcasts and
-/// relayed messages have no such order.
+/// Plain messages and call frames take the fast path, and all other frames go to the event loop.
+/// Signals and acknowledged messages must not be overtaken, so later frames follow them through the
+/// loop until it has handled them. Control frames, broadcasts and relayed messages may be
+/// overtaken.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReceiveOrder {
-    /// The handshake is over, and the connection is a lane for messages of applications.
+    /// Whether the handshake is complete and the connection carries application messages.
     is_lane: bool,
-    /// The number of the last frame that went to the loop.
+    /// The sequence number of the last frame that went to the loop.
     last: u64,
-    /// The loop must have handled the frame with this number before the fast path is free; else 0.
+    /// The fast path is blocked until the loop has handled this frame. 0 if it is not blocked.
     barrier: u64,
     followers: usize,
 }
 
-/// How far the event loop is with one connection.
+/// The event loop's progress on one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// The number of the last frame that the loop has handled, with all its actions.
     pub handled: u64,
-    /// The channel of the connection, if its handshake was over when the loop had handled that frame.
+    /// The connection's channel, or `None` if the handshake was still incomplete after that frame.
     pub channel: Option<ChannelId>,
 }
 
-/// The way of a frame that has arrived.
+/// The path that a received frame takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceivePath {
-    /// It goes to its mailbox or to the table of calls. A frame that these do not take goes to the
-    /// event loop after all.
+    /// Directly to its mailbox or to the call table. If these do not accept it, it falls back to
+    /// the event loop.
     Fast,
     /// It goes to the event loop, with a number from [`ReceiveOrder::number`].
     Loop,
@@ -46,15 +46,15 @@ pub enum ReceivePath {
 }
 
 impl ReceiveOrder {
-    /// Whether [`ReceiveOrder::path`] says [`ReceivePath::Fast`] for a plain message, however far
-    /// the event loop is.
+    /// Whether [`ReceiveOrder::path`] returns [`ReceivePath::Fast`] for a plain message, regardless
+    /// of the event loop's progress.
     #[inline]
     #[must_use]
     pub const fn is_clear(&self) -> bool {
         self.is_lane && self.barrier == 0
     }
 
-    /// The way of the next frame. `progress` is called only if the answer depends on it.
+    /// Chooses the path of the next frame. `progress` is called only if the result depends on it.
     #[inline]
     pub fn path(&mut self, frame: &Frame, progress: impl FnOnce() -> Progress) -> ReceivePath {
         if !matches!(frame, Frame::App { .. }) && !is_of_call(frame) {
@@ -66,8 +66,8 @@ impl ReceiveOrder {
         let Progress { handled, channel } = progress();
         self.is_lane |= channel.is_some_and(|channel| channel != ChannelId::MEMBERSHIP);
         if !self.is_lane {
-            // The last frame of the handshake may still wait for the loop. If none does, this frame
-            // breaks the protocol, and the node decides what follows.
+            // This frame can race with the last handshake frame, which may still be queued for the
+            // loop. If nothing is queued, it violates the protocol, which the node handles.
             let may_open = channel.is_none() && handled < self.last;
             return if may_open { ReceivePath::Wait(self.last) } else { ReceivePath::Loop };
         }
@@ -82,7 +82,7 @@ impl ReceiveOrder {
         }
     }
 
-    /// Numbers a frame that goes to the event loop, from 1 on.
+    /// Assigns the next sequence number, starting at 1, to a frame that goes to the event loop.
     pub const fn number(&mut self, frame: &Frame) -> u64 {
         self.last += 1;
         if Self::is_ordered(frame) {
@@ -91,22 +91,23 @@ impl ReceiveOrder {
         self.last
     }
 
-    /// Numbers a run of acknowledged messages that go to the event loop together.
+    /// Assigns one sequence number to a run: consecutive acknowledged messages that go to the event
+    /// loop as a batch.
     pub const fn number_run(&mut self) -> u64 {
         self.last += 1;
         self.barrier = self.last;
         self.last
     }
 
-    /// Whether a frame has an order with plain messages. A driver that collects plain messages
-    /// delivers them before it passes on such a frame.
+    /// Whether a frame must stay in order with plain messages. A driver that batches plain messages
+    /// must deliver them before it forwards such a frame.
     #[must_use]
     pub const fn is_ordered(frame: &Frame) -> bool {
         frame.has_payload() && !matches!(frame, Frame::Relayed { .. } | Frame::Broadcast(_))
     }
 }
 
-/// Whether a frame is a request, an answer or the withdrawal of a request.
+/// Whether a frame belongs to a call: a request, a reply or a cancellation.
 #[inline]
 #[must_use]
 pub fn is_of_call(frame: &Frame) -> bool {
@@ -136,7 +137,8 @@ mod tests {
         Frame::Signal(Box::new(ProcessMessage::DownSeen { monitor }))
     }
 
-    /// The way of a plain message, which is numbered if it goes to the loop.
+    /// Returns the path of a plain message, and assigns it a sequence number if it goes to the
+    /// loop.
     fn message(order: &mut ReceiveOrder, handled: u64, channel: Option<ChannelId>) -> ReceivePath {
         let frame = Frame::App { destination: Destination::Inbox, payload: Bytes::new() };
         let path = order.path(&frame, || Progress { handled, channel });

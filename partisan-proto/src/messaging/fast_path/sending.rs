@@ -1,10 +1,10 @@
-//! Which way a message leaves, and what it must not overtake.
+//! Chooses the path of an outgoing message, and keeps it from overtaking earlier operations.
 
 use crate::interface::ProcessAct;
 use crate::types::{ChannelId, Channels, CommandError, NodeId};
 use crate::wire::Destination;
 
-/// The way on which a plain message leaves.
+/// The path that an outgoing plain message takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendPath {
     /// Into a mailbox of this node.
@@ -16,7 +16,7 @@ pub enum SendPath {
 }
 
 impl SendPath {
-    /// The way of a message from the node `me` to the node `to`.
+    /// The path of a message from the node `me` to the node `to`.
     ///
     /// # Errors
     /// [`CommandError::UnknownChannel`] or [`CommandError::ReservedChannel`].
@@ -37,10 +37,11 @@ impl SendPath {
     }
 }
 
-/// The senders that keep off the fast path until the event loop has performed an act of a process.
+/// An ordering barrier: which senders must stay off the fast path until the event loop has handled
+/// a process's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fence {
-    /// The process or handle that did it.
+    /// Only the process or handle that issued the operation.
     Sender,
     /// All senders of the node. An application may set a monitor with one handle and send with
     /// another.
@@ -48,8 +49,8 @@ pub enum Fence {
 }
 
 impl Fence {
-    /// The fence of an act that goes to the event loop. `None` if no other process can notice when
-    /// it is performed.
+    /// The fence that an operation needs, or `None` if no other process can observe when the event
+    /// loop handles it.
     #[must_use]
     pub const fn of(act: &ProcessAct) -> Option<Self> {
         match act {
@@ -62,8 +63,8 @@ impl Fence {
         }
     }
 
-    /// Whether a message for this destination waits at a fence. The inbox belongs to no process, so
-    /// it has no order with signals and calls.
+    /// Whether a fence blocks messages to this destination. The inbox belongs to no process, so its
+    /// messages are not ordered relative to signals and calls.
     #[inline]
     #[must_use]
     pub const fn stops(destination: &Destination) -> bool {
@@ -77,7 +78,7 @@ mod tests {
     use crate::types::{ChannelName, ChannelOptions, Incarnation, ProcessId, Serial};
 
     #[test]
-    fn the_channel_and_the_receiver_decide_the_way_of_a_message() {
+    fn the_channel_and_target_select_the_send_path() {
         let monotonic = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
         let channels = Channels::new([(ChannelName::new("news").unwrap(), monotonic)]).unwrap();
         let me = NodeId::from_u64(1);
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_stops_the_messages_of_all_senders_but_not_those_for_an_inbox() {
+    fn a_link_fences_all_senders_except_messages_to_the_inbox() {
         let node = NodeId::from_u64(2);
         let birth = Incarnation(1);
         let serial = Serial(1);

@@ -12,16 +12,16 @@ use crate::wire::Frame;
 
 struct World {
     net: Network,
-    parts: Vec<Partitions>,
+    components: Vec<Partitions>,
     /// The notifications about partitions, each with its node.
-    notes: Vec<(usize, Notification)>,
+    notifications: Vec<(usize, Notification)>,
 }
 
 impl World {
     fn linked(count: usize, edges: &[(usize, usize)]) -> Self {
         let net = Network::new(count, &Config::default());
-        let parts = (0..count).map(|_| Partitions::default()).collect();
-        let mut world = Self { net, parts, notes: Vec::new() };
+        let components = (0..count).map(|_| Partitions::default()).collect();
+        let mut world = Self { net, components, notifications: Vec::new() };
         edges.iter().for_each(|(a, b)| world.link(*a, *b));
         world
     }
@@ -41,11 +41,11 @@ impl World {
         step: impl FnOnce(&mut Partitions, &mut Context<'_>) -> T,
     ) -> T {
         use Notification::{NeighborDown, NeighborUp};
-        let result = step(&mut self.parts[number], &mut self.net.context(number));
+        let result = step(&mut self.components[number], &mut self.net.context(number));
         for action in self.net.flush(number) {
             match action {
                 Action::Notify(NeighborUp { .. } | NeighborDown { .. }) => {}
-                Action::Notify(note) => self.notes.push((number, note)),
+                Action::Notify(note) => self.notifications.push((number, note)),
                 other => panic!("{other:?}"),
             }
         }
@@ -76,8 +76,8 @@ impl World {
 
     /// The nodes that are in a partition.
     fn reached(&self) -> Vec<usize> {
-        let all = 0..self.parts.len();
-        all.filter(|number| !self.parts[*number].list().is_empty()).collect()
+        let all = 0..self.components.len();
+        all.filter(|number| !self.components[*number].list().is_empty()).collect()
     }
 
     fn check(&self, from: usize, to: usize) -> Result<(), CommandError> {
@@ -95,7 +95,7 @@ fn a_partition_reaches_nodes_up_to_ttl_hops_away() {
         assert_eq!(world.reached(), reached, "ttl {ttl}");
         for number in reached {
             let node = &world.net.nodes[number];
-            let partitions = &world.parts[number];
+            let partitions = &world.components[number];
             let marked: BTreeSet<_> = partitions.list().into_iter().map(|(_, node)| node).collect();
             let neighbors = node.neighbors.iter().map(|neighbor| neighbor.node).collect();
             assert_eq!(marked, neighbors);
@@ -123,7 +123,7 @@ fn a_faster_longer_path_does_not_shorten_the_reach() {
     assert_eq!(world.reached(), [0, 1, 2, 3, 4, 5]);
     let injected =
         |(_, note): &&(usize, Notification)| matches!(note, Notification::PartitionInjected { .. });
-    assert_eq!(world.notes.iter().filter(injected).count(), 6, "once each");
+    assert_eq!(world.notifications.iter().filter(injected).count(), 6, "once each");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_partition_can_be_resolved_at_any_node() {
         let over = |(_, note): &&(usize, Notification)| {
             matches!(note, Notification::PartitionResolved { .. })
         };
-        assert_eq!(world.notes.iter().filter(over).count(), 4, "0 to 3, once each");
+        assert_eq!(world.notifications.iter().filter(over).count(), 4, "0 to 3, once each");
     }
 }
 
@@ -154,7 +154,7 @@ fn one_partition_ends_and_the_others_stay() {
 }
 
 #[test]
-fn a_disconnected_node_learns_of_the_end_from_a_new_neighbor() {
+fn a_disconnected_node_learns_of_the_resolution_from_a_new_neighbor() {
     let mut world = World::linked(4, &line(4));
     let partition = world.inject(0, 3);
     world.net.cut(2, 3);
@@ -185,12 +185,12 @@ fn the_number_of_partitions_is_limited_and_refusals_are_counted() {
     world.inject(0, 1);
     let error = world.step(0, |partitions, cx| partitions.inject(cx, 1));
     assert_eq!(error, Err(CommandError::TooManyPartitions { limit: 2 }));
-    assert_eq!(world.parts[1].list().len(), 1);
-    assert_eq!(world.parts[1].refused(), 1);
+    assert_eq!(world.components[1].list().len(), 1);
+    assert_eq!(world.components[1].refused(), 1);
 }
 
 #[test]
-fn the_memory_of_ended_partitions_is_limited_and_messages_still_stop() {
+fn the_cache_of_resolved_partitions_is_bounded_and_floods_terminate() {
     let ring = [(0, 1), (1, 2), (2, 0)];
     let mut world = World::linked(3, &ring);
     for node in &mut world.net.nodes {
@@ -207,7 +207,7 @@ fn the_memory_of_ended_partitions_is_limited_and_messages_still_stop() {
     for origin in 3..40 {
         world.resolve(0, unknown(origin, 1));
     }
-    assert!(world.parts.iter().all(|partitions| partitions.resolved.len() == 16));
+    assert!(world.components.iter().all(|partitions| partitions.resolved.len() == 16));
 }
 
 #[test]
@@ -218,7 +218,10 @@ fn a_new_incarnation_is_in_no_partition() {
     world.step(0, |partitions, cx| partitions.change(cx, &reborn));
     assert!(world.reached().is_empty());
     assert_eq!(world.check(0, 1), Ok(()));
-    assert_eq!(world.notes.last(), Some(&(0, Notification::PartitionResolved { id: partition })));
+    assert_eq!(
+        world.notifications.last(),
+        Some(&(0, Notification::PartitionResolved { id: partition }))
+    );
 }
 
 #[test]
@@ -233,7 +236,7 @@ fn resolving_again_reaches_nodes_that_missed_the_first_time() {
 }
 
 #[test]
-fn the_end_reaches_peers_that_are_no_neighbors_of_the_resolving_node() {
+fn resolve_reaches_peers_that_are_not_neighbors() {
     let mut world = World::linked(2, &[]);
     world.net.meet(0, 1);
     world.net.open_lane(1, 0);
@@ -248,7 +251,7 @@ fn a_reconnected_neighbor_is_asked_whether_the_partition_has_ended() {
     let partition = world.inject(0, 1);
     world.step(1, |partitions, cx| partitions.resolve(cx, partition));
     world.net.in_flight.clear();
-    assert_eq!(world.reached(), [0], "it was not told");
+    assert_eq!(world.reached(), [0], "it missed the resolution");
     let instance = instance(1);
     let spec = spec(1);
     let epoch = Epoch(2);

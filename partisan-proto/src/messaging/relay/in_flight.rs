@@ -1,24 +1,24 @@
-//! The publications that a node has just passed to another relay.
+//! A short-lived cache of the topic publications that this node has forwarded to another relay.
 //!
-//! A relay that shuts down drops what is still on its way to it, and nothing retransmits a
-//! publication. So the previous hop sends those of the last two round trips around a relay whose
-//! session ends. The target drops a copy if the first one has arrived. This needs another way forward,
-//! because the earlier hops drop the copy too.
+//! A relay that shuts down drops the messages in flight to it, and publications are never
+//! retransmitted end to end. So when a relay's session closes, the previous hop floods the
+//! publications of the last two round trips again. The target drops any duplicates. This helps only
+//! if the previous hop has another path to the target, because earlier hops drop duplicates too.
 //!
-//! No timer frees expired entries: they stay until the next publication or the end of a session.
+//! No timer frees expired entries: they stay until the next publication or until a session closes.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Passing;
+use super::InTransit;
 use crate::types::rtt::Rtt;
 use crate::types::{Duration, Instant, NodeId};
 
-/// How long a publication is kept on a fast network.
+/// How long a publication is cached on a low-latency network.
 const RETENTION: Duration = Duration::from_millis(100);
-/// Beyond either limit, the oldest publications are forgotten early.
+/// Beyond either limit, the oldest publications are evicted early.
 const MAX_MESSAGES: usize = 1_024;
 const MAX_BYTES: usize = 1 << 20;
 
@@ -33,35 +33,35 @@ pub(super) struct InFlight {
 struct Entry {
     hop: NodeId,
     expires_at: Instant,
-    passing: Passing,
+    transit: InTransit,
 }
 
 impl InFlight {
-    pub(super) fn keep(&mut self, now: Instant, rtt: Rtt, hop: NodeId, passing: &Passing) {
-        if passing.payload.len() > MAX_BYTES {
+    pub(super) fn keep(&mut self, now: Instant, rtt: Rtt, hop: NodeId, transit: &InTransit) {
+        if transit.payload.len() > MAX_BYTES {
             return;
         }
         // A slice would keep the whole read buffer alive.
-        let payload = Bytes::copy_from_slice(&passing.payload);
+        let payload = Bytes::copy_from_slice(&transit.payload);
         self.bytes += payload.len();
-        let passing = Passing { payload, ..passing.clone() };
-        self.entries.push_back(Entry { hop, expires_at: now + rtt.exchange(RETENTION), passing });
+        let transit = InTransit { payload, ..transit.clone() };
+        self.entries.push_back(Entry { hop, expires_at: now + rtt.exchange(RETENTION), transit });
         while let Some(oldest) = self.entries.front()
             && (oldest.expires_at < now
                 || self.entries.len() > MAX_MESSAGES
                 || self.bytes > MAX_BYTES)
         {
-            self.bytes -= oldest.passing.payload.len();
+            self.bytes -= oldest.transit.payload.len();
             self.entries.pop_front();
         }
     }
 
     /// Removes and returns the publications that may have been lost with a relay.
-    pub(super) fn take(&mut self, now: Instant, hop: NodeId) -> Vec<Passing> {
+    pub(super) fn take(&mut self, now: Instant, hop: NodeId) -> Vec<InTransit> {
         let recent = self.entries.drain(..).filter(|entry| now <= entry.expires_at);
         let (lost, kept): (VecDeque<_>, _) = recent.partition(|entry| entry.hop == hop);
-        self.bytes = kept.iter().map(|entry| entry.passing.payload.len()).sum();
+        self.bytes = kept.iter().map(|entry| entry.transit.payload.len()).sum();
         self.entries = kept;
-        lost.into_iter().map(|entry| entry.passing).collect()
+        lost.into_iter().map(|entry| entry.transit).collect()
     }
 }

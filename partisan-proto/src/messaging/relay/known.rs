@@ -1,4 +1,4 @@
-//! What a node remembers of other nodes to relay messages, within bounds.
+//! Bounded per-node state for relaying: a duplicate filter and the learned next hop.
 
 use alloc::collections::VecDeque;
 use core::hash::{Hash, Hasher};
@@ -7,15 +7,14 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{Duration, Incarnation, Instant, MessageId, NodeId};
 use crate::wire::RelayId;
 
-/// How many numbers an origin skips after fresh randomness, which it gets for each new connection. This
-/// exceeds what a node uses between a snapshot of its virtual machine and the return to it, so no number
-/// is used twice.
+/// How many sequence numbers an origin skips when it is reseeded, which happens for each new
+/// connection. This is more than a node uses between a VM snapshot and its restore, so no sequence
+/// number is reused.
 pub(crate) const SKIPPED: u64 = 1 << 20;
-/// The extra room in a [`Window`], in which each skip begins a new word.
+/// Extra capacity in a [`Window`], because each skip starts a new word.
 const SPARE_WORDS: usize = 15;
 
-/// The known nodes. When the limit is reached, a new node replaces the one that was not used for
-/// longest.
+/// An LRU cache of the duplicate filter and the next hop for each known node.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     nodes: OrderedMap<NodeId, Entry>,
@@ -27,26 +26,26 @@ pub(crate) struct Known {
 #[derive(Debug, Default)]
 struct Entry {
     used: u64,
-    /// The neighbor through which its newest message came, or the answer to a flood.
+    /// The next hop: the neighbor that forwarded the node's newest message, or its `Found` notice.
     via: Option<NodeId>,
-    /// The last flood that has looked for it here since `via` was set.
-    sought_by: Option<RelayId>,
-    /// Its newest broadcast, and the neighbor through which that came. It serves only while `via` does not,
-    /// since a path of both kinds may be a circle.
+    /// The last flood for this node that passed through here since `via` was set.
+    last_flood: Option<RelayId>,
+    /// The node's newest broadcast, and the neighbor that forwarded it. That neighbor is only a
+    /// fallback for `via`, because a path that mixes both kinds of hop may contain a loop.
     broadcast: (Incarnation, u64),
     broadcast_via: Option<NodeId>,
     incarnation: Incarnation,
     /// When a message of this incarnation last arrived.
-    heard: Instant,
+    last_heard: Instant,
     seen: Window,
 }
 
-/// Within this time after a message of an incarnation, messages of earlier ones are ignored. After
-/// it, a lower incarnation means that the node lost its state and its clock was set back. No copy
-/// is on its way for so long, because silent lanes are closed.
+/// For this long after a message from one incarnation, messages from earlier ones are ignored.
+/// After that, a lower incarnation means that the node lost its state and its clock was set back.
+/// No message stays in flight this long, because unresponsive lanes are closed.
 pub(crate) const OLD_INCARNATION_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What is known of a message that arrives.
+/// The result of duplicate detection for a received message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Novelty {
     /// It is new, as far as this node remembers.
@@ -60,7 +59,7 @@ pub(crate) enum Novelty {
 
 impl Known {
     /// Records a message that came from a neighbor. Returns whether it is new.
-    pub(crate) fn meet(
+    pub(crate) fn record(
         &mut self,
         now: Instant,
         id: RelayId,
@@ -68,44 +67,51 @@ impl Known {
         bounds: Bounds,
     ) -> Novelty {
         let entry = self.entry(id.origin, bounds);
-        if id.incarnation < entry.incarnation && now < entry.heard + OLD_INCARNATION_TIMEOUT {
+        if id.incarnation < entry.incarnation && now < entry.last_heard + OLD_INCARNATION_TIMEOUT {
             return Novelty::TooOld;
         }
         if id.incarnation != entry.incarnation {
             entry.incarnation = id.incarnation;
             entry.seen = Window::default();
         }
-        entry.heard = now;
+        entry.last_heard = now;
         let novelty = entry.seen.insert(id.sequence, bounds.window);
-        // Each neighbor on a path has then seen a message that is at least as new. So no path is a circle.
+        // Only the newest message may replace the next hop. Each hop on a path has then seen a
+        // sequence number at least as high as the hop before it, which rules out loops.
         if novelty == Novelty::New && (id.sequence == entry.seen.newest || entry.via.is_none()) {
-            (entry.via, entry.sought_by) = (Some(from), None);
+            (entry.via, entry.last_flood) = (Some(from), None);
         }
         novelty
     }
 
     /// Whether a message has arrived before, or is too old to tell.
-    pub(crate) fn has_met(&self, id: RelayId) -> bool {
+    pub(crate) fn has_seen(&self, id: RelayId) -> bool {
         self.nodes.get(&id.origin).is_some_and(|entry| {
             let same_incarnation = id.incarnation == entry.incarnation;
             id.incarnation < entry.incarnation
-                || (same_incarnation && entry.seen.holds(id.sequence))
+                || (same_incarnation && entry.seen.contains(id.sequence))
         })
     }
 
-    /// Records that a flood looks for a node.
-    pub(crate) fn seek(&mut self, node: NodeId, flood: RelayId) {
+    /// Records that a flood addressed to `node` has passed through this node.
+    pub(crate) fn record_flood(&mut self, node: NodeId, flood: RelayId) {
         if let Some(entry) = self.nodes.get_mut(&node) {
-            entry.sought_by = Some(flood);
+            entry.last_flood = Some(flood);
         }
     }
 
-    /// Records the path on which a flood has found a node. A path that was learned since that flood stays:
-    /// the two may have crossed, and would form a circle.
-    pub(crate) fn found(&mut self, node: NodeId, flood: RelayId, via: NodeId, bounds: Bounds) {
+    /// Records the next hop from a flood's `Found` notice. A next hop that was learned after the
+    /// flood is kept, because the two updates may have crossed in flight and would form a loop.
+    pub(crate) fn record_found(
+        &mut self,
+        node: NodeId,
+        flood: RelayId,
+        via: NodeId,
+        bounds: Bounds,
+    ) {
         let entry = self.entry(node, bounds);
-        if entry.via.is_none() || entry.sought_by == Some(flood) {
-            (entry.via, entry.sought_by) = (Some(via), None);
+        if entry.via.is_none() || entry.last_flood == Some(flood) {
+            (entry.via, entry.last_flood) = (Some(via), None);
         }
     }
 
@@ -114,8 +120,8 @@ impl Known {
         self.entry(node, bounds).via = Some(via);
     }
 
-    /// Records the path on which a broadcast has come from its origin.
-    pub(crate) fn hear(&mut self, id: MessageId, via: NodeId, bounds: Bounds) {
+    /// Records the neighbor that forwarded a broadcast, as a fallback next hop to its origin.
+    pub(crate) fn record_broadcast(&mut self, id: MessageId, via: NodeId, bounds: Bounds) {
         let entry = self.entry(id.origin.node, bounds);
         let number = (id.origin.incarnation, id.sequence);
         if number > entry.broadcast || entry.broadcast_via.is_none() {
@@ -124,32 +130,32 @@ impl Known {
     }
 
     /// The neighbor through which the newest broadcast of a node came.
-    pub(crate) fn way_of_broadcasts(&self, node: NodeId) -> Option<NodeId> {
+    pub(crate) fn broadcast_next_hop(&self, node: NodeId) -> Option<NodeId> {
         self.nodes.get(&node)?.broadcast_via
     }
 
     /// Removes the path to a node if it leads through this neighbor.
-    pub(crate) fn unlearn(&mut self, node: NodeId, via: NodeId) {
+    pub(crate) fn invalidate(&mut self, node: NodeId, via: NodeId) {
         if let Some(entry) = self.nodes.get_mut(&node) {
             entry.via.take_if(|it| *it == via);
             entry.broadcast_via.take_if(|it| *it == via);
         }
     }
 
-    /// The neighbor through which a node was last heard of.
-    pub(crate) fn way(&self, node: NodeId) -> Option<NodeId> {
+    /// The learned next hop toward a node.
+    pub(crate) fn next_hop(&self, node: NodeId) -> Option<NodeId> {
         self.nodes.get(&node)?.via
     }
 
     /// Removes the path to a node, whichever it is.
-    pub(crate) fn forget_way(&mut self, node: NodeId) {
+    pub(crate) fn clear_next_hop(&mut self, node: NodeId) {
         if let Some(entry) = self.nodes.get_mut(&node) {
             (entry.via, entry.broadcast_via) = (None, None);
         }
     }
 
-    /// Removes all paths. The record of messages stays.
-    pub(crate) fn forget_ways(&mut self) {
+    /// Removes all next hops, but keeps the duplicate filters.
+    pub(crate) fn clear_next_hops(&mut self) {
         self.nodes.values_mut().for_each(|entry| (entry.via, entry.broadcast_via) = (None, None));
     }
 
@@ -178,28 +184,28 @@ impl Known {
 impl Hash for Known {
     fn hash<H: Hasher>(&self, state: &mut H) {
         for (node, entry) in &self.nodes {
-            (node, entry.used, entry.via, entry.incarnation, entry.heard).hash(state);
-            (entry.sought_by, &entry.seen).hash(state);
+            (node, entry.used, entry.via, entry.incarnation, entry.last_heard).hash(state);
+            (entry.last_flood, &entry.seen).hash(state);
             (entry.broadcast, entry.broadcast_via).hash(state);
         }
     }
 }
 
-/// The limits of the record.
+/// The limits on the number of cached nodes and on the size of each duplicate filter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) nodes: usize,
     pub(crate) window: usize,
 }
 
-/// The newest messages of a node that have arrived. The bit set is sparse because of [`SKIPPED`].
+/// A sliding window of received sequence numbers. The bit set is sparse because of [`SKIPPED`].
 #[derive(Debug, Default, Hash)]
 struct Window {
     /// The highest number that has arrived, or 0.
     newest: u64,
     /// How many messages the window spans.
     length: u64,
-    /// A number divided by 64, and one bit for each remainder. Sorted.
+    /// Sorted pairs of `sequence / 64` and a bit mask indexed by `sequence % 64`.
     words: VecDeque<(u64, u64)>,
     /// Words with a lower index have been evicted.
     first_index: u64,
@@ -229,12 +235,12 @@ impl Window {
     }
 
     /// Whether the number has arrived or is older than the window.
-    fn holds(&self, sequence: u64) -> bool {
+    fn contains(&self, sequence: u64) -> bool {
         self.is_too_old(sequence) || self.is_set(sequence)
     }
 
-    /// Skipped numbers do not count, or a message would be lost whenever one that was sent after a
-    /// skip overtakes it.
+    /// Whether `sequence` has left the window. Skipped numbers do not count toward the distance.
+    /// Otherwise a message would be lost whenever one sent after a skip overtakes it.
     fn is_too_old(&self, sequence: u64) -> bool {
         sequence / 64 < self.first_index
             || (sequence < self.newest && (self.newest - sequence) % SKIPPED >= self.length)
@@ -268,19 +274,19 @@ mod tests {
     }
 
     #[test]
-    fn the_least_recently_used_node_makes_room() {
+    fn the_least_recently_used_node_is_evicted() {
         let mut known = Known::default();
         for origin in 1..=3 {
-            known.meet(NOW, id(origin, 1, 1), node(9), BOUNDS);
+            known.record(NOW, id(origin, 1, 1), node(9), BOUNDS);
         }
-        assert_eq!(known.meet(NOW, id(1, 1, 1), node(8), BOUNDS), Novelty::Seen);
+        assert_eq!(known.record(NOW, id(1, 1, 1), node(8), BOUNDS), Novelty::Seen);
         known.learn(node(4), node(7), BOUNDS);
         assert_eq!(known.len(), 3);
-        assert_eq!(known.way(node(2)), None, "the oldest is removed");
-        assert_eq!(known.way(node(1)), Some(node(9)), "only a new message shows a path");
-        assert_eq!(known.way(node(4)), Some(node(7)));
+        assert_eq!(known.next_hop(node(2)), None, "the oldest is removed");
+        assert_eq!(known.next_hop(node(1)), Some(node(9)), "only a new message shows a path");
+        assert_eq!(known.next_hop(node(4)), Some(node(7)));
         assert_eq!(
-            known.meet(NOW, id(2, 1, 1), node(9), BOUNDS),
+            known.record(NOW, id(2, 1, 1), node(9), BOUNDS),
             Novelty::New,
             "it is not remembered"
         );
@@ -288,45 +294,45 @@ mod tests {
     }
 
     #[test]
-    fn a_late_message_or_answer_replaces_no_newer_path() {
+    fn a_late_message_or_notice_does_not_replace_a_newer_path() {
         let mut known = Known::default();
-        known.meet(NOW, id(1, 1, 2), node(9), BOUNDS);
-        assert_eq!(known.meet(NOW, id(1, 1, 1), node(8), BOUNDS), Novelty::New);
-        assert_eq!(known.way(node(1)), Some(node(9)));
-        known.seek(node(1), id(2, 1, 1));
-        known.meet(NOW, id(1, 1, 3), node(7), BOUNDS);
-        known.found(node(1), id(2, 1, 1), node(6), BOUNDS);
-        assert_eq!(known.way(node(1)), Some(node(7)));
-        known.seek(node(1), id(2, 1, 2));
-        known.found(node(1), id(2, 1, 2), node(6), BOUNDS);
-        assert_eq!(known.way(node(1)), Some(node(6)));
+        known.record(NOW, id(1, 1, 2), node(9), BOUNDS);
+        assert_eq!(known.record(NOW, id(1, 1, 1), node(8), BOUNDS), Novelty::New);
+        assert_eq!(known.next_hop(node(1)), Some(node(9)));
+        known.record_flood(node(1), id(2, 1, 1));
+        known.record(NOW, id(1, 1, 3), node(7), BOUNDS);
+        known.record_found(node(1), id(2, 1, 1), node(6), BOUNDS);
+        assert_eq!(known.next_hop(node(1)), Some(node(7)));
+        known.record_flood(node(1), id(2, 1, 2));
+        known.record_found(node(1), id(2, 1, 2), node(6), BOUNDS);
+        assert_eq!(known.next_hop(node(1)), Some(node(6)));
     }
 
     #[test]
     fn a_later_incarnation_starts_anew_and_earlier_ones_are_ignored() {
         let mut known = Known::default();
-        assert_eq!(known.meet(NOW, id(1, 2, 7), node(9), BOUNDS), Novelty::New);
-        assert_eq!(known.meet(NOW, id(1, 1, 8), node(9), BOUNDS), Novelty::TooOld);
-        assert_eq!(known.meet(NOW, id(1, 3, 7), node(9), BOUNDS), Novelty::New);
-        assert_eq!(known.meet(NOW, id(1, 3, 6), node(9), BOUNDS), Novelty::New);
-        assert_eq!(known.meet(NOW, id(1, 3, 7), node(9), BOUNDS), Novelty::Seen);
-        assert!(known.has_met(id(1, 2, 1)) && known.has_met(id(1, 3, 6)));
-        assert!(!known.has_met(id(1, 3, 5)) && !known.has_met(id(1, 3, 8)));
-        assert!(!known.has_met(id(1, 4, 1)) && !known.has_met(id(2, 1, 1)));
+        assert_eq!(known.record(NOW, id(1, 2, 7), node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 1, 8), node(9), BOUNDS), Novelty::TooOld);
+        assert_eq!(known.record(NOW, id(1, 3, 7), node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 3, 6), node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 3, 7), node(9), BOUNDS), Novelty::Seen);
+        assert!(known.has_seen(id(1, 2, 1)) && known.has_seen(id(1, 3, 6)));
+        assert!(!known.has_seen(id(1, 3, 5)) && !known.has_seen(id(1, 3, 8)));
+        assert!(!known.has_seen(id(1, 4, 1)) && !known.has_seen(id(2, 1, 1)));
     }
 
     #[test]
     fn a_node_whose_clock_was_set_back_is_accepted_after_a_while() {
         let mut known = Known::default();
-        assert_eq!(known.meet(NOW, id(1, 2, 7), node(9), BOUNDS), Novelty::New);
+        assert_eq!(known.record(NOW, id(1, 2, 7), node(9), BOUNDS), Novelty::New);
         let soon = NOW + Duration::from_secs(119);
-        assert_eq!(known.meet(soon, id(1, 1, 1), node(9), BOUNDS), Novelty::TooOld);
+        assert_eq!(known.record(soon, id(1, 1, 1), node(9), BOUNDS), Novelty::TooOld);
         assert_eq!(
-            known.meet(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), node(9), BOUNDS),
+            known.record(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), node(9), BOUNDS),
             Novelty::New
         );
         assert_eq!(
-            known.meet(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), node(9), BOUNDS),
+            known.record(NOW + OLD_INCARNATION_TIMEOUT, id(1, 1, 1), node(9), BOUNDS),
             Novelty::Seen
         );
     }
@@ -335,18 +341,21 @@ mod tests {
     fn a_path_is_removed_only_for_the_neighbor_it_leads_through() {
         let mut known = Known::default();
         known.learn(node(1), node(9), BOUNDS);
-        known.unlearn(node(1), node(8));
-        assert_eq!(known.way(node(1)), Some(node(9)));
-        known.unlearn(node(1), node(9));
-        assert_eq!(known.way(node(1)), None);
+        known.invalidate(node(1), node(8));
+        assert_eq!(known.next_hop(node(1)), Some(node(9)));
+        known.invalidate(node(1), node(9));
+        assert_eq!(known.next_hop(node(1)), None);
         known.learn(node(1), node(9), BOUNDS);
-        known.forget_way(node(1));
-        assert_eq!(known.way(node(1)), None);
+        known.clear_next_hop(node(1));
+        assert_eq!(known.next_hop(node(1)), None);
         known.learn(node(1), node(9), BOUNDS);
-        assert_eq!(known.meet(NOW, id(2, 1, 1), node(9), BOUNDS), Novelty::New);
-        known.forget_ways();
-        assert_eq!((known.way(node(1)), known.way(node(2)), known.len()), (None, None, 2));
-        assert_eq!(known.meet(NOW, id(2, 1, 1), node(9), BOUNDS), Novelty::Seen);
+        assert_eq!(known.record(NOW, id(2, 1, 1), node(9), BOUNDS), Novelty::New);
+        known.clear_next_hops();
+        assert_eq!(
+            (known.next_hop(node(1)), known.next_hop(node(2)), known.len()),
+            (None, None, 2)
+        );
+        assert_eq!(known.record(NOW, id(2, 1, 1), node(9), BOUNDS), Novelty::Seen);
     }
 
     #[test]
@@ -372,11 +381,12 @@ mod tests {
     proptest! {
             /// Compares the window with a set of numbers.
             #[test]
-            fn a_window_is_a_set_of_the_newest(steps in proptest::collection::vec(1..400u64, 1..300)) {
+            fn a_window_behaves_like_a_set(steps in proptest::collection::vec(1..400u64, 1..300)) {
                 let mut window = Window::default();
     let mut seen = BTreeSet::new();
     let mut newest = 0;
-                // The numbers rise with setbacks, and sometimes jump over the whole window.
+                // The sequence numbers mostly rise, sometimes go back, and sometimes jump past the
+                // window.
                 let mut base = 1u64;
                 for step in steps {
                     let sequence = if step < 300 { base + step % 130 } else { base + step };
@@ -387,7 +397,7 @@ mod tests {
                         _ => Novelty::Seen,
                     };
                     newest = newest.max(sequence);
-                    let held = window.holds(sequence);
+                    let held = window.contains(sequence);
                     prop_assert_eq!(held, expected != Novelty::New, "{}", sequence);
                     prop_assert_eq!(window.insert(sequence, 100), expected, "{}", sequence);
                 }

@@ -1,59 +1,56 @@
-//! Relayed messages: a message to a node that is not connected travels through other nodes of the
-//! overlay (`forward_message` with `transitive`, and `relay_message`, in Partisan).
+//! Multi-hop routing: a message for a node that is not directly connected is relayed along the
+//! overlay (`forward_message` with `transitive`, and `relay_message`, in Erlang's Partisan).
 //!
-//! If the target is not connected, or the lane that the message needs is not open, the node gives
-//! the message to a neighbor. Each node on the path does the following:
+//! If the target is not connected, or the required lane is closed, the sender forwards the message
+//! to a neighbor. Each node on the path uses the first rule that applies:
 //!
-//! 1. If it is connected to the target, it hands the message over, even with a ttl of 0.
-//! 2. Otherwise it asks the membership manager for the next hop
+//! 1. If it is connected to the target, it sends the message there, even with a TTL of 0.
+//! 2. It uses the next hop that the membership manager provides
 //!    ([`Manager::next_hop`](crate::Manager::next_hop)).
-//! 3. Otherwise it uses the path on which the newest message of the target came. Since the numbers
-//!    of messages never fall along such a path, it is no circle (as in DSDV, Perkins and Bhagwat 1994).
-//! 4. Otherwise it sends copies to all neighbors except the one that the message came from. The
-//!    target answers the first copy along the path of that copy, and the next message uses only
-//!    this path. In a full mesh all nodes have a copy after one hop, so each passes it to three only.
+//! 3. It uses the reverse path of the target's newest message. Sequence numbers never decrease
+//!    along such a path, so it is loop-free (as in DSDV, Perkins and Bhagwat 1994).
+//! 4. It floods the message to all neighbors except the previous hop. The target sends a `Found`
+//!    notice back along the path of the first copy, and later messages use only that path. In a
+//!    full mesh all nodes have a copy after one hop, so each forwards it to only three.
 //!
-//! **New neighbors.** A node has a neighbor a moment before its lanes to it are open. The neighbor
-//! gets its copy as soon as there is a lane, if that takes no longer than ten seconds. Up to 256
-//! messages, of 1 MiB together, wait so.
+//! **New neighbors.** A node becomes a neighbor shortly before its lanes open. Messages for it are
+//! queued for up to ten seconds. The queue holds at most 256 messages and 1 MiB.
 //!
-//! **Changed paths.** A known path may become wrong. If a message gets stuck on it, or a node on it
-//! has to send copies, that node sends a notice back along the path, and the nodes that receive it
-//! remove the path. So a wrong path costs the sender one message, and the next one is flooded.
-//! Publications that were in flight to a relay when its session ended are flooded again.
+//! **Stale paths.** If a node on a learned path cannot forward a message, or has to flood it, it
+//! sends a notice back along the path, and each node that receives the notice invalidates the path.
+//! So a stale path costs the sender one message, and the next one is flooded. Publications that
+//! were in flight to a relay when its session closed are flooded again.
 //!
 //! **Termination.** Each node handles a message once, identified by its origin, incarnation and
-//! number. A message on a single path may come back because the path has changed meanwhile; then
-//! the node passes it on once more. It never sends it to the same node twice. So a message stops,
-//! and crosses each connection at most once in each direction. The ttl starts with
-//! [`RelayConfig::ttl`](crate::config::RelayConfig::ttl) and decreases with each hop. A node that
-//! receives a message with a ttl of 0 can only hand it to the target. If a copy on a longer path
-//! arrives first, it may have fewer hops left than a later one.
+//! sequence number. A unicast (not flooded) message may return to a node because the path has
+//! changed. The node then forwards it once more, but never to the same neighbor. So a message
+//! crosses each connection at most once in each direction. The TTL starts at
+//! [`RelayConfig::ttl`](crate::config::RelayConfig::ttl) and decreases with each hop. At 0, the
+//! message can only be sent directly to the target. If a copy on a longer path arrives first, it
+//! may have fewer hops left than a later one.
 //!
-//! **Results.** The answer to the command reports errors that are known at once; after an error,
-//! nothing was sent. If a message on a single path gets stuck, the origin gets one notice, which
-//! may be lost ([`Notification::RelayFailed`]). After this notice, the message has not arrived and
-//! will not. Copies end without a notice, because another copy may have arrived.
+//! **Errors.** The reply to the command reports errors that are known immediately, in which case
+//! nothing was sent. If a unicast message cannot be forwarded, its origin gets one best-effort
+//! notice ([`Notification::RelayFailed`]), which means that the message will never arrive. Flooded
+//! copies are dropped without a notice, because another copy may have arrived.
 //!
-//! Arrival is confirmed only for acknowledged messages. [`delivery`](crate::messaging::delivery)
-//! numbers them, keeps them and retransmits them, and their acknowledgements are relayed back. If
-//! such a message is too long for its target or for a node on a single path, it is not
-//! retransmitted. Its origin is told instead ([`CommandError::RelayTooLarge`]). Each message is
-//! delivered at most once in an incarnation of its target, as long as the target remembers the
-//! origin ([`RelayConfig::max_known`](crate::config::RelayConfig::max_known)).
+//! Only acknowledged messages are confirmed: [`delivery`](crate::messaging::delivery) retransmits
+//! them until an acknowledgement is relayed back. If such a message is too large for its target or
+//! for a node on a unicast path, it fails instead ([`CommandError::RelayTooLarge`]). Each message
+//! is delivered at most once per incarnation of its target, as long as the target has not evicted
+//! the origin ([`RelayConfig::max_known`](crate::config::RelayConfig::max_known)).
 //!
-//! **Order.** No order is guaranteed. Messages with the same key on the same path keep their order,
-//! because the key selects one lane on each hop. But paths can change.
+//! **Order.** No order is guaranteed, because paths can change. On a stable path, messages with the
+//! same ordering key are FIFO, because the key selects one lane on each hop.
 //!
-//! **Channel.** Each hop uses the channel of the same name. From the first node without this
-//! channel on, the message uses `default`.
+//! **Channel.** Each hop uses the channel of the same name. Once a node lacks that channel, the
+//! message uses `default` for the rest of its path.
 //!
-//! **Trust.** The target trusts the nodes on the path to name the right sender. They have
-//! authenticated themselves as members, but the origin has not authenticated itself to the target
-//! ([`Delivery::relayed`]).
+//! **Trust.** The target trusts the relays to report the true sender. They have authenticated as
+//! members, but there is no end-to-end authentication ([`Delivery::relayed`]).
 //!
-//! Unlike the original Partisan, this module drops duplicates, sends no copy back to the node that
-//! it came from, looks for the target, and does not wait for a broadcast tree.
+//! Unlike Erlang's Partisan, this module drops duplicates, never sends a copy back to the previous
+//! hop, discovers a path to the target, and does not wait for a broadcast tree.
 
 mod in_flight;
 pub(crate) mod known;
@@ -79,12 +76,12 @@ use crate::wire::{
 };
 use in_flight::InFlight;
 use known::{Bounds, Known, Novelty};
-use waiting::{Copies, Waiting};
+use waiting::{Queued, Waiting};
 
-/// To how many neighbors a node of a full mesh passes a copy.
-const COPIES_IN_A_MESH: usize = 3;
-/// For how many messages on single paths a node remembers the next hop.
-const MAX_PASSED: usize = 1_024;
+/// The number of neighbors to which a node in a full mesh forwards a flooded message.
+const FULL_MESH_FANOUT: usize = 3;
+/// The maximum number of unicast messages whose next hop a node remembers.
+const MAX_FORWARDED: usize = 1_024;
 
 /// Counters of relayed messages since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -100,38 +97,40 @@ pub struct RelayCounters {
     pub duplicates: u64,
     /// Messages of an earlier incarnation of their origin, or too old to tell from duplicates.
     pub outdated: u64,
-    /// Messages that got stuck here.
+    /// Messages that this node dropped because it could not forward them.
+    #[doc(alias = "dropped")]
     pub ended: u64,
-    /// Notices that were not sent, to limit the load on the membership channel.
+    /// Notices that the rate limit suppressed, to protect the membership channel.
+    #[doc(alias = "suppressed")]
     pub unsaid: u64,
 }
 
 /// The state of relaying in one node.
 #[derive(Debug, Default)]
 pub(crate) struct Relay {
-    /// The number of the last message that this node sent.
+    /// The sequence number of the last message that this node originated.
     sequence: u64,
     known: Known,
     waiting: Waiting,
     in_flight: InFlight,
-    /// The newest messages that this node has passed along a single path, and who got them.
-    passed: VecDeque<(RelayId, NodeId)>,
-    /// The start of the present second for the limit of notices, and how many were sent in it.
+    /// The most recently forwarded unicast messages, each with its next hop.
+    forwarded: VecDeque<(RelayId, NodeId)>,
+    /// The rate limiter for notices: the start of the current second, and the count sent in it.
     notices_sent: (Instant, u32),
     counters: RelayCounters,
 }
 
-/// A message on its way through this node.
+/// A message that this node is relaying.
 #[derive(Clone, Debug)]
-struct Passing {
+struct InTransit {
     header: RelayHeader,
     channel: ChannelId,
     payload: Bytes,
-    /// The neighbor that sent it; `None` for a message of this node.
+    /// The previous hop, or `None` if this node is the origin.
     from: Option<NodeId>,
 }
 
-impl Passing {
+impl InTransit {
     /// The frame for the next hop.
     fn frame(&self, flooded: bool) -> Frame {
         let header = RelayHeader {
@@ -145,13 +144,13 @@ impl Passing {
 }
 
 impl Relay {
-    /// Skips numbers that this incarnation may have used already, before it was restored from a
+    /// Skips sequence numbers that this incarnation may have used before it was restored from a VM
     /// snapshot.
     pub(crate) const fn skip(&mut self, count: u64) {
         self.sequence = self.sequence.saturating_add(count);
     }
 
-    /// Sends a message of this node to a node that is not connected. Returns its number.
+    /// Originates a message to a node that is not connected, and returns its sequence number.
     pub(crate) fn send(
         &mut self,
         cx: &mut Context<'_>,
@@ -166,8 +165,8 @@ impl Relay {
         let hops = 0;
         let flooded = false;
         let header = RelayHeader { id, target, ttl, hops, flooded, key, cargo, destination };
-        let passing = Passing { header, channel, payload, from: None };
-        self.pass_on(cx, transport, &passing)?;
+        let transit = InTransit { header, channel, payload, from: None };
+        self.forward(cx, transport, &transit)?;
         self.counters.sent += 1;
         Ok(self.sequence)
     }
@@ -186,63 +185,66 @@ impl Relay {
             self.counters.duplicates += 1;
             return;
         }
-        let novelty = self.known.meet(cx.now, header.id, from, bounds(cx));
-        let passing = Passing { header, channel, payload, from: Some(from) };
+        let novelty = self.known.record(cx.now, header.id, from, bounds(cx));
+        let transit = InTransit { header, channel, payload, from: Some(from) };
         match novelty {
             Novelty::New => {}
             Novelty::TooOld => {
                 self.counters.outdated += 1;
                 return;
             }
-            Novelty::Seen => return self.came_back(cx, transport, &passing),
+            Novelty::Seen => return self.on_duplicate(cx, transport, &transit),
         }
-        if passing.header.target == cx.me.instance.node {
-            return self.deliver(cx, passing);
+        if transit.header.target == cx.me.instance.node {
+            return self.deliver(cx, transit);
         }
-        if passing.header.ttl + passing.header.hops > MAX_RELAY_TTL {
-            // With so many hops, the message can only go to the target itself. One hop more would
-            // exceed the limit that nodes accept.
+        if transit.header.ttl + transit.header.hops > MAX_RELAY_TTL {
+            // Only the target may receive a message with this many hops. Forwarding it would exceed
+            // the hop limit that peers accept.
             self.counters.ended += 1;
             return;
         }
-        if let Err(error) = self.pass_on(cx, transport, &passing) {
+        if let Err(error) = self.forward(cx, transport, &transit) {
             self.counters.ended += 1;
-            let reason = failure(&error, &passing);
-            // If the target does not accept its length, no other copy can arrive either.
+            let reason = failure(&error, &transit);
+            // Report even a flooded message if it is too large for the target, because then no
+            // other copy can arrive either.
             let of_target = reason == RelayFailure::TooLarge
-                && cx.routes.peer(passing.header.target).is_some()
-                && passing.header.cargo.must_arrive();
-            if !passing.header.flooded || of_target {
-                self.send_failure(cx, &passing.header, reason);
+                && cx.routes.peer(transit.header.target).is_some()
+                && transit.header.cargo.must_arrive();
+            if !transit.header.flooded || of_target {
+                self.send_failure(cx, &transit.header, reason);
             }
         }
     }
 
-    /// Handles a message that has been here before.
-    fn came_back(
+    /// Handles a duplicate. A unicast message that has looped back is forwarded once more if the
+    /// next hop has changed in the meantime, and fails otherwise.
+    fn on_duplicate(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
-        passing: &Passing,
+        transit: &InTransit,
     ) {
         self.counters.duplicates += 1;
-        let header = &passing.header;
+        let header = &transit.header;
         if header.flooded || header.target == cx.me.instance.node {
             return;
         }
-        let place = self.passed.iter().rposition(|(id, _)| *id == header.id);
-        let before = place.and_then(|place| self.passed.remove(place));
+        let place = self.forwarded.iter().rposition(|(id, _)| *id == header.id);
+        let before = place.and_then(|place| self.forwarded.remove(place));
         let has_hops = header.ttl > 0 && header.ttl + header.hops <= MAX_RELAY_TTL;
         let has_changed = |hop: &NodeId| before.is_some_and(|(_, before)| before != *hop);
-        let hop = self.hop(cx, transport, passing).filter(|hop| has_hops && has_changed(hop));
-        if hop.is_none_or(|hop| self.transmit(cx, transport, passing, hop, false).is_err()) {
-            self.known.forget_way(header.target);
+        let hop = self.hop(cx, transport, transit).filter(|hop| has_hops && has_changed(hop));
+        let flooded = false;
+        if hop.is_none_or(|hop| self.transmit(cx, transport, transit, hop, flooded).is_err()) {
+            self.known.clear_next_hop(header.target);
             self.send_failure(cx, header, RelayFailure::Circle);
         }
     }
 
-    fn deliver(&mut self, cx: &mut Context<'_>, passing: Passing) {
-        let Passing { header, channel, payload, .. } = passing;
+    fn deliver(&mut self, cx: &mut Context<'_>, transit: InTransit) {
+        let InTransit { header, channel, payload, .. } = transit;
         self.counters.delivered += 1;
         if header.flooded {
             let notice = notice(&header);
@@ -265,112 +267,118 @@ impl Relay {
         cx.change(Change::Relayed { from, parcel });
     }
 
-    /// Sends a message one hop further, or copies of it to several neighbors.
-    fn pass_on(
+    /// Forwards a message to its next hop, or floods it if none is known.
+    fn forward(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
-        passing: &Passing,
+        transit: &InTransit,
     ) -> Result<(), CommandError> {
-        let RelayHeader { id, target, ttl, flooded, .. } = passing.header;
+        let RelayHeader { id, target, ttl, flooded, .. } = transit.header;
         if flooded {
-            self.known.seek(target, id);
+            self.known.record_flood(target, id);
         }
         if cx.routes.peer(target).is_some() {
-            match self.transmit(cx, transport, passing, target, flooded) {
+            match self.transmit(cx, transport, transit, target, flooded) {
                 // Other nodes may have an open lane to the target.
                 Err(CommandError::LaneDown(_)) if ttl > 0 => {}
-                Err(CommandError::LaneDown(_)) if passing.from.is_some() => {
-                    return self.wait(cx, Copies::new(cx.now, passing, flooded, vec![target]));
+                Err(CommandError::LaneDown(_)) if transit.from.is_some() => {
+                    return self.wait(cx, Queued::new(cx.now, transit, flooded, vec![target]));
                 }
-                handed_over => return handed_over,
+                result => return result,
             }
         }
         if ttl == 0 {
             return Err(CommandError::UnknownNode(target));
         }
-        if let Some(hop) = self.hop(cx, transport, passing) {
-            match self.transmit(cx, transport, passing, hop, flooded) {
+        if let Some(hop) = self.hop(cx, transport, transit) {
+            match self.transmit(cx, transport, transit, hop, flooded) {
                 Ok(()) => {
-                    if is_publication(&passing.payload) {
-                        self.in_flight.keep(cx.now, transport.rtt(), hop, passing);
+                    if is_publication(&transit.payload) {
+                        self.in_flight.keep(cx.now, transport.rtt(), hop, transit);
                     }
-                    if !flooded && passing.from.is_some() {
-                        self.passed.drain(..self.passed.len().saturating_sub(MAX_PASSED - 1));
-                        self.passed.push_back((id, hop));
+                    if !flooded && transit.from.is_some() {
+                        self.forwarded
+                            .drain(..self.forwarded.len().saturating_sub(MAX_FORWARDED - 1));
+                        self.forwarded.push_back((id, hop));
                     }
                     return Ok(());
                 }
-                // The path is right, and the congestion will end.
+                // Keep the path, because congestion is temporary.
                 Err(error @ CommandError::QueueFull(_)) => return Err(error),
-                Err(_) => self.known.unlearn(target, hop),
+                Err(_) => self.known.invalidate(target, hop),
             }
         }
-        self.known.seek(target, id);
-        self.flood(cx, transport, passing)?;
-        if !flooded && passing.from.is_some() {
-            let notice = Box::new(notice(&passing.header));
-            self.send_notice(cx, passing.header.id.origin, RelayMessage::Astray(notice));
+        self.known.record_flood(target, id);
+        self.flood(cx, transport, transit)?;
+        if !flooded && transit.from.is_some() {
+            let notice = Box::new(notice(&transit.header));
+            self.send_notice(cx, transit.header.id.origin, RelayMessage::Astray(notice));
         }
         Ok(())
     }
 
-    /// The single neighbor to which a message should go, if one is known.
+    /// The next hop for a message, if one is known.
     fn hop(
         &self,
         cx: &Context<'_>,
         transport: &impl Transport,
-        passing: &Passing,
+        transit: &InTransit,
     ) -> Option<NodeId> {
-        let RelayHeader { target, flooded, .. } = passing.header;
+        let RelayHeader { target, flooded, .. } = transit.header;
         // These nodes have already handled the message and would drop it.
-        let behind = [passing.from, Some(passing.header.id.origin), Some(cx.me.instance.node)];
-        let other = |hop: &NodeId| !behind.contains(&Some(*hop));
-        let told = transport.next_hop(target).filter(other);
-        // A learned path may be wrong. Copies replace such a path, so they do not follow it.
-        let learned = [self.known.way(target), self.known.way_of_broadcasts(target)];
+        let visited = [transit.from, Some(transit.header.id.origin), Some(cx.me.instance.node)];
+        let other = |hop: &NodeId| !visited.contains(&Some(*hop));
+        let from_manager = transport.next_hop(target).filter(other);
+        // Flooded messages ignore learned paths, because a flood must replace a path that is stale.
+        let learned = [self.known.next_hop(target), self.known.broadcast_next_hop(target)];
         let mut learned = learned.into_iter().flatten().filter(|_| !flooded);
-        told.or_else(|| learned.find(|hop| cx.neighbors.contains(*hop)).filter(other))
+        from_manager.or_else(|| learned.find(|hop| cx.neighbors.contains(*hop)).filter(other))
     }
 
     fn flood(
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
-        passing: &Passing,
+        transit: &InTransit,
     ) -> Result<(), CommandError> {
-        let behind = [passing.from, Some(passing.header.id.origin)];
+        let visited = [transit.from, Some(transit.header.id.origin)];
         let all = cx.neighbors.iter().map(|neighbor| neighbor.node);
-        let mut ahead: Vec<NodeId> = all.filter(|node| !behind.contains(&Some(*node))).collect();
-        if passing.header.flooded && cx.config.manager.is_full_mesh() {
-            // The next ones in the ring of identifiers, so that the copies can reach every node.
-            let after_me = ahead.partition_point(|node| *node < cx.me.instance.node);
-            ahead.rotate_left(after_me);
-            ahead.truncate(COPIES_IN_A_MESH);
+        let mut candidates: Vec<NodeId> =
+            all.filter(|node| !visited.contains(&Some(*node))).collect();
+        if transit.header.flooded && cx.config.manager.is_full_mesh() {
+            // Choose this node's successors on the ring of identifiers, so the flood reaches all
+            // nodes.
+            let after_me = candidates.partition_point(|node| *node < cx.me.instance.node);
+            candidates.rotate_left(after_me);
+            candidates.truncate(FULL_MESH_FANOUT);
         }
-        let mut outcome = Err(CommandError::NoRelay(passing.header.target));
+        let mut outcome = Err(CommandError::NoRelay(transit.header.target));
         let mut failed = None;
         let mut closed = Vec::new();
-        for node in ahead {
-            let sent = self.transmit(cx, transport, passing, node, true);
+        for node in candidates {
+            let flooded = true;
+            let sent = self.transmit(cx, transport, transit, node, flooded);
             if let Err(CommandError::LaneDown(_)) = sent {
                 closed.push(node);
             }
             match sent {
                 Ok(()) => outcome = Ok(()),
-                // Reports a temporary error if there is one. The message is too long only if it is
-                // too long for all neighbors.
+                // Prefer a temporary error. The message is too large only if it is too large for
+                // all neighbors.
                 Err(error) => match failed {
                     None | Some(CommandError::PayloadTooLarge { .. }) => failed = Some(error),
                     Some(_) => {}
                 },
             }
         }
-        // After an error, the sender of a message tries again itself.
-        if !closed.is_empty() && (outcome.is_ok() || passing.from.is_some()) {
+        // Queue copies for closed lanes, unless this node is the origin and sent none. In that case
+        // the caller gets the error and retries.
+        if !closed.is_empty() && (outcome.is_ok() || transit.from.is_some()) {
             let unsent = outcome.is_err();
-            let copies = Copies { unsent, ..Copies::new(cx.now, passing, true, closed) };
-            let kept = self.wait(cx, copies);
+            let flooded = true;
+            let queued = Queued { unsent, ..Queued::new(cx.now, transit, flooded, closed) };
+            let kept = self.wait(cx, queued);
             outcome = outcome.or(kept);
         }
         match (outcome, failed) {
@@ -379,47 +387,57 @@ impl Relay {
         }
     }
 
-    /// Floods a publication whose next hop is gone, and tells the earlier hops to drop their path. A
-    /// notice of failure could be false, because the first copy may have arrived.
-    fn resend(&mut self, cx: &mut Context<'_>, transport: &mut impl Transport, passing: &Passing) {
-        self.counters.ended += u64::from(self.flood(cx, transport, passing).is_err());
-        if passing.from.is_some() {
-            let notice = Box::new(notice(&passing.header));
-            self.send_notice(cx, passing.header.id.origin, RelayMessage::Astray(notice));
+    /// Floods a publication whose next hop has disconnected, and makes the earlier hops invalidate
+    /// their path. It reports no failure, because the first copy may have arrived.
+    fn resend(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        transit: &InTransit,
+    ) {
+        self.counters.ended += u64::from(self.flood(cx, transport, transit).is_err());
+        if transit.from.is_some() {
+            let notice = Box::new(notice(&transit.header));
+            self.send_notice(cx, transit.header.id.origin, RelayMessage::Astray(notice));
         }
     }
 
-    /// Keeps copies for connected nodes whose lanes are being dialed.
-    fn wait(&mut self, cx: &mut Context<'_>, copies: Copies) -> Result<(), CommandError> {
-        self.end_late(cx);
-        let closed = CommandError::LaneDown(copies.passing.header.target);
-        if self.waiting.keep(copies) { Ok(()) } else { Err(closed) }
+    /// Queues a message for connected nodes whose lanes are still being dialed.
+    fn wait(&mut self, cx: &mut Context<'_>, queued: Queued) -> Result<(), CommandError> {
+        self.expire_waiting(cx);
+        let closed = CommandError::LaneDown(queued.transit.header.target);
+        if self.waiting.keep(queued) { Ok(()) } else { Err(closed) }
     }
 
-    /// A lane to a node is open: sends what has waited for it.
-    fn lane_opened(&mut self, cx: &mut Context<'_>, transport: &mut impl Transport, node: NodeId) {
-        self.end_late(cx);
+    /// Sends the messages that were queued for `node`, now that a lane to it is open.
+    fn on_lane_opened(
+        &mut self,
+        cx: &mut Context<'_>,
+        transport: &mut impl Transport,
+        node: NodeId,
+    ) {
+        self.expire_waiting(cx);
         let mut waiting = mem::take(&mut self.waiting);
-        let stuck = waiting.review(node, |Copies { passing, flooded, unsent, .. }| {
-            let sent = self.transmit(cx, transport, passing, node, *flooded);
+        let stuck = waiting.review(node, |Queued { transit, flooded, unsent, .. }| {
+            let sent = self.transmit(cx, transport, transit, node, *flooded);
             *unsent &= sent.is_err();
             !matches!(sent, Err(CommandError::LaneDown(_)))
         });
         self.waiting = waiting;
-        self.give_up(cx, stuck);
+        self.drop_unsent(cx, stuck);
     }
 
-    fn end_late(&mut self, cx: &mut Context<'_>) {
+    fn expire_waiting(&mut self, cx: &mut Context<'_>) {
         let late = self.waiting.expire(cx.now);
-        self.give_up(cx, late);
+        self.drop_unsent(cx, late);
     }
 
-    /// Messages that waited in vain have got stuck here.
-    fn give_up(&mut self, cx: &mut Context<'_>, stuck: Vec<Copies>) {
-        for Copies { passing, .. } in stuck {
+    /// Drops queued messages that could not be sent, and reports the unicast ones as failed.
+    fn drop_unsent(&mut self, cx: &mut Context<'_>, stuck: Vec<Queued>) {
+        for Queued { transit, .. } in stuck {
             self.counters.ended += 1;
-            if !passing.header.flooded {
-                self.send_failure(cx, &passing.header, RelayFailure::NoWay);
+            if !transit.header.flooded {
+                self.send_failure(cx, &transit.header, RelayFailure::NoWay);
             }
         }
     }
@@ -428,12 +446,12 @@ impl Relay {
         &mut self,
         cx: &mut Context<'_>,
         transport: &mut impl Transport,
-        passing: &Passing,
+        transit: &InTransit,
         to: NodeId,
         flooded: bool,
     ) -> Result<(), CommandError> {
-        let lane = Lane { channel: passing.channel, key: passing.header.key };
-        transport.transmit(cx, to, lane, passing.frame(flooded))?;
+        let lane = Lane { channel: transit.channel, key: transit.header.key };
+        transport.transmit(cx, to, lane, transit.frame(flooded))?;
         self.counters.transmitted += 1;
         Ok(())
     }
@@ -445,10 +463,10 @@ impl Relay {
             RelayMessage::Failed { .. }
             | RelayMessage::Astray(_)
             | RelayMessage::TooLarge { .. } => {
-                self.known.unlearn(notice.target, from.node);
+                self.known.invalidate(notice.target, from.node);
             }
             RelayMessage::Found(_) if notice.target != cx.me.instance.node => {
-                self.known.found(notice.target, notice.id, from.node, bounds(cx));
+                self.known.record_found(notice.target, notice.id, from.node, bounds(cx));
             }
             RelayMessage::Found(_) => {}
         }
@@ -478,8 +496,8 @@ impl Relay {
             RelayMessage::Astray(_) => RelayMessage::Astray(notice),
             RelayMessage::TooLarge { sequence, .. } => RelayMessage::TooLarge { notice, sequence },
         };
-        // The path to the origin has changed and leads back to the node that the notice came from.
-        if self.known.way(id.origin) != Some(from.node) {
+        // Drop the notice if the path to the origin has changed and now leads back to its sender.
+        if self.known.next_hop(id.origin) != Some(from.node) {
             self.send_notice(cx, id.origin, message);
         }
     }
@@ -504,7 +522,7 @@ impl Relay {
         if cx.now.since(self.notices_sent.0) >= Duration::from_secs(1) {
             self.notices_sent = (cx.now, 0);
         }
-        let Some(via) = self.known.way(origin) else {
+        let Some(via) = self.known.next_hop(origin) else {
             return;
         };
         if self.notices_sent.1 >= cx.config.relay.notices_per_second {
@@ -514,7 +532,7 @@ impl Relay {
         }
     }
 
-    /// Handles a change in another part of the node.
+    /// Handles a change from another component.
     pub(crate) fn change(
         &mut self,
         cx: &mut Context<'_>,
@@ -522,26 +540,26 @@ impl Relay {
         change: &Change,
     ) {
         match change {
-            // Delivered messages stay known after this node leaves its cluster.
-            Change::Reborn { .. } => self.known.forget_ways(),
-            Change::HeardOf { id, via } => self.known.hear(*id, *via, bounds(cx)),
+            // Keep the duplicate filters when this node leaves its cluster.
+            Change::Reborn { .. } => self.known.clear_next_hops(),
+            Change::HeardOf { id, via } => self.known.record_broadcast(*id, *via, bounds(cx)),
             Change::LaneOpened { node } if !self.waiting.is_empty() => {
-                self.lane_opened(cx, transport, *node);
+                self.on_lane_opened(cx, transport, *node);
             }
             Change::PeerDown { instance, .. } => {
                 let stuck = self.waiting.review(instance.node, |_| true);
-                self.give_up(cx, stuck);
-                // A session that has only left the overlay loses nothing.
+                self.drop_unsent(cx, stuck);
+                // A session that left the overlay but is still open has lost no messages.
                 if cx.routes.session(instance.node).is_none() {
-                    for passing in self.in_flight.take(cx.now, instance.node) {
-                        self.resend(cx, transport, &passing);
+                    for transit in self.in_flight.take(cx.now, instance.node) {
+                        self.resend(cx, transport, &transit);
                     }
                 }
             }
             Change::Relay(parcel) => {
                 let to = parcel.to;
                 let cargo = parcel.cargo;
-                // After any other error, the part that left the message here tries again.
+                // After any other error, `delivery` retransmits the message.
                 if let Err(CommandError::PayloadTooLarge { .. }) =
                     self.send(cx, transport, (**parcel).clone())
                     && let RelayedFrame::Reliable { sequence, .. } = cargo
@@ -561,12 +579,12 @@ impl Relay {
         hasher.write_u64(self.sequence);
         self.known.hash(hasher);
         self.waiting.hash(hasher);
-        self.passed.hash(hasher);
+        self.forwarded.hash(hasher);
         self.notices_sent.hash(hasher);
     }
 }
 
-/// A notice about a message. It travels back as many hops as the message has come.
+/// Creates a notice about a message. It travels back as many hops as the message has traveled.
 fn notice(header: &RelayHeader) -> RelayNotice {
     RelayNotice { id: header.id, target: header.target, hops: header.hops }
 }
@@ -576,13 +594,13 @@ fn bounds(cx: &Context<'_>) -> Bounds {
     Bounds { nodes: config.max_known, window: config.window }
 }
 
-fn failure(error: &CommandError, passing: &Passing) -> RelayFailure {
+fn failure(error: &CommandError, transit: &InTransit) -> RelayFailure {
     match error {
         CommandError::QueueFull(_) => RelayFailure::Congested,
         CommandError::PayloadTooLarge { .. } => RelayFailure::TooLarge,
         CommandError::Partitioned(_) => RelayFailure::Partitioned,
-        // Other errors at the last hop come from handing the message over.
-        CommandError::UnknownNode(node) if *node == passing.header.target => RelayFailure::Expired,
+        // `forward` returns this error when the TTL is 0 and the target is not connected.
+        CommandError::UnknownNode(node) if *node == transit.header.target => RelayFailure::Expired,
         _ => RelayFailure::NoWay,
     }
 }

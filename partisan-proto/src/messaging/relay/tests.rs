@@ -25,7 +25,7 @@ struct World {
     full: BTreeSet<(usize, usize)>,
 }
 
-/// The lanes of a node.
+/// A mock transport for one node, with a fixed next hop and a set of congested links.
 struct TestLanes<'a> {
     from: usize,
     count: usize,
@@ -113,7 +113,8 @@ impl World {
     }
 
     fn send_to(&mut self, from: usize, to: NodeId, text: &str) -> Result<u64, CommandError> {
-        let result = self.step(from, |relay, cx, ways| relay.send(cx, ways, parcel(to, text)));
+        let result =
+            self.step(from, |relay, cx, transport| relay.send(cx, transport, parcel(to, text)));
         self.settle();
         result
     }
@@ -127,9 +128,9 @@ impl World {
     fn give(&mut self, from: usize, to: usize, frame: Frame) {
         assert!(self.net.is_linked(from, to), "frame given without a session");
         let sender = self.net.instance(from);
-        self.step(to, |relay, cx, ways| match frame {
+        self.step(to, |relay, cx, transport| match frame {
             Frame::Relayed { header, payload } => {
-                relay.arrived(cx, ways, (sender.node, ChannelId::DEFAULT), *header, payload);
+                relay.arrived(cx, transport, (sender.node, ChannelId::DEFAULT), *header, payload);
             }
             Frame::Control(ControlMessage::Relay(message)) => {
                 relay.receive(cx, sender, message);
@@ -266,14 +267,16 @@ fn a_flood_in_a_full_mesh_costs_four_frames_for_each_node() {
 }
 
 #[test]
-fn a_message_that_comes_back_takes_the_path_that_has_changed_meanwhile() {
+fn a_message_that_loops_back_takes_the_updated_path() {
     let mut world = World::new(6, &[(0, 1), (1, 2), (2, 3), (3, 1), (1, 4), (4, 5)]);
     let bounds = Bounds { nodes: 9, window: 64 };
     for (node, via) in [(1, 2), (2, 3), (3, 1)] {
         world.relays[node].known.learn(id(5), id(via), bounds);
     }
     world.hops.insert(0, 1);
-    world.step(0, |relay, cx, ways| relay.send(cx, ways, parcel(id(5), "on time"))).unwrap();
+    world
+        .step(0, |relay, cx, transport| relay.send(cx, transport, parcel(id(5), "on time")))
+        .unwrap();
     let InFlight { from, to, frame, .. } = world.net.next_frame().unwrap();
     world.give(from, to, frame);
     world.relays[1].known.learn(id(5), id(4), bounds);
@@ -338,14 +341,14 @@ fn messages_use_a_single_path_after_a_flood_has_found_the_target() {
 }
 
 #[test]
-fn copies_find_a_new_path_after_the_old_one_is_lost() {
+fn a_flood_finds_a_new_path_after_the_old_one_is_lost() {
     let edges = [(0, 1), (1, 2), (0, 3), (3, 4), (4, 2)];
     let mut world = World::new(5, &edges);
     world.send(0, 2, "by 1").unwrap();
     world.net.cut(1, 2);
     world.send(0, 2, "stuck at 1").unwrap();
     assert_eq!(world.texts(2), ["by 1"]);
-    assert_eq!(world.failed, [(0, 2, RelayFailure::NoWay)], "the sender is told");
+    assert_eq!(world.failed, [(0, 2, RelayFailure::NoWay)], "the sender is notified");
     world.send(0, 2, "by 3 and 4").unwrap();
     assert_eq!(world.texts(2), ["by 1", "by 3 and 4"]);
     world.check_edges();
@@ -382,9 +385,9 @@ fn a_message_does_not_return_to_its_sender_even_if_the_manager_names_it() {
     assert_eq!(world.failed, [(0, 1, RelayFailure::NoWay)]);
 }
 
-/// Nodes 0, 1 and 2 know a path to node 5 through node 3, but node 5 has moved to the other side of
-/// node 0. Node 3 can only send a copy to node 6.
-fn astray() -> World {
+/// Nodes 0, 1 and 2 have a stale path to node 5 through node 3, because node 5 has moved to the
+/// other side of node 0. Node 3 can only flood to node 6.
+fn with_stale_path() -> World {
     let mut world = World::new(7, &[(0, 1), (1, 2), (2, 3), (0, 4), (3, 5), (3, 6)]);
     world.send(0, 5, "by 1").unwrap();
     world.net.cut(3, 5);
@@ -393,8 +396,8 @@ fn astray() -> World {
 }
 
 #[test]
-fn a_path_that_ends_in_copies_is_removed_and_costs_one_message() {
-    let mut world = astray();
+fn a_stale_path_is_invalidated_after_one_lost_message() {
+    let mut world = with_stale_path();
     world.send(0, 5, "astray").unwrap();
     world.send(0, 5, "by 4").unwrap();
     world.send(0, 5, "by 4 alone").unwrap();
@@ -403,7 +406,7 @@ fn a_path_that_ends_in_copies_is_removed_and_costs_one_message() {
 }
 
 #[test]
-fn no_failure_is_reported_for_a_message_that_was_copied_on_its_way() {
+fn no_failure_is_reported_for_a_message_that_a_relay_floods() {
     // Node 2 knows no path, and its copies reach the target.
     let mut world = World::new(5, &[(0, 1), (1, 2), (2, 3), (3, 4)]);
     world.relays[0].known.learn(id(4), id(1), Bounds { nodes: 9, window: 64 });
@@ -411,7 +414,7 @@ fn no_failure_is_reported_for_a_message_that_was_copied_on_its_way() {
     world.send(0, 4, "found").unwrap();
     assert_eq!(world.texts(4), ["found"]);
     assert!(world.failed.is_empty());
-    assert_eq!(world.relays[0].known.way(id(4)), Some(id(1)), "found again through 1");
+    assert_eq!(world.relays[0].known.next_hop(id(4)), Some(id(1)), "found again through 1");
 }
 
 #[test]
@@ -423,8 +426,8 @@ fn a_loop_of_learned_paths_is_removed() {
     let gone = id(9);
     world.send_to(0, gone, "round").unwrap();
     assert_eq!(world.failed, [(0, 1, RelayFailure::Circle)]);
-    assert_eq!(world.relays[1].known.way(gone), None);
-    assert_eq!(world.relays[0].known.way(gone), None, "removed by the notice");
+    assert_eq!(world.relays[1].known.next_hop(gone), None);
+    assert_eq!(world.relays[0].known.next_hop(gone), None, "removed by the notice");
 }
 
 #[test]
@@ -440,7 +443,7 @@ fn a_message_that_exceeds_its_ttl_on_a_single_path_is_reported() {
 }
 
 #[test]
-fn immediate_errors_are_the_answer_to_the_command() {
+fn immediate_errors_are_returned_to_the_caller() {
     let mut world = World::new(4, &line(3));
     assert_eq!(world.send(3, 0, "x"), Err(CommandError::NoRelay(id(0))), "no neighbor");
     let long = "x".repeat(1 << 20);
@@ -522,7 +525,7 @@ fn duplicates_are_recognized_while_their_origin_is_remembered() {
     world.give(0, 1, frame(0, 1));
     assert_eq!(world.delivered.len(), 4, "origin 3 replaced origin 0 in the record");
     assert_eq!(world.relays[1].known.len(), 2);
-    // A message beyond the window cannot be told from a duplicate.
+    // A message older than the window cannot be distinguished from a duplicate.
     world.give(0, 1, frame(0, 5_000));
     world.give(0, 1, frame(0, 5_000 - 1_024));
     assert_eq!(world.counters(1).outdated, 1);
@@ -535,10 +538,10 @@ fn a_new_incarnation_forgets_paths_and_remembers_messages() {
     let mut world = World::new(3, &line(3));
     world.send(0, 2, "1").unwrap();
     world.send(2, 0, "2").unwrap();
-    assert_eq!(world.relays[0].known.way(id(2)), Some(id(1)));
+    assert_eq!(world.relays[0].known.next_hop(id(2)), Some(id(1)));
     let reborn = Change::Reborn { reason: CloseReason::Left };
-    world.step(0, |relay, cx, ways| relay.change(cx, ways, &reborn));
-    assert_eq!(world.relays[0].known.way(id(2)), None);
+    world.step(0, |relay, cx, transport| relay.change(cx, transport, &reborn));
+    assert_eq!(world.relays[0].known.next_hop(id(2)), None);
     let header = RelayHeader {
         id: RelayId { origin: id(2), incarnation: Incarnation(1), sequence: 1 },
         target: id(0),

@@ -4,77 +4,78 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::Passing;
+use super::InTransit;
 use crate::types::{Duration, Instant, NodeId};
 
-/// The longest wait for a lane. A message that arrived much later would be taken for a new one.
+/// The maximum wait for a lane. A much later copy would escape duplicate detection.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(10);
-/// The greatest number of messages that wait.
+/// The maximum number of queued messages.
 pub(super) const MAX_MESSAGES: usize = 256;
-/// The greatest number of payload bytes that wait.
+/// The maximum total payload size of the queued messages.
 pub(super) const MAX_BYTES: usize = 1 << 20;
 
 /// The messages that wait for lanes, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Waiting(VecDeque<Copies>);
+pub(super) struct Waiting(VecDeque<Queued>);
 
 /// One message, and the connected nodes that get it once their lanes open.
 #[derive(Debug)]
-pub(super) struct Copies {
-    pub(super) passing: Passing,
-    /// Whether they are marked as copies of which there are several.
+pub(super) struct Queued {
+    pub(super) transit: InTransit,
+    /// The value of the header's `flooded` flag for these copies.
     pub(super) flooded: bool,
-    /// Whether this node has not passed the message on to anybody yet.
+    /// Whether this node has not forwarded the message to any neighbor yet.
     pub(super) unsent: bool,
     pub(super) to: Vec<NodeId>,
     pub(super) since: Instant,
 }
 
-impl Copies {
-    pub(super) fn new(now: Instant, passing: &Passing, flooded: bool, to: Vec<NodeId>) -> Self {
-        Self { passing: passing.clone(), flooded, unsent: true, to, since: now }
+impl Queued {
+    pub(super) fn new(now: Instant, transit: &InTransit, flooded: bool, to: Vec<NodeId>) -> Self {
+        Self { transit: transit.clone(), flooded, unsent: true, to, since: now }
     }
 }
 
 impl Waiting {
-    /// Returns `false` if there is no room.
-    pub(super) fn keep(&mut self, copies: Copies) -> bool {
-        let messages = self.0.iter().chain([&copies]);
-        let bytes: usize = messages.map(|copies| copies.passing.payload.len()).sum();
+    /// Queues a message. Returns `false` if the queue is full.
+    pub(super) fn keep(&mut self, queued: Queued) -> bool {
+        let messages = self.0.iter().chain([&queued]);
+        let bytes: usize = messages.map(|queued| queued.transit.payload.len()).sum();
         let fits = self.0.len() < MAX_MESSAGES && bytes <= MAX_BYTES;
         if fits {
-            self.0.push_back(copies);
+            self.0.push_back(queued);
         }
         fits
     }
 
-    /// Gives each message that waits for this node to `is_over`, which tells whether the wait is over.
-    /// Returns the messages that nobody got and that wait for no other node.
+    /// Calls `is_done` for each message queued for `node`, which returns `true` to stop waiting for
+    /// that node. Returns the messages that were never sent and have no other node left to wait
+    /// for.
     pub(super) fn review(
         &mut self,
         node: NodeId,
-        mut is_over: impl FnMut(&mut Copies) -> bool,
-    ) -> Vec<Copies> {
-        for copies in &mut self.0 {
-            let place = copies.to.iter().position(|to| *to == node);
+        mut is_done: impl FnMut(&mut Queued) -> bool,
+    ) -> Vec<Queued> {
+        for queued in &mut self.0 {
+            let place = queued.to.iter().position(|to| *to == node);
             if let Some(place) = place
-                && is_over(copies)
+                && is_done(queued)
             {
-                copies.to.swap_remove(place);
+                queued.to.swap_remove(place);
             }
         }
-        self.end(|copies| copies.to.is_empty())
+        self.end(|queued| queued.to.is_empty())
     }
 
-    /// Ends the wait of messages that have waited for too long. Returns those that nobody got.
-    pub(super) fn expire(&mut self, now: Instant) -> Vec<Copies> {
-        self.end(|copies| now.since(copies.since) > MAX_WAIT)
+    /// Removes the messages that have timed out. Returns those that were never sent.
+    pub(super) fn expire(&mut self, now: Instant) -> Vec<Queued> {
+        self.end(|queued| now.since(queued.since) > MAX_WAIT)
     }
 
-    fn end(&mut self, is_over: impl Fn(&Copies) -> bool) -> Vec<Copies> {
-        let (over, waiting): (VecDeque<_>, _) = self.0.drain(..).partition(is_over);
+    fn end(&mut self, is_done: impl Fn(&Queued) -> bool) -> Vec<Queued> {
+        let (over, waiting): (VecDeque<_>, _) = self.0.drain(..).partition(is_done);
         self.0 = waiting;
-        over.into_iter().filter(|copies| copies.unsent).collect()
+        over.into_iter().filter(|queued| queued.unsent).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -84,8 +85,8 @@ impl Waiting {
 
 impl Hash for Waiting {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        for Copies { passing, flooded, unsent, to, since } in &self.0 {
-            (passing.header.id, passing.header.ttl, passing.from).hash(state);
+        for Queued { transit, flooded, unsent, to, since } in &self.0 {
+            (transit.header.id, transit.header.ttl, transit.from).hash(state);
             (flooded, unsent, to, since).hash(state);
         }
     }

@@ -1,5 +1,4 @@
-//! The work for one message does not grow with the number of messages that wait, and they
-//! remain valid.
+//! Large backlogs: the cost per message stays constant, and queued messages remain valid.
 
 use alloc::sync::Arc;
 
@@ -12,11 +11,11 @@ use crate::wire::Frame;
 
 const MESSAGES: u64 = 200;
 
-/// Lanes that are always full. Counts how often they are tried.
+/// A transport whose lanes are always congested. It counts transmission attempts.
 #[derive(Default)]
 struct FullLanes {
     attempts: u64,
-    /// The origins of the messages that the tried ones depend on.
+    /// The origins of the causal dependencies in the attempted frames.
     origins: Vec<Instance>,
 }
 
@@ -51,7 +50,7 @@ impl Transport for FullLanes {
 }
 
 /// A sender with [`MESSAGES`] waiting acknowledged messages, and as many monotonic ones. Each has
-/// its own key and its own time. The attempts so far are counted.
+/// its own ordering key and send time. The returned transport has counted the attempts so far.
 fn backlog() -> (Environment, Deliveries, FullLanes) {
     let config = Config::default();
     let mut lanes = FullLanes::default();
@@ -74,7 +73,7 @@ fn backlog() -> (Environment, Deliveries, FullLanes) {
 }
 
 #[test]
-fn a_message_is_tried_when_it_is_sent_and_when_a_lane_has_room() {
+fn transmission_is_attempted_on_send_and_when_a_lane_drains() {
     let (mut node, mut deliveries, mut lanes) = backlog();
     assert_eq!(core::mem::take(&mut lanes.attempts), 2 * MESSAGES);
     deliveries.drained(&mut node.context(), &mut lanes, id(1));
@@ -82,7 +81,7 @@ fn a_message_is_tried_when_it_is_sent_and_when_a_lane_has_room() {
 }
 
 #[test]
-fn an_acknowledgement_tries_no_other_message() {
+fn an_acknowledgement_does_not_retry_the_backlog() {
     let (mut node, mut deliveries, _) = backlog();
     let mut lanes = FullLanes::default();
     let nothing = Acknowledgement { upto: 0, also: Default::default(), newest: Default::default() };
@@ -91,7 +90,7 @@ fn an_acknowledgement_tries_no_other_message() {
 }
 
 #[test]
-fn an_expired_message_tries_no_other_message() {
+fn an_expiry_does_not_retry_the_backlog() {
     let (mut node, mut deliveries, _) = backlog();
     let mut lanes = FullLanes::default();
     while let Some((at, timer)) = node.context().timers.next() {
@@ -102,7 +101,7 @@ fn an_expired_message_tries_no_other_message() {
 }
 
 #[test]
-fn waiting_causal_messages_name_each_other_by_the_incarnation_that_transmits_them() {
+fn queued_causal_dependencies_move_to_the_new_incarnation() {
     let mut node = Environment::numbered(0, &config());
     let mut deliveries = Deliveries::new(&config());
     node.connect(1);
@@ -112,7 +111,7 @@ fn waiting_causal_messages_name_each_other_by_the_incarnation_that_transmits_the
     for number in 0..3 {
         if number == 2 {
             cx.catch_up(cx.me.instance.incarnation);
-            deliveries.peer_up(cx, instance(1));
+            deliveries.on_peer_up(cx, instance(1));
         }
         let message =
             SendReliable { key: Some(number), label, ..SendReliable::new(id(1), "waits") };

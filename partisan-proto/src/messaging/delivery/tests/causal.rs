@@ -6,11 +6,11 @@ pub(super) fn causal(to: usize, number: u8) -> SendReliable {
     SendReliable { label: Some(LabelId::of(&label())), ..message(to, number) }
 }
 
-pub(super) fn say(net: &mut Net, from: usize, to: usize, number: u8) {
+pub(super) fn send_causal(net: &mut Net, from: usize, to: usize, number: u8) {
     send(net, from, causal(to, number));
 }
 
-/// Delivers all frames on their way, except those to node `held`.
+/// Delivers all frames in flight, except those to node `held`.
 fn settle_but(net: &mut Net, held: usize) {
     net.hold(held);
     net.settle();
@@ -21,13 +21,13 @@ fn causal_order_holds_across_a_third_party() {
     // Node 0 sends to node 1, then to node 2, which sends to node 1. Node 2's message arrives
     // first.
     let mut net = cluster(3);
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     settle_but(&mut net, 1);
     let held = net.take_held();
-    say(&mut net, 0, 2, 2);
+    send_causal(&mut net, 0, 2, 2);
     net.settle();
     assert_eq!(delivered(&mut net, 2), [2]);
-    say(&mut net, 2, 1, 3);
+    send_causal(&mut net, 2, 1, 3);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [0; 0], "it waits for the first message");
     assert_eq!(net.node(1).deliveries().1, 1);
@@ -41,10 +41,10 @@ fn causal_order_holds_across_a_third_party() {
 #[test]
 fn labels_are_independent() {
     let mut net = cluster(3);
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     settle_but(&mut net, 1);
     let held = net.take_held();
-    say(&mut net, 0, 2, 2);
+    send_causal(&mut net, 0, 2, 2);
     net.settle();
     let other = LabelId::of(&LabelName::new("b").unwrap());
     let third = SendReliable { label: Some(other), ..causal(1, 3) };
@@ -59,7 +59,7 @@ fn labels_are_independent() {
 #[test]
 fn messages_of_one_sender_keep_their_order_across_lanes() {
     let mut net = cluster(2);
-    (1..=8).for_each(|number| say(&mut net, 0, 1, number));
+    (1..=8).for_each(|number| send_causal(&mut net, 0, 1, number));
     // Frames on the newest connections arrive first.
     while net.step(usize::MAX) {}
     assert_eq!(delivered(&mut net, 1), (1..=8).collect::<Vec<_>>());
@@ -72,13 +72,13 @@ fn delivered_messages_are_removed_from_the_dependencies() {
     let mut net = cluster(3);
     for round in 0..50u8 {
         for (from, to) in [(0, 1), (1, 2), (2, 0)] {
-            say(&mut net, from, to, round);
+            send_causal(&mut net, from, to, round);
             net.run_for(Duration::from_millis(10));
         }
     }
     let frames = net.causal_sizes();
-    let most = frames.iter().max().unwrap();
-    assert!(*most <= 6, "a message carries {most} dependencies");
+    let largest = frames.iter().max().unwrap();
+    assert!(*largest <= 6, "a message carries {largest} dependencies");
     net.run_for(600 * SECOND);
     assert!(
         !net.node(0).timers().any(|(_, timer)| timer == Timer::Causal),
@@ -91,13 +91,13 @@ fn delivered_messages_are_removed_from_the_dependencies() {
 pub(super) fn with_a_lost_message() -> Net {
     let mut net = cluster(3);
     net.mute = vec![1];
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     net.mute.clear();
-    say(&mut net, 0, 2, 2);
+    send_causal(&mut net, 0, 2, 2);
     net.settle();
     net.crash(0);
     net.settle();
-    say(&mut net, 2, 1, 3);
+    send_causal(&mut net, 2, 1, 3);
     net
 }
 
@@ -120,36 +120,36 @@ fn a_restart_of_the_sender_ends_the_wait_for_its_lost_message() {
     assert_eq!(
         delivered(&mut net, 1),
         [0; 0],
-        "messages that the lost one stands for may still arrive"
+        "messages that the lost one subsumes may still arrive"
     );
     net.run_for(5 * SECOND);
     assert_eq!(delivered(&mut net, 1), [3]);
     assert_eq!(net.node(1).counters().delivery.out_of_patience, 0);
 }
 
-/// A message that is lost with its sender may stand for a message of another node, which arrives
+/// A message that is lost in its sender's crash may subsume another node's message, which arrives
 /// late.
 #[test]
-fn messages_that_a_lost_one_stands_for_are_awaited() {
+fn dependencies_of_a_lost_message_are_awaited() {
     let mut config = config();
     let late = 40 * SECOND;
     (config.delivery.retransmit_after, config.delivery.retransmit_most) = (late, late);
     let mut net = Net::mesh(4, &config);
     net.mute = vec![1];
-    say(&mut net, 3, 1, 1);
+    send_causal(&mut net, 3, 1, 1);
     net.settle();
     net.mute.clear();
-    say(&mut net, 3, 0, 2);
+    send_causal(&mut net, 3, 0, 2);
     net.settle();
     net.mute = vec![1];
-    say(&mut net, 0, 1, 3);
+    send_causal(&mut net, 0, 1, 3);
     net.settle();
     net.mute.clear();
-    say(&mut net, 0, 2, 4);
+    send_causal(&mut net, 0, 2, 4);
     net.settle();
     net.crash(0);
     net.settle();
-    say(&mut net, 2, 1, 5);
+    send_causal(&mut net, 2, 1, 5);
     net.run_for(SECOND);
     net.restart(0, &config);
     net.run_for(70 * SECOND);
@@ -161,18 +161,18 @@ fn messages_that_a_lost_one_stands_for_are_awaited() {
 fn a_causal_message_is_for_one_incarnation_of_its_receiver() {
     let mut net = cluster(2);
     net.mute = vec![1];
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     net.mute.clear();
     net.crash(1);
     net.settle();
-    answers(&mut net);
-    say(&mut net, 0, 1, 2);
-    assert_eq!(answers(&mut net), [Err(CommandError::Disconnected(net.id(1)))]);
+    replies(&mut net);
+    send_causal(&mut net, 0, 1, 2);
+    assert_eq!(replies(&mut net), [Err(CommandError::Disconnected(net.id(1)))]);
     net.restart(1, &config());
     net.run_for(20 * SECOND);
-    assert!(answers(&mut net).contains(&Err(CommandError::PeerRestarted(net.id(1)))));
+    assert!(replies(&mut net).contains(&Err(CommandError::PeerRestarted(net.id(1)))));
     assert_eq!(delivered(&mut net, 1), [0; 0]);
-    say(&mut net, 0, 1, 3);
+    send_causal(&mut net, 0, 1, 3);
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [3]);
     assert_clean(&net);
@@ -183,7 +183,7 @@ fn messages_beyond_the_waiting_limit_are_retransmitted() {
     let mut config = config();
     config.delivery.max_waiting = 2;
     let mut net = Net::mesh(2, &config);
-    (1..=5).for_each(|number| say(&mut net, 0, 1, number));
+    (1..=5).for_each(|number| send_causal(&mut net, 0, 1, number));
     while net.step(usize::MAX) {}
     assert!(net.node(1).deliveries().1 <= 2);
     net.run_for(60 * SECOND);
@@ -197,13 +197,13 @@ fn the_number_of_dependencies_is_limited() {
     config.delivery.max_dependencies = 2;
     let mut net = Net::mesh(5, &config);
     net.mute = vec![1, 2, 3];
-    (1..=3).for_each(|to| say(&mut net, 0, to, to as u8));
-    say(&mut net, 0, 4, 4);
+    (1..=3).for_each(|to| send_causal(&mut net, 0, to, to as u8));
+    send_causal(&mut net, 0, 4, 4);
     let limit = 2;
-    assert_eq!(answers(&mut net), [Err(CommandError::TooManyDependencies { limit })]);
+    assert_eq!(replies(&mut net), [Err(CommandError::TooManyDependencies { limit })]);
     net.mute.clear();
     net.run_for(10 * SECOND);
-    say(&mut net, 0, 4, 5);
+    send_causal(&mut net, 0, 4, 5);
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 4), [5]);
 }
@@ -215,10 +215,10 @@ fn a_label_that_is_not_configured_at_the_receiver_is_counted() {
     let other = Config { delivery: crate::config::DeliveryConfig::default(), ..config() };
     net.add(&other, 1, Keeper::in_mesh(2, 1, &config()));
     net.run_for(5 * SECOND);
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     net.run_for(61 * SECOND);
     let failed = Err(CommandError::NotAcknowledged(net.id(1)));
-    assert!(answers(&mut net).contains(&failed));
+    assert!(replies(&mut net).contains(&failed));
     assert!(net.node(1).counters().delivery.unknown_label >= 1);
 }
 
@@ -231,43 +231,43 @@ fn a_late_delivery_acknowledges_no_message_of_a_later_incarnation() {
     (config.delivery.retransmit_after, config.delivery.retransmit_most) = (late, late);
     let mut net = Net::mesh(3, &config);
     net.mute = vec![1];
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     net.mute.clear();
-    say(&mut net, 0, 2, 2);
+    send_causal(&mut net, 0, 2, 2);
     net.settle();
     net.crash(0);
     net.settle();
-    say(&mut net, 2, 1, 3);
+    send_causal(&mut net, 2, 1, 3);
     net.run_for(SECOND);
     net.crash(2);
     net.settle();
     net.restart(2, &config);
     net.run_for(117 * SECOND);
-    answers(&mut net);
+    replies(&mut net);
     net.mute = vec![1];
     send(&mut net, 2, message(1, 9));
     net.settle();
     net.mute.clear();
     net.run_for(5 * SECOND);
-    assert_eq!((delivered(&mut net, 1), answers(&mut net)), (vec![3], vec![]));
+    assert_eq!((delivered(&mut net, 1), replies(&mut net)), (vec![3], vec![]));
     net.run_for(late);
     assert_acknowledged(&mut net, 1, 9);
 }
 
 #[test]
-fn messages_that_a_failed_one_stood_for_still_come_first() {
+fn dependencies_of_a_failed_message_are_still_delivered_first() {
     // Node 0 sends to node 1, then to node 2. Node 2 sends to node 1 a message that fails, then
     // another.
     let mut net = cluster(3);
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     settle_but(&mut net, 1);
     let held = net.take_held();
-    say(&mut net, 0, 2, 2);
+    send_causal(&mut net, 0, 2, 2);
     net.settle();
     let large = SendReliable { payload: vec![3; 32 << 20].into(), ..causal(1, 3) };
     send(&mut net, 2, large);
-    assert!(matches!(answers(&mut net).pop(), Some(Err(CommandError::PayloadTooLarge { .. }))));
-    say(&mut net, 2, 1, 4);
+    assert!(matches!(replies(&mut net).pop(), Some(Err(CommandError::PayloadTooLarge { .. }))));
+    send_causal(&mut net, 2, 1, 4);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [0; 0], "it waits for the first message");
     net.release(held);
@@ -281,17 +281,17 @@ fn messages_that_a_failed_one_stood_for_still_come_first() {
 fn a_causal_past_is_accepted_unchanged_or_refused() {
     let mut net = cluster(3);
     let label = LabelId::of(&label());
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     settle_but(&mut net, 1);
     net.command(0, Command::CausalPast(label));
-    let Some(Ok(Answer::CausalPast(past))) = answers(&mut net).pop() else {
+    let Some(Ok(Answer::CausalPast(past))) = replies(&mut net).pop() else {
         panic!("no causal past");
     };
     // Another node adds it to its own past, so its next messages wait for that message.
     let held = net.take_held();
     net.command(2, Command::RecallCausalPast { label, past: past.clone() });
-    assert_eq!(answers(&mut net), [Ok(Answer::Done)]);
-    say(&mut net, 2, 1, 2);
+    assert_eq!(replies(&mut net), [Ok(Answer::Done)]);
+    send_causal(&mut net, 2, 1, 2);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [0; 0]);
     net.release(held);
@@ -303,9 +303,9 @@ fn a_causal_past_is_accepted_unchanged_or_refused() {
         net.replies.clear();
         let past = Bytes::copy_from_slice(bad);
         net.command(2, Command::RecallCausalPast { label, past });
-        assert_eq!(answers(&mut net), [Err(CommandError::BadCausalPast)]);
+        assert_eq!(replies(&mut net), [Err(CommandError::BadCausalPast)]);
     }
     let unknown = LabelId::from_u64(1);
     net.command(2, Command::CausalPast(unknown));
-    assert_eq!(answers(&mut net), [Err(CommandError::UnknownLabel(unknown))]);
+    assert_eq!(replies(&mut net), [Err(CommandError::UnknownLabel(unknown))]);
 }

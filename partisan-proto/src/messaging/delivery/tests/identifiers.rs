@@ -17,10 +17,10 @@ fn send_named(net: &mut Net, to: usize, all: impl IntoIterator<Item = (u8, u128)
 fn one_message_of_each_identifier_is_delivered_and_all_are_acknowledged() {
     for to in [0, 1] {
         let mut net = cluster(2);
-        answers(&mut net);
+        replies(&mut net);
         send_named(&mut net, to, [(1, 10), (2, 10), (3, 11)]);
         assert_eq!(delivered(&mut net, to), [1, 3]);
-        assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 3]);
+        assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 3]);
         // Messages without an identifier are all delivered.
         for _ in 0..2 {
             send(&mut net, 0, message(to, 4));
@@ -49,10 +49,10 @@ fn a_restarted_sender_can_safely_repeat_a_message() {
     net.run_for(SECOND);
     net.restart(0, &config());
     net.run_for(5 * SECOND);
-    answers(&mut net);
+    replies(&mut net);
     send_named(&mut net, 1, [(1, 10), (2, 11)]);
     assert_eq!(delivered(&mut net, 1), [2]);
-    assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 2]);
+    assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 2]);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn the_number_of_remembered_identifiers_is_limited() {
 #[test]
 fn ordered_and_causal_messages_can_have_identifiers() {
     let mut net = cluster(2);
-    answers(&mut net);
+    replies(&mut net);
     net.mute = vec![1];
     let ordered =
         |number, id| SendReliable { ordered: true, key: Some(1), ..named(1, (number, id)) };
@@ -85,6 +85,6 @@ fn ordered_and_causal_messages_can_have_identifiers() {
     send(&mut net, 0, causal);
     net.run_for(3 * SECOND);
     assert_eq!(delivered(&mut net, 1), [4, 1, 2]);
-    assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 5]);
+    assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 5]);
     assert_clean(&net);
 }

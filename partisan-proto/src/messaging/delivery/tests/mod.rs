@@ -67,17 +67,17 @@ fn delivered(net: &mut Net, index: usize) -> Vec<u8> {
     take_of(&mut net.deliveries, index).iter().map(|delivery| delivery.payload[0]).collect()
 }
 
-/// All answers to commands since the last call.
-fn answers(net: &mut Net) -> Vec<Result<Answer, CommandError>> {
+/// Takes all command replies since the last call.
+fn replies(net: &mut Net) -> Vec<Result<Answer, CommandError>> {
     net.replies.drain(..).map(|(_, result)| result).collect()
 }
 
-/// Checks that a node has got only this message since the last check, and that its acknowledgement
-/// is the only answer.
+/// Asserts that since the last check a node has received only this message, and that the only reply
+/// is its acknowledgement.
 #[track_caller]
 fn assert_acknowledged(net: &mut Net, index: usize, number: u8) {
     assert_eq!(delivered(net, index), [number]);
-    assert_eq!(answers(net), [Ok(Answer::Acknowledged)]);
+    assert_eq!(replies(net), [Ok(Answer::Acknowledged)]);
 }
 
 fn assert_clean(net: &Net) {
@@ -93,11 +93,11 @@ fn a_message_arrives_and_is_acknowledged() {
         send(&mut net, 0, message(1, number));
     }
     net.settle();
-    assert_eq!(answers(&mut net), [], "no answer before the acknowledgement");
+    assert_eq!(replies(&mut net), [], "no reply before the acknowledgement");
     assert_eq!(delivered(&mut net, 1), (1..=9).collect::<Vec<_>>());
     let before = net.frames;
     net.run_for(Duration::ZERO);
-    assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 9]);
+    assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 9]);
     assert_eq!(net.frames - before, 1, "one acknowledgement for all");
     assert_clean(&net);
 }
@@ -117,9 +117,9 @@ fn unacknowledged_messages_fail_when_their_receiver_leaves() {
     }
     net.handle(1, Event::Command { ticket: Ticket(90), command: Command::Leave });
     net.settle();
-    let answers = answers(&mut net);
+    let replies = replies(&mut net);
     let left = Err(CommandError::PeerLeft(net.id(1)));
-    assert_eq!(answers.iter().filter(|answer| **answer == left).count(), 3, "{answers:?}");
+    assert_eq!(replies.iter().filter(|answer| **answer == left).count(), 3, "{replies:?}");
     assert_clean(&net);
 }
 
@@ -129,10 +129,10 @@ fn a_node_acknowledges_before_it_leaves_or_stops() {
         let mut net = cluster(2);
         send(&mut net, 0, message(1, 1));
         net.settle();
-        assert_eq!((delivered(&mut net, 1), answers(&mut net)), (vec![1], vec![]));
+        assert_eq!((delivered(&mut net, 1), replies(&mut net)), (vec![1], vec![]));
         net.handle(1, Event::Command { ticket: Ticket(90), command });
         net.settle();
-        assert!(answers(&mut net).contains(&Ok(Answer::Acknowledged)));
+        assert!(replies(&mut net).contains(&Ok(Answer::Acknowledged)));
         assert_clean(&net);
     }
 }
@@ -146,32 +146,32 @@ fn messages_for_a_disconnected_node_fail_when_it_is_removed() {
         let message = SendReliable { relay, ..message(1, relay.into()) };
         send(&mut net, 0, message);
     }
-    assert_eq!(answers(&mut net), []);
+    assert_eq!(replies(&mut net), []);
     let command = Command::Remove(net.id(1));
     net.handle(0, Event::Command { ticket: Ticket(90), command });
     let left = Err(CommandError::PeerLeft(net.id(1)));
-    assert_eq!(answers(&mut net), [Ok(Answer::Done), left.clone(), left]);
+    assert_eq!(replies(&mut net), [Ok(Answer::Done), left.clone(), left]);
     assert_clean(&net);
 }
 
 #[test]
-fn messages_under_way_to_a_removed_node_may_still_be_acknowledged() {
+fn messages_in_flight_to_a_removed_node_may_still_be_acknowledged() {
     let mut net = cluster(2);
     send(&mut net, 0, message(1, 1));
     let command = Command::Remove(net.id(1));
     net.handle(0, Event::Command { ticket: Ticket(90), command });
-    assert_eq!(answers(&mut net), [Ok(Answer::Done)]);
+    assert_eq!(replies(&mut net), [Ok(Answer::Done)]);
     net.run_for(Duration::ZERO);
-    assert_eq!(answers(&mut net), [Ok(Answer::Acknowledged)]);
+    assert_eq!(replies(&mut net), [Ok(Answer::Acknowledged)]);
 }
 
-/// The message is for the node's next membership.
+/// The message is delivered after the node rejoins.
 #[test]
 fn messages_to_a_node_that_left_wait_for_its_return() {
     let mut net = cluster(2);
     net.handle(1, Event::Command { ticket: Ticket(90), command: Command::Leave });
     net.run_for(SECOND);
-    answers(&mut net);
+    replies(&mut net);
     send(&mut net, 0, message(1, 1));
     net.run_for(20 * SECOND);
     assert_acknowledged(&mut net, 1, 1);
@@ -183,7 +183,7 @@ fn messages_to_a_disconnected_node_arrive_later() {
     net.cut(|_, _| true);
     net.settle();
     send(&mut net, 0, message(1, 1));
-    assert_eq!(answers(&mut net), []);
+    assert_eq!(replies(&mut net), []);
     net.run_for(20 * SECOND);
     assert_acknowledged(&mut net, 1, 1);
     assert_clean(&net);
@@ -202,7 +202,7 @@ fn messages_lost_with_a_connection_are_delivered_once() {
         let mut got = delivered(&mut net, 1);
         got.sort_unstable();
         assert_eq!(got, [1, 2, 3, 4, 5]);
-        assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 5]);
+        assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 5]);
         assert_clean(&net);
     }
 }
@@ -216,7 +216,7 @@ fn a_lost_acknowledgement_causes_no_second_delivery() {
     net.lose(|_, _| true);
     net.run_for(20 * SECOND);
     assert_eq!(
-        (delivered(&mut net, 1), answers(&mut net)),
+        (delivered(&mut net, 1), replies(&mut net)),
         (vec![], vec![Ok(Answer::Acknowledged)])
     );
     assert_eq!(net.node(1).counters().delivery.duplicates, 1);
@@ -236,7 +236,7 @@ fn a_message_dropped_on_the_way_is_retransmitted() {
 }
 
 #[test]
-fn waits_between_transmissions_double() {
+fn the_retransmission_timeout_doubles() {
     let mut net = cluster(2);
     net.mute = vec![1];
     send(&mut net, 0, message(1, 1));
@@ -254,19 +254,19 @@ fn an_expired_message_fails_once() {
     send(&mut net, 0, first);
     send(&mut net, 0, message(1, 2));
     net.run_for(9 * SECOND);
-    assert_eq!(answers(&mut net), []);
+    assert_eq!(replies(&mut net), []);
     net.run_for(SECOND);
     let failed = Err(CommandError::NotAcknowledged(net.id(1)));
-    assert_eq!(answers(&mut net), vec![failed.clone(); 1]);
+    assert_eq!(replies(&mut net), vec![failed.clone(); 1]);
     net.run_for(50 * SECOND);
-    assert_eq!(answers(&mut net), [failed]);
+    assert_eq!(replies(&mut net), [failed]);
     net.run_for(600 * SECOND);
-    assert_eq!(answers(&mut net), []);
+    assert_eq!(replies(&mut net), []);
     assert_clean(&net);
 }
 
 #[test]
-fn messages_reach_a_restarted_receiver_and_a_restarted_sender_numbers_anew() {
+fn delivery_resumes_after_the_receiver_or_the_sender_restarts() {
     let mut net = cluster(2);
     send(&mut net, 0, message(1, 1));
     net.settle();
@@ -312,22 +312,22 @@ fn a_full_lane_delays_only_its_own_messages() {
 fn a_message_that_can_never_be_sent_fails_at_once() {
     let mut net = cluster(2);
     let large = SendReliable { payload: vec![0; 64 << 20].into(), ..message(1, 1) };
-    let mut told = |send_it: SendReliable| {
+    let mut send_error = |send_it: SendReliable| {
         send(&mut net, 0, send_it);
-        answers(&mut net).pop().unwrap().unwrap_err()
+        replies(&mut net).pop().unwrap().unwrap_err()
     };
     let plain = SendReliable { payload: vec![0; 32 << 20].into(), ..large.clone() };
-    assert!(matches!(told(plain), CommandError::PayloadTooLarge { .. }));
-    assert!(matches!(told(large.clone()), CommandError::PayloadTooLarge { .. }));
+    assert!(matches!(send_error(plain), CommandError::PayloadTooLarge { .. }));
+    assert!(matches!(send_error(large.clone()), CommandError::PayloadTooLarge { .. }));
     let beyond = SendReliable { payload: vec![0; (64 << 20) + 1].into(), ..large.clone() };
-    assert!(matches!(told(beyond), CommandError::TooManyOutstandingBytes { .. }));
+    assert!(matches!(send_error(beyond), CommandError::TooManyOutstandingBytes { .. }));
     let channel = SendReliable { channel: ChannelId(9), ..large.clone() };
-    assert_eq!(told(channel), CommandError::UnknownChannel(9));
+    assert_eq!(send_error(channel), CommandError::UnknownChannel(9));
     let reserved = SendReliable { channel: ChannelId::MEMBERSHIP, ..large.clone() };
-    assert_eq!(told(reserved), CommandError::ReservedChannel);
+    assert_eq!(send_error(reserved), CommandError::ReservedChannel);
     let unknown = LabelId::from_u64(7);
     let labelled = SendReliable { label: Some(unknown), ..large };
-    assert_eq!(told(labelled), CommandError::UnknownLabel(unknown));
+    assert_eq!(send_error(labelled), CommandError::UnknownLabel(unknown));
     assert_clean(&net);
 }
 
@@ -339,12 +339,12 @@ fn the_number_of_outstanding_messages_is_limited() {
     for number in 1..=3 {
         send(&mut net, 0, message(1, number));
     }
-    assert_eq!(answers(&mut net), [Err(CommandError::TooManyOutstanding { limit: 2 })]);
+    assert_eq!(replies(&mut net), [Err(CommandError::TooManyOutstanding { limit: 2 })]);
     net.run_for(SECOND);
-    assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 2]);
+    assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 2]);
     send(&mut net, 0, message(1, 4));
     net.run_for(SECOND);
-    assert_eq!(answers(&mut net), [Ok(Answer::Acknowledged)]);
+    assert_eq!(replies(&mut net), [Ok(Answer::Acknowledged)]);
 }
 
 #[test]
@@ -384,9 +384,9 @@ fn waiting_messages_fail_when_the_node_stops_or_leaves() {
         let mut net = cluster(2);
         net.mute = vec![1];
         send(&mut net, 0, message(1, 1));
-        answers(&mut net);
+        replies(&mut net);
         net.command(0, command);
-        assert!(answers(&mut net).contains(&Err(error)));
+        assert!(replies(&mut net).contains(&Err(error)));
         assert_eq!(net.node(0).deliveries(), (0, 0));
         let mine = |timer: Timer| matches!(timer, Timer::Retransmit(_) | Timer::Causal);
         assert!(!net.node(0).timers().any(|(_, timer)| mine(timer)));
@@ -405,7 +405,7 @@ fn a_node_that_left_and_returned_gets_no_duplicates() {
     send(&mut net, 0, message(1, 2));
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [2]);
-    assert!(answers(&mut net).iter().all(Result::is_ok));
+    assert!(replies(&mut net).iter().all(Result::is_ok));
     assert_clean(&net);
 }
 
@@ -424,14 +424,14 @@ fn acknowledgements_of_unsent_messages_are_ignored() {
         },
     );
     send(&mut net, 0, message(1, 1));
-    let lies = Acknowledgement {
+    let forged = Acknowledgement {
         upto: u64::MAX,
         also: crate::types::Bounded::from_first([(9, 1)]),
         newest: crate::types::Bounded::new(),
     };
-    let frame = crate::wire::Frame::Control(ControlMessage::Acknowledge(Box::new(lies)));
+    let frame = crate::wire::Frame::Control(ControlMessage::Acknowledge(Box::new(forged)));
     net.handle(0, Event::Received { connection, frame });
-    assert_eq!(answers(&mut net), [], "it has not been sent yet");
+    assert_eq!(replies(&mut net), [], "it has not been sent yet");
     assert_eq!(net.node(0).deliveries().0, 1);
     net.handle(0, Event::Closed { connection, reason: CloseReason::Broken });
 }

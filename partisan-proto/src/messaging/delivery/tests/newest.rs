@@ -15,7 +15,7 @@ fn cluster(count: usize) -> Net {
     Net::mesh(count, &monotonic())
 }
 
-fn tell(net: &mut Net, from: usize, to: usize, key: Option<u64>, number: u8) {
+fn send_monotonic(net: &mut Net, from: usize, to: usize, key: Option<u64>, number: u8) {
     let to = net.id(to);
     let channel = ChannelId(2);
     let destination = Destination::Inbox;
@@ -28,18 +28,18 @@ fn tell(net: &mut Net, from: usize, to: usize, key: Option<u64>, number: u8) {
 fn without_congestion_every_message_arrives() {
     let mut net = cluster(2);
     for number in 1..=50 {
-        tell(&mut net, 0, 1, None, number);
+        send_monotonic(&mut net, 0, 1, None, number);
         net.run_for(Duration::ZERO);
     }
     assert_eq!(delivered(&mut net, 1), (1..=50).collect::<Vec<_>>());
-    assert_eq!(answers(&mut net), vec![Ok(Answer::Done); 50]);
+    assert_eq!(replies(&mut net), vec![Ok(Answer::Done); 50]);
     assert_clean(&net);
 }
 
 #[test]
 fn some_messages_of_a_burst_arrive_including_the_last() {
     let mut net = cluster(2);
-    (1..=200).for_each(|number| tell(&mut net, 0, 1, Some(1), number));
+    (1..=200).for_each(|number| send_monotonic(&mut net, 0, 1, Some(1), number));
     // The last one is sent as soon as earlier ones are acknowledged.
     net.run_for(Duration::from_millis(1));
     let got = delivered(&mut net, 1);
@@ -52,10 +52,10 @@ fn some_messages_of_a_burst_arrive_including_the_last() {
 }
 
 #[test]
-fn each_key_has_its_own_newest() {
+fn messages_are_conflated_per_ordering_key() {
     let mut net = cluster(2);
     for number in 1..=100 {
-        tell(&mut net, 0, 1, Some(u64::from(number % 2)), number);
+        send_monotonic(&mut net, 0, 1, Some(u64::from(number % 2)), number);
     }
     net.run_for(SECOND);
     let got = delivered(&mut net, 1);
@@ -69,7 +69,7 @@ fn each_key_has_its_own_newest() {
 fn values_never_go_back_even_if_lanes_overtake_each_other() {
     for choice in 0..40 {
         let mut net = cluster(2);
-        (1..=40).for_each(|number| tell(&mut net, 0, 1, None, number));
+        (1..=40).for_each(|number| send_monotonic(&mut net, 0, 1, None, number));
         let mut dice = choice;
         while net.step(dice) {
             dice = dice.wrapping_mul(31).wrapping_add(7);
@@ -85,14 +85,14 @@ fn values_never_go_back_even_if_lanes_overtake_each_other() {
 #[test]
 fn the_last_message_arrives_despite_losses() {
     let mut net = cluster(2);
-    tell(&mut net, 0, 1, None, 1);
+    send_monotonic(&mut net, 0, 1, None, 1);
     net.lose(|_, _| true);
     net.settle();
-    (2..=5).for_each(|number| tell(&mut net, 0, 1, None, number));
+    (2..=5).for_each(|number| send_monotonic(&mut net, 0, 1, None, number));
     net.run_for(20 * SECOND);
     assert_eq!(delivered(&mut net, 1), [5]);
     // Only the acknowledgement is lost.
-    tell(&mut net, 0, 1, None, 6);
+    send_monotonic(&mut net, 0, 1, None, 6);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [6]);
     net.lose(|_, _| true);
@@ -100,7 +100,7 @@ fn the_last_message_arrives_despite_losses() {
     assert_eq!(delivered(&mut net, 1), [0; 0]);
     // A node on the way drops the message.
     net.mute = vec![1];
-    tell(&mut net, 0, 1, None, 7);
+    send_monotonic(&mut net, 0, 1, None, 7);
     net.mute.clear();
     net.run_for(2 * SECOND);
     assert_eq!(delivered(&mut net, 1), [7]);
@@ -111,14 +111,14 @@ fn the_last_message_arrives_despite_losses() {
 #[test]
 fn values_do_not_go_back_when_the_receiver_leaves_and_returns() {
     let mut net = cluster(2);
-    tell(&mut net, 0, 1, None, 1);
+    send_monotonic(&mut net, 0, 1, None, 1);
     net.settle();
     assert_eq!(delivered(&mut net, 1), [1]);
     net.command(1, Command::Leave);
     net.run_for(20 * SECOND);
     assert!(net.joined(0, 1));
     assert_eq!(delivered(&mut net, 1), [0; 0]);
-    tell(&mut net, 0, 1, None, 2);
+    send_monotonic(&mut net, 0, 1, None, 2);
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [2]);
     assert_clean(&net);
@@ -130,7 +130,7 @@ fn a_full_lane_keeps_only_the_newest_message() {
     let connection = net.node(0).routes().lane(net.id(1), ChannelId(2), Some(1), 0, |_| 0);
     let connection = connection.unwrap();
     net.handle(0, Event::Congested { connection });
-    (1..=9).for_each(|number| tell(&mut net, 0, 1, Some(1), number));
+    (1..=9).for_each(|number| send_monotonic(&mut net, 0, 1, Some(1), number));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [0; 0]);
     net.handle(0, Event::Drained { connection });
@@ -143,7 +143,7 @@ fn messages_for_a_removed_node_are_dropped() {
     let mut net = cluster(2);
     net.crash(1);
     net.settle();
-    tell(&mut net, 0, 1, None, 1);
+    send_monotonic(&mut net, 0, 1, None, 1);
     let expires = net.node(0).config().delivery.expire_after;
     net.run_for(3 * expires);
     assert_eq!(net.node(0).deliveries(), (1, 0), "it may come back");
@@ -163,15 +163,15 @@ fn places_are_bounded_on_both_sides() {
     config.delivery.max_places = 2;
     let mut net = Net::mesh(2, &config);
     net.mute = vec![1];
-    (1..=3).for_each(|key| tell(&mut net, 0, 1, Some(key), key as u8));
-    assert_eq!(answers(&mut net).pop(), Some(Err(CommandError::TooManyPlaces { limit: 2 })));
+    (1..=3).for_each(|key| send_monotonic(&mut net, 0, 1, Some(key), key as u8));
+    assert_eq!(replies(&mut net).pop(), Some(Err(CommandError::TooManyPlaces { limit: 2 })));
     net.mute.clear();
     net.run_for(10 * SECOND);
     let mut got = delivered(&mut net, 1);
     got.sort_unstable();
     assert_eq!(got, [1, 2]);
-    // There is room again once they are acknowledged.
-    (4..=5).for_each(|key| tell(&mut net, 0, 1, Some(key), key as u8));
+    // Acknowledged places no longer count toward the limit.
+    (4..=5).for_each(|key| send_monotonic(&mut net, 0, 1, Some(key), key as u8));
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1).len(), 2);
     assert_clean(&net);
@@ -181,14 +181,14 @@ fn places_are_bounded_on_both_sides() {
 fn unsupported_combinations_are_refused() {
     let mut net = cluster(2);
     send(&mut net, 0, message(1, 1));
-    assert!(matches!(answers(&mut net)[..], [Err(CommandError::NotSupported(_))]));
+    assert!(matches!(replies(&mut net)[..], [Err(CommandError::NotSupported(_))]));
     let to = net.id(1);
     let channel = ChannelId(2);
     let destination = Destination::Inbox;
     let payload = Bytes::new();
     let relayed = Send { to, channel, key: None, destination, relay: true, payload };
     net.command(0, Command::Send(relayed));
-    assert!(matches!(answers(&mut net)[..], [Err(CommandError::NotSupported(_))]));
-    tell(&mut net, 0, 7, None, 1);
-    assert!(matches!(answers(&mut net)[..], [Err(CommandError::UnknownNode(_))]));
+    assert!(matches!(replies(&mut net)[..], [Err(CommandError::NotSupported(_))]));
+    send_monotonic(&mut net, 0, 7, None, 1);
+    assert!(matches!(replies(&mut net)[..], [Err(CommandError::UnknownNode(_))]));
 }

@@ -1,4 +1,4 @@
-//! Messages that keep an order on their lane.
+//! Ordered messages, which are FIFO per channel and ordering key.
 
 use super::*;
 use crate::wire::{Frame, InOrder, ReliableHeader, Terms};
@@ -8,10 +8,9 @@ fn ordered(to: usize, number: u8) -> SendReliable {
     SendReliable { ordered: true, key: Some(1), ..message(to, number) }
 }
 
-/// Sends `first`, which is lost and must be retransmitted, and then `others` of the same order,
-/// which arrive.
+/// Sends `first`, which is lost, and then `others` on the same ordered stream, which arrive.
 fn lose_first(net: &mut Net, first: SendReliable, others: impl IntoIterator<Item = u8>) {
-    answers(net);
+    replies(net);
     net.mute = vec![1];
     send(net, 0, first);
     net.settle();
@@ -31,7 +30,7 @@ fn a_message_is_held_until_its_predecessors_arrive() {
     let mut net = cluster(2);
     lose_first(&mut net, ordered(1, 1), [2, 3]);
     let others = [
-        // These belong to other orders, or to none.
+        // These belong to other ordered streams, or to none.
         SendReliable { key: Some(2), ..ordered(1, 4) },
         SendReliable { key: None, ..ordered(1, 5) },
         SendReliable { channel: ChannelId::DEFAULT, ..ordered(1, 6) },
@@ -45,14 +44,14 @@ fn a_message_is_held_until_its_predecessors_arrive() {
     assert_eq!(net.node(1).deliveries(), (0, 2));
     net.run_for(3 * SECOND);
     assert_eq!(delivered(&mut net, 1), [1, 2, 3]);
-    assert_eq!(answers(&mut net), acknowledged(7));
+    assert_eq!(replies(&mut net), acknowledged(7));
     assert_eq!(net.node(1).deliveries(), (0, 0));
     assert!(!net.node(1).timers().any(|(_, timer)| matches!(timer, Timer::Ordered(_))));
     assert_clean(&net);
 }
 
 #[test]
-fn an_order_continues_despite_a_missing_earlier_number() {
+fn an_ordered_stream_is_not_blocked_by_an_unrelated_gap() {
     let mut net = cluster(2);
     let lane = |net: &Net, key| {
         net.node(0).routes().lane(net.id(1), ChannelId(2), Some(key), 0, |_| 0).unwrap()
@@ -60,7 +59,7 @@ fn an_order_continues_despite_a_missing_earlier_number() {
     let other = (2..).find(|key| lane(&net, *key) != lane(&net, 1)).unwrap();
     let connection = lane(&net, other);
     net.handle(0, Event::Congested { connection });
-    // The first number waits for room on another lane, so there is a gap below all others.
+    // The first message is stuck on a congested lane, which leaves a gap below all the others.
     let waits = SendReliable { key: Some(other), ..message(1, 9) };
     send(&mut net, 0, waits);
     lose_first(&mut net, ordered(1, 1), [2]);
@@ -70,7 +69,7 @@ fn an_order_continues_despite_a_missing_earlier_number() {
     net.handle(0, Event::Drained { connection });
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [9]);
-    assert_eq!(answers(&mut net), acknowledged(3));
+    assert_eq!(replies(&mut net), acknowledged(3));
 }
 
 #[test]
@@ -80,16 +79,16 @@ fn a_failed_message_is_not_awaited() {
     lose_first(&mut net, first, [2, 3]);
     assert_eq!(delivered(&mut net, 1), []);
     net.run_for(SECOND / 2);
-    assert_eq!(answers(&mut net), [Err(CommandError::NotAcknowledged(net.id(1)))]);
+    assert_eq!(replies(&mut net), [Err(CommandError::NotAcknowledged(net.id(1)))]);
     // The later messages are retransmitted without a predecessor.
     net.run_for(2 * SECOND);
     assert_eq!(delivered(&mut net, 1), [2, 3]);
-    assert_eq!(answers(&mut net), acknowledged(2));
+    assert_eq!(replies(&mut net), acknowledged(2));
     assert_clean(&net);
 }
 
 #[test]
-fn a_held_message_that_its_sender_gave_up_keeps_its_place() {
+fn a_buffered_message_that_expired_is_still_delivered_in_order() {
     let mut net = cluster(2);
     let [first, second] = [1, 2].map(|number| {
         let expires = Some(SECOND / 2);
@@ -99,7 +98,7 @@ fn a_held_message_that_its_sender_gave_up_keeps_its_place() {
     send(&mut net, 0, second);
     net.run_for(SECOND * 6 / 10);
     let failed = Err(CommandError::NotAcknowledged(net.id(1)));
-    assert_eq!(answers(&mut net), [failed.clone(), failed]);
+    assert_eq!(replies(&mut net), [failed.clone(), failed]);
     send(&mut net, 0, ordered(1, 3));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [2, 3]);
@@ -107,11 +106,11 @@ fn a_held_message_that_its_sender_gave_up_keeps_its_place() {
 }
 
 #[test]
-fn a_message_that_was_given_up_is_not_delivered_after_a_later_one() {
+fn an_expired_message_is_not_delivered_after_its_successor() {
     let mut net = cluster(2);
-    answers(&mut net);
-    // This unordered message is missing, so the floor does not reveal that a later one was given
-    // up.
+    replies(&mut net);
+    // Lose an unordered message. It pins the floor, so the receiver cannot tell from the floor that
+    // a later message was abandoned.
     net.mute = vec![1];
     send(&mut net, 0, message(1, 9));
     net.mute.clear();
@@ -121,7 +120,7 @@ fn a_message_that_was_given_up_is_not_delivered_after_a_later_one() {
     net.hold(1);
     let late = net.take_held();
     net.run_for(SECOND * 6 / 10);
-    assert_eq!(answers(&mut net), [Err(CommandError::NotAcknowledged(net.id(1)))]);
+    assert_eq!(replies(&mut net), [Err(CommandError::NotAcknowledged(net.id(1)))]);
     send(&mut net, 0, ordered(1, 2));
     net.settle();
     assert_eq!(delivered(&mut net, 1), [2]);
@@ -129,7 +128,7 @@ fn a_message_that_was_given_up_is_not_delivered_after_a_later_one() {
     net.run_for(3 * SECOND);
     assert_eq!(delivered(&mut net, 1), [9]);
     assert_eq!(net.node(1).counters().delivery.overtaken, 1);
-    assert_eq!(answers(&mut net), acknowledged(2));
+    assert_eq!(replies(&mut net), acknowledged(2));
 }
 
 #[test]
@@ -142,7 +141,7 @@ fn the_number_of_held_messages_is_limited_and_the_others_are_retransmitted() {
     assert_eq!(net.node(1).counters().delivery.refused, 2);
     net.run_for(10 * SECOND);
     assert_eq!(delivered(&mut net, 1), [1, 2, 3, 4, 5]);
-    assert_eq!(answers(&mut net), acknowledged(5));
+    assert_eq!(replies(&mut net), acknowledged(5));
 }
 
 #[test]
@@ -192,8 +191,8 @@ fn a_node_that_leaves_drops_held_messages() {
 #[test]
 fn a_message_cannot_be_both_causal_and_ordered() {
     let mut net = cluster(2);
-    answers(&mut net);
+    replies(&mut net);
     let both = SendReliable { label: Some(LabelId::of(&label())), ..ordered(1, 1) };
     send(&mut net, 0, both);
-    assert!(matches!(answers(&mut net)[..], [Err(CommandError::NotSupported(_))]));
+    assert!(matches!(replies(&mut net)[..], [Err(CommandError::NotSupported(_))]));
 }

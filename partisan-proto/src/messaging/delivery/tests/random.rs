@@ -45,22 +45,22 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A sender, a receiver and a key.
-type Way = (usize, usize, u64);
+/// An ordered stream: its sender, receiver and ordering key.
+type Stream = (usize, usize, u64);
 
 /// The model: what each node has sent and delivered.
 #[derive(Default)]
-struct Truth {
+struct Model {
     /// For each causal message, its receiver and the messages that its sender knew.
     sent: BTreeMap<u8, (usize, BTreeSet<u8>)>,
     /// For each node, the causal messages that precede its next one.
     past: [BTreeSet<u8>; NODES],
-    /// For each ordered message, its order and its predecessor in that order.
-    ordered: BTreeMap<u8, (Way, Option<u8>)>,
+    /// For each ordered message, its stream and its predecessor in that stream.
+    ordered: BTreeMap<u8, (Stream, Option<u8>)>,
     delivered: [Vec<u8>; NODES],
 }
 
-impl Truth {
+impl Model {
     fn send(&mut self, from: usize, to: usize, number: u8) {
         self.sent.insert(number, (to, self.past[from].clone()));
         self.past[from].insert(number);
@@ -101,9 +101,9 @@ impl Truth {
     }
 }
 
-fn check(net: &mut Net, truth: &mut Truth) -> Result<(), TestCaseError> {
+fn check(net: &mut Net, model: &mut Model) -> Result<(), TestCaseError> {
     let all: Vec<(usize, Delivery)> = net.deliveries.drain(..).collect();
-    all.into_iter().try_for_each(|(at, delivery)| truth.deliver(at, delivery.payload[0]))
+    all.into_iter().try_for_each(|(at, delivery)| model.deliver(at, delivery.payload[0]))
 }
 
 proptest! {
@@ -111,8 +111,8 @@ proptest! {
     #[ignore = "long tier"]
     fn every_message_arrives_once_and_in_its_order(steps in prop::collection::vec(step(), 0..150)) {
         let mut net = cluster(NODES);
-        answers(&mut net);
-        let mut truth = Truth::default();
+        replies(&mut net);
+        let mut model = Model::default();
 let mut number = 0;
 let mut wanted = 0;
         for step in steps {
@@ -127,11 +127,11 @@ let mut wanted = 0;
                     wanted += 1;
                     let label = causal.then(|| LabelId::of(&label()));
                     if causal {
-                        truth.send(from, to, number);
+                        model.send(from, to, number);
                     }
                     let mut message = SendReliable { label, ..message(to, number) };
                     if let Order::Lane(key) = order {
-                        truth.send_ordered(from, to, (key, number));
+                        model.send_ordered(from, to, (key, number));
                         (message.key, message.ordered) = (Some(key), true);
                     }
                     send(&mut net, from, message);
@@ -148,13 +148,13 @@ let mut wanted = 0;
                 }
                 Step::Pass(millis) => net.run_for(Duration::from_millis(millis)),
             }
-            check(&mut net, &mut truth)?;
+            check(&mut net, &mut model)?;
         }
         net.run_for(100 * SECOND);
-        check(&mut net, &mut truth)?;
-        let arrived: usize = truth.delivered.iter().map(Vec::len).sum();
+        check(&mut net, &mut model)?;
+        let arrived: usize = model.delivered.iter().map(Vec::len).sum();
         prop_assert_eq!(arrived, wanted);
-        let acknowledged = answers(&mut net).iter().filter(|answer| **answer == Ok(Answer::Acknowledged)).count();
+        let acknowledged = replies(&mut net).iter().filter(|answer| **answer == Ok(Answer::Acknowledged)).count();
         prop_assert_eq!(acknowledged, wanted);
         assert_clean(&net);
         for node in net.nodes.iter().flatten() {

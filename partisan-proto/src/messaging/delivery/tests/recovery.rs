@@ -1,14 +1,14 @@
-//! Causal order after messages were lost for good.
+//! Causal order after messages are lost permanently.
 
-use super::causal::{causal, say, with_a_lost_message};
+use super::causal::{causal, send_causal, with_a_lost_message};
 use super::*;
 
 fn acknowledged(net: &mut Net) -> usize {
-    answers(net).iter().filter(|answer| answer.is_ok()).count()
+    replies(net).iter().filter(|answer| answer.is_ok()).count()
 }
 
 #[test]
-fn a_stream_goes_on_as_soon_as_a_long_silence_ends() {
+fn a_causal_stream_resumes_right_after_a_long_outage() {
     let mut config = config();
     config.connections.keep_alive.enabled = false;
     let mut net = Net::mesh(2, &config);
@@ -16,9 +16,9 @@ fn a_stream_goes_on_as_soon_as_a_long_silence_ends() {
     for number in 0..150 {
         if number == 72 {
             net.mute.clear();
-            answers(&mut net);
+            replies(&mut net);
         }
-        say(&mut net, 0, 1, number);
+        send_causal(&mut net, 0, 1, number);
         net.run_for(SECOND);
     }
     let got = delivered(&mut net, 1);
@@ -37,7 +37,7 @@ fn no_message_waits_for_the_expired_ones_of_its_sender() {
     }
     net.run_for(SECOND);
     net.mute.clear();
-    say(&mut net, 0, 1, 4);
+    send_causal(&mut net, 0, 1, 4);
     net.run_for(Duration::ZERO);
     assert_eq!(delivered(&mut net, 1), [4]);
 }
@@ -46,13 +46,13 @@ fn no_message_waits_for_the_expired_ones_of_its_sender() {
 fn a_message_that_skips_a_failed_one_waits_for_those_before_it() {
     let mut net = cluster(2);
     net.mute = vec![1];
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     net.mute.clear();
     let short = SendReliable { expires: Some(SECOND / 2), ..causal(1, 2) };
     send(&mut net, 0, short);
     net.hold(1);
     let late = net.take_held();
-    say(&mut net, 0, 1, 3);
+    send_causal(&mut net, 0, 1, 3);
     net.run_for(SECOND * 3 / 4);
     assert_eq!(delivered(&mut net, 1), [0; 0]);
     net.run_for(SECOND / 4);
@@ -63,47 +63,47 @@ fn a_message_that_skips_a_failed_one_waits_for_those_before_it() {
 }
 
 #[test]
-fn a_stream_goes_on_when_the_lost_message_of_another_node_has_expired() {
+fn a_causal_stream_resumes_when_a_lost_dependency_expires() {
     let mut net = with_a_lost_message();
     for number in 4..70 {
         net.run_for(SECOND);
-        say(&mut net, 2, 1, number);
+        send_causal(&mut net, 2, 1, number);
     }
     net.run_for(Duration::ZERO);
     assert_eq!(delivered(&mut net, 1), (3..70).collect::<Vec<_>>());
-    let failed = answers(&mut net).iter().filter(|answer| answer.is_err()).count();
+    let failed = replies(&mut net).iter().filter(|answer| answer.is_err()).count();
     assert_eq!(failed, 4, "those of the first 3.75 seconds");
     assert_clean(&net);
 }
 
 #[test]
-fn a_message_is_transmitted_again_when_the_one_that_it_waits_for_has_expired() {
+fn a_message_is_retransmitted_when_its_dependency_expires() {
     let mut net = with_a_lost_message();
     net.run_for(10 * SECOND);
-    say(&mut net, 2, 1, 4);
+    send_causal(&mut net, 2, 1, 4);
     net.run_for(53 * SECOND);
     assert_eq!(delivered(&mut net, 1), [0; 0]);
     net.run_for(SECOND);
     assert_eq!(delivered(&mut net, 1), [3, 4]);
-    assert_eq!(answers(&mut net).last(), Some(&Ok(Answer::Acknowledged)));
+    assert_eq!(replies(&mut net).last(), Some(&Ok(Answer::Acknowledged)));
 }
 
 #[test]
-fn messages_that_waited_in_vain_are_delivered_in_causal_order() {
+fn messages_whose_wait_timed_out_are_delivered_in_causal_order() {
     let mut net = cluster(4);
     net.mute = vec![1];
-    say(&mut net, 0, 1, 1);
+    send_causal(&mut net, 0, 1, 1);
     net.mute.clear();
-    say(&mut net, 0, 2, 2);
+    send_causal(&mut net, 0, 2, 2);
     net.settle();
     net.crash(0);
     let mut held = Vec::new();
     for (from, number) in [(2, 3), (2, 4), (3, 6)] {
         if from == 3 {
-            say(&mut net, 2, 3, 5);
+            send_causal(&mut net, 2, 3, 5);
             net.settle();
         }
-        say(&mut net, from, 1, number);
+        send_causal(&mut net, from, 1, number);
         net.hold(1);
         held.extend(net.take_held());
     }
@@ -134,9 +134,9 @@ fn a_message_that_waits_shares_no_memory_with_the_read_buffer() {
 
 /// Node 2 learns of the failure of a message for node 1, and then sends to node 1.
 fn send_after_a_failure(net: &mut Net) {
-    say(net, 0, 2, 7);
+    send_causal(net, 0, 2, 7);
     net.settle();
-    say(net, 2, 1, 8);
+    send_causal(net, 2, 1, 8);
     net.settle();
 }
 
@@ -156,18 +156,18 @@ fn a_failed_message_is_not_delivered_after_a_successor_from_another_node() {
 }
 
 #[test]
-fn a_failed_message_that_waits_is_delivered_in_its_place_or_never() {
+fn a_buffered_failed_message_is_delivered_in_order_or_never() {
     for (seconds, expected) in [(70, [3, 8].as_slice()), (119, &[8])] {
         let mut config = config();
         config.connections.keep_alive.enabled = false;
         let mut net = Net::mesh(4, &config);
         net.mute = vec![1];
-        say(&mut net, 3, 1, 1);
-        say(&mut net, 3, 0, 2);
+        send_causal(&mut net, 3, 1, 1);
+        send_causal(&mut net, 3, 0, 2);
         net.settle();
         net.crash(3);
-        say(&mut net, 0, 1, 3);
-        // The message arrives late, so it still waits when headers no longer name it.
+        send_causal(&mut net, 0, 1, 3);
+        // The message arrives late, so it is still buffered when headers stop listing it.
         net.run_for(20 * SECOND);
         net.mute.clear();
         net.run_for(seconds * SECOND);

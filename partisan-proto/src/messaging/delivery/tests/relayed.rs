@@ -9,12 +9,12 @@ use crate::wire::{Frame, RelayHeader, RelayId, RelayedFrame};
 
 /// Three nodes in a line. The first and the last are not connected.
 fn line(config: &Config) -> Net {
-    wishing_line(config, Shared::default())
+    line_with_changes(config, Shared::default())
 }
 
-/// As [`line`]. The first node's manager makes the changes in the list at the next
+/// Like [`line`]. The first node's manager emits the changes in `wishes` at the next
 /// [`Command::UpdateMembers`].
-fn wishing_line(config: &Config, wishes: Shared<Change>) -> Net {
+fn line_with_changes(config: &Config, wishes: Shared<Change>) -> Net {
     let mut net = Net::new();
     for others in [&[1][..], &[0, 2], &[1]] {
         let keep = others.iter().map(|other| spec(*other, config).into()).collect();
@@ -41,7 +41,7 @@ fn assert_arrived(net: &mut Net, count: u8) {
     let mut got = delivered(net, 2);
     got.sort_unstable();
     assert_eq!(got, (1..=count).collect::<Vec<_>>());
-    assert_eq!(answers(net), vec![Ok(Answer::Acknowledged); usize::from(count)]);
+    assert_eq!(replies(net), vec![Ok(Answer::Acknowledged); usize::from(count)]);
     assert_clean(net);
 }
 
@@ -51,7 +51,7 @@ fn a_message_and_its_acknowledgement_go_through_another_node() {
     send_all(&mut net, 9);
     net.settle();
     assert!(net.deliveries.iter().all(|(_, delivery)| delivery.relayed));
-    assert_eq!(answers(&mut net), [], "no answer before the acknowledgement");
+    assert_eq!(replies(&mut net), [], "no reply before the acknowledgement");
     net.run_for(SECOND / 10);
     assert_arrived(&mut net, 9);
     let counters = net.node(0).counters();
@@ -65,7 +65,7 @@ fn a_message_that_may_not_be_relayed_waits_for_its_target() {
     send(&mut net, 0, message);
     net.run_for(2 * SECOND);
     assert!(delivered(&mut net, 2).is_empty());
-    assert_eq!(answers(&mut net), [Err(CommandError::NotAcknowledged(net.id(2)))]);
+    assert_eq!(replies(&mut net), [Err(CommandError::NotAcknowledged(net.id(2)))]);
 }
 
 #[test]
@@ -78,10 +78,10 @@ fn messages_lost_on_the_way_are_retransmitted() {
     net.run_for(5 * SECOND);
     assert_arrived(&mut net, 3);
     assert_eq!(net.node(0).counters().delivery.retransmitted, 3);
-    let told = |(_, note): &(usize, crate::Notification)| {
+    let is_relay_failure = |(_, note): &(usize, crate::Notification)| {
         matches!(note, crate::Notification::RelayFailed { .. })
     };
-    assert!(!net.notes.iter().any(told), "the application does not know these numbers");
+    assert!(!net.notes.iter().any(is_relay_failure), "these sequence numbers are internal");
 }
 
 #[test]
@@ -95,12 +95,12 @@ fn a_lost_acknowledgement_is_repeated_without_a_second_delivery() {
     net.mute.clear();
     net.run_for(5 * SECOND);
     assert!(delivered(&mut net, 2).is_empty());
-    assert_eq!(answers(&mut net), vec![Ok(Answer::Acknowledged); 3]);
+    assert_eq!(replies(&mut net), vec![Ok(Answer::Acknowledged); 3]);
     assert_clean(&net);
 }
 
 #[test]
-fn the_number_of_relayed_messages_under_way_is_limited() {
+fn the_relay_window_limits_messages_in_flight() {
     let mut config = config();
     config.delivery.relay_window = 2;
     let mut net = line(&config);
@@ -127,7 +127,7 @@ fn messages_that_may_not_be_relayed_do_not_delay_others() {
 #[test]
 fn messages_go_directly_once_their_target_is_connected() {
     let wishes = Shared::default();
-    let mut net = wishing_line(&config(), Arc::clone(&wishes));
+    let mut net = line_with_changes(&config(), Arc::clone(&wishes));
     net.mute = vec![1];
     send_all(&mut net, 3);
     net.run_for(SECOND / 10);
@@ -151,7 +151,7 @@ fn a_late_message_of_an_earlier_incarnation_starts_no_new_record() {
     net.run_for(SECOND);
     assert_arrived(&mut net, 3);
     // A message that the first incarnation relayed arrives late.
-    relay_by_hand(&mut net, (0, 1), 7);
+    inject_relayed(&mut net, (0, 1), 7);
     net.run_for(SECOND);
     assert!(delivered(&mut net, 2).is_empty());
     send(&mut net, 0, relayed(2, 4));
@@ -159,8 +159,8 @@ fn a_late_message_of_an_earlier_incarnation_starts_no_new_record() {
     assert_eq!(delivered(&mut net, 2), [4], "and no message of the second incarnation again");
 }
 
-/// Gives the last node a relayed message with this number, from this incarnation of a node.
-fn relay_by_hand(net: &mut Net, (origin, incarnation): (usize, u64), sequence: u64) {
+/// Injects a relayed message into the last node, with this origin and sequence number.
+fn inject_relayed(net: &mut Net, (origin, incarnation): (usize, u64), sequence: u64) {
     let lane = net.node(2).connections().into_iter().find(|one| one.channel == ChannelId(2));
     let incarnation = Incarnation(incarnation);
     let header = RelayHeader {
@@ -188,7 +188,7 @@ fn a_session_of_an_earlier_incarnation_delivers_no_duplicate() {
     // the session with this one ends.
     net.mute = vec![2];
     net.run_for(SECOND / 2);
-    relay_by_hand(&mut net, (1, 2), 1);
+    inject_relayed(&mut net, (1, 2), 1);
     assert_eq!(delivered(&mut net, 2), [77]);
     net.mute.clear();
     net.run_for(5 * SECOND);
@@ -202,15 +202,15 @@ fn causal_messages_are_not_relayed() {
     send(&mut net, 0, labelled);
     let refused =
         CommandError::NotSupported("relays of causal messages; leave out the label or the relay");
-    assert_eq!(answers(&mut net), [Err(refused)]);
+    assert_eq!(replies(&mut net), [Err(refused)]);
 }
 
-/// A line in which only the first `takes` nodes accept long messages.
-fn narrow_line(takes: usize) -> Net {
+/// A line of three nodes in which only the first `large_count` accept large frames.
+fn narrow_line(large_count: usize) -> Net {
     let mut net = Net::new();
     for (index, others) in [&[1][..], &[0, 2], &[1]].into_iter().enumerate() {
         let mut config = config();
-        if index >= takes {
+        if index >= large_count {
             config.connections.max_frame = 1 << 10;
         }
         let keep = others.iter().map(|other| spec(*other, &config).into()).collect();
@@ -222,25 +222,29 @@ fn narrow_line(takes: usize) -> Net {
 
 #[test]
 fn a_message_too_long_for_a_node_on_its_way_fails_at_once() {
-    for takes in [1, 2] {
-        let mut net = narrow_line(takes);
-        // Without a known path, copies are sent. A short message then shows the path, and the next
-        // long message goes as a single copy. The origin must be told in both cases.
+    for large_count in [1, 2] {
+        let mut net = narrow_line(large_count);
+        // With no known path, the large message is flooded. A small message then discovers the
+        // path, so the next large one follows it. The origin must get the error in both cases.
         for learned in [false, true] {
             let long = SendReliable { payload: vec![7; 2 << 10].into(), ..relayed(2, 7) };
             send(&mut net, 0, long);
             net.run_for(SECOND / 2);
-            assert_eq!(answers(&mut net), [Err(CommandError::RelayTooLarge(net.id(2)))], "{takes}");
+            assert_eq!(
+                replies(&mut net),
+                [Err(CommandError::RelayTooLarge(net.id(2)))],
+                "{large_count}"
+            );
             if !learned {
                 send_all(&mut net, 1);
                 net.run_for(SECOND / 2);
                 assert_arrived(&mut net, 1);
             }
         }
-        let told = |(_, note): &(usize, crate::Notification)| {
+        let is_relay_failure = |(_, note): &(usize, crate::Notification)| {
             matches!(note, crate::Notification::RelayFailed { .. })
         };
-        assert!(!net.notes.iter().any(told), "the application does not know these numbers");
+        assert!(!net.notes.iter().any(is_relay_failure), "these sequence numbers are internal");
         assert_clean(&net);
     }
 }

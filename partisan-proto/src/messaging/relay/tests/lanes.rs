@@ -1,4 +1,4 @@
-//! Relayed messages whose next lane is closed: other ways, and the wait for the lane.
+//! Relayed messages whose next lane is closed: they take another path or wait for the lane.
 
 use super::super::waiting::{MAX_BYTES, MAX_MESSAGES, MAX_WAIT};
 use super::*;
@@ -6,9 +6,9 @@ use crate::interface::testing::{instance, spec};
 use crate::types::Epoch;
 
 impl World {
-    /// Tells a node about a change in its connections.
+    /// Passes a change to a node's relay component, and delivers the resulting frames.
     fn change(&mut self, node: usize, change: &Change) {
-        self.step(node, |relay, cx, ways| relay.change(cx, ways, change));
+        self.step(node, |relay, cx, transport| relay.change(cx, transport, change));
         self.settle();
     }
 
@@ -74,7 +74,7 @@ fn a_new_neighbor_gets_its_copy_once_its_lane_is_open() {
 }
 
 #[test]
-fn a_message_waits_for_a_lane_only_so_long() {
+fn the_wait_for_a_lane_times_out() {
     for (after, arrives) in [(MAX_WAIT, true), (MAX_WAIT + Duration::from_nanos(1), false)] {
         let mut world = World::new(3, &line(3));
         world.net.close_lane(1, 2);
@@ -87,7 +87,7 @@ fn a_message_waits_for_a_lane_only_so_long() {
 }
 
 #[test]
-fn only_so_many_messages_wait_for_a_lane() {
+fn the_number_of_queued_messages_is_bounded() {
     let mut world = World::new(3, &line(3));
     world.net.close_lane(1, 2);
     for _ in 0..=MAX_MESSAGES {
@@ -99,7 +99,7 @@ fn only_so_many_messages_wait_for_a_lane() {
 }
 
 #[test]
-fn only_so_many_bytes_wait_for_a_lane() {
+fn the_size_of_queued_messages_is_bounded() {
     let long = "x".repeat(60_000);
     let fit = MAX_BYTES / long.len();
     let mut world = World::new(3, &line(3));
