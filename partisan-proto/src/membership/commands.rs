@@ -1,11 +1,11 @@
-//! The membership commands of the application, as this crate's managers handle them.
+//! Dispatches the application's membership commands for the built-in managers.
 
 use alloc::vec::Vec;
 
 use crate::interface::{Answer, Command, Contact, Context};
 use crate::types::{CommandError, Duration, NodeId, NodeSpec, Ticket};
 
-/// A manager that handles each membership command in a method of its own.
+/// A manager with one method per membership command.
 pub(super) trait MembershipCommands {
     /// [`Command::Join`].
     ///
@@ -13,14 +13,14 @@ pub(super) trait MembershipCommands {
     /// As [`Joining::join`](super::joining::Joining::join).
     fn join(&mut self, cx: &mut Context<'_>, contact: Contact) -> Result<(), CommandError>;
 
-    /// [`Command::SyncJoin`], and with `lasting` off [`Command::TryJoin`]: answers the ticket, now or
-    /// later.
+    /// Handles [`Command::SyncJoin`] if `outlives_deadline` is true, and [`Command::TryJoin`]
+    /// otherwise. Replies to the ticket, now or later.
     fn sync_join(
         &mut self,
         cx: &mut Context<'_>,
         ticket: Ticket,
         contact: (Contact, Duration),
-        lasting: bool,
+        outlives_deadline: bool,
     );
 
     /// [`Command::Leave`].
@@ -32,22 +32,24 @@ pub(super) trait MembershipCommands {
     /// [`Command::UpdateMembers`].
     ///
     /// # Errors
-    /// The first error of the joins that follow from the update.
+    /// The first error of the joins that the update starts.
     fn update_members(
         &mut self,
         cx: &mut Context<'_>,
         specs: Vec<NodeSpec>,
     ) -> Result<(), CommandError>;
 
-    /// Runs a command and answers its ticket once.
+    /// Runs a command, whose ticket gets exactly one reply.
     fn run_command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         let result = match command {
             Command::Join(contact) => self.join(cx, contact),
             Command::SyncJoin { contact, deadline } => {
-                return self.sync_join(cx, ticket, (contact, deadline), true);
+                let outlives_deadline = true;
+                return self.sync_join(cx, ticket, (contact, deadline), outlives_deadline);
             }
             Command::TryJoin { contact, deadline } => {
-                return self.sync_join(cx, ticket, (contact, deadline), false);
+                let outlives_deadline = false;
+                return self.sync_join(cx, ticket, (contact, deadline), outlives_deadline);
             }
             Command::Leave => {
                 self.leave(cx);

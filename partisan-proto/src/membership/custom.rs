@@ -1,25 +1,25 @@
-//! The messages and the stored state of a custom manager or strategy.
+//! Messages and persistent state for a custom manager or strategy.
 //!
 //! Both are values of the application's own types, which implement [`Custom`]:
 //!
-//! | to | a manager calls | a strategy calls |
+//! | Operation | In a manager | In a strategy |
 //! |---|---|---|
-//! | send | [`Context::send_custom`] | the same |
-//! | receive | [`ControlMessage::into_custom`] | the same |
+//! | send | [`Context::send_custom`] | [`Context::send_custom`] |
+//! | receive | [`ControlMessage::into_custom`] | [`ControlMessage::into_custom`] |
 //! | store | [`Context::store_custom`] | [`Saved::put_custom`] |
 //! | restore | [`Snapshot::custom`] | [`Saved::take_custom`] |
 //!
-//! The state is stored within the entries of a [`Snapshot`]. So every driver stores it as it stores
-//! any membership, and the file keeps format 1. An entry without a removal and without a presence
-//! says nothing about a node, so its identifier can hold eight bytes:
+//! The state is embedded in the entries of a [`Snapshot`], so drivers persist it like any other
+//! membership state, and the file stays at format version 1. An entry with neither a removal nor a
+//! presence has no meaning for membership, so its node ID is free to carry eight bytes of state:
 //!
 //! ```text
 //! entries = ...  MARK  length  words[(length + 7) / 8]  ...      big-endian
 //! words   = name_length:u8  name  postcard(value)  zeros
 //! ```
 //!
-//! The price: eight bytes of state take up to twelve in the file, and an [`Entry`] in memory while
-//! they are stored or restored.
+//! The overhead is that every eight bytes of state take up to twelve bytes in the file, and one
+//! [`Entry`] in memory while they are being stored or restored.
 
 #[doc(no_inline)]
 pub use crate::wire::{Custom, CustomError};
@@ -33,18 +33,18 @@ use crate::interface::{Action, Context, Snapshot};
 use crate::types::{Incarnation, NodeId, SnapshotError, read_whole};
 use crate::wire::{ControlMessage, Entry, FEATURE_CUSTOM, write_custom};
 
-/// The longest stored state of a custom manager or strategy, in bytes.
+/// The maximum size of a custom manager's or strategy's persistent state, in bytes.
 pub const MAX_CUSTOM_STATE: usize = 1 << 20;
 
-/// The word with which the state begins.
+/// The magic number that marks the start of the custom state.
 const MARK: u64 = u64::from_be_bytes(*b"#custom#");
 
 impl Context<'_> {
-    /// Sends a value to the manager of a connected peer. Values arrive in order, unless the session
-    /// ends.
+    /// Sends a value to the manager of a connected peer. Values arrive in FIFO order, but may be
+    /// lost if the session closes.
     ///
     /// # Errors
-    /// [`CustomError`]. Nothing is sent then.
+    /// Returns a [`CustomError`] if the value cannot be sent, in which case nothing is sent.
     pub fn send_custom<T: Custom>(&mut self, peer: NodeId, value: &T) -> Result<(), CustomError> {
         if self.routes.membership_connection(peer).is_none() {
             return Err(CustomError::NotConnected(peer));
@@ -56,14 +56,15 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Replaces the stored state of the node. The next start finds it in
+    /// Replaces the node's persistent state. After a restart, the state is available in
     /// [`NodeOptions::snapshot`](crate::NodeOptions::snapshot).
     ///
-    /// The node's incarnation is stored with it. So call this at the start, and whenever the
-    /// incarnation changes. A strategy must not call it: the pluggable manager stores its [`Saved`].
+    /// The node's incarnation is stored along with it, so call this at startup and whenever the
+    /// incarnation changes. A strategy must not call it, because the pluggable manager already
+    /// stores the strategy's [`Saved`].
     ///
     /// # Errors
-    /// [`CustomError`] `TooLarge` beyond [`MAX_CUSTOM_STATE`], or `Encode`. The former state stays.
+    /// [`CustomError`] `TooLarge` above [`MAX_CUSTOM_STATE`], or `Encode`. The old state is kept.
     pub fn store_custom<T: Custom>(&mut self, state: &T) -> Result<(), CustomError> {
         let name = self.me.spec.name().clone();
         let incarnation = self.me.instance.incarnation;
@@ -78,30 +79,33 @@ impl Snapshot {
     /// snapshot.
     ///
     /// # Errors
-    /// [`SnapshotError`] `OtherManager` if the state has another name, `Content` if it is no `T`.
+    /// [`SnapshotError`] `OtherManager` if the state was stored under another [`Custom::NAME`], or
+    /// `Content` if it does not decode as a `T`.
     pub fn custom<T: Custom>(&self) -> Result<Option<T>, SnapshotError> {
-        place(&self.entries).map(|place| unpack(&self.entries[place])).transpose()
+        state_range(&self.entries).map(|state_range| unpack(&self.entries[state_range])).transpose()
     }
 }
 
 impl Saved {
-    /// Adds the strategy's own state to the entries, in place of any that they hold.
+    /// Adds the strategy's custom state to the entries, replacing any previous custom state.
     ///
     /// # Errors
-    /// [`CustomError`] `TooLarge` beyond [`MAX_CUSTOM_STATE`], or `Encode`. Nothing has changed then.
+    /// [`CustomError`] `TooLarge` above [`MAX_CUSTOM_STATE`], or `Encode`. `self` is unchanged.
     pub fn put_custom<T: Custom>(&mut self, state: &T) -> Result<(), CustomError> {
-        let place = place(&self.entries).unwrap_or(0..0);
-        self.entries.splice(place, pack(state)?);
+        let state_range = state_range(&self.entries).unwrap_or(0..0);
+        self.entries.splice(state_range, pack(state)?);
         Ok(())
     }
 
-    /// Takes the state of [`Saved::put_custom`] out of the entries. Only entries of nodes remain.
+    /// Removes and returns the state added by [`Saved::put_custom`], leaving only node entries.
     ///
     /// # Errors
     /// As [`Snapshot::custom`].
     pub fn take_custom<T: Custom>(&mut self) -> Result<Option<T>, SnapshotError> {
-        let place = place(&self.entries);
-        place.map(|place| unpack(self.entries.drain(place).as_slice())).transpose()
+        let state_range = state_range(&self.entries);
+        state_range
+            .map(|state_range| unpack(self.entries.drain(state_range).as_slice()))
+            .transpose()
     }
 }
 
@@ -121,8 +125,8 @@ fn pack<T: Custom>(state: &T) -> Result<Vec<Entry>, CustomError> {
     Ok([MARK, bytes.len() as u64].into_iter().chain(words).map(word).collect())
 }
 
-/// The entries that hold the state, from the mark on.
-fn place(entries: &[Entry]) -> Option<Range<usize>> {
+/// Finds the range of entries that hold the custom state, starting with [`MARK`].
+fn state_range(entries: &[Entry]) -> Option<Range<usize>> {
     let start = entries.iter().position(|entry| *entry == word(MARK))?;
     let words = entries.get(start + 1).map_or(0, |length| length.node.as_u64().div_ceil(8));
     Some(start..(start as u64 + 2 + words).min(entries.len() as u64) as usize)
@@ -174,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn state_of_any_length_is_restored_beside_the_entries_of_nodes() {
+    fn state_of_any_length_round_trips_alongside_node_entries() {
         let nodes = vec![word(1), Entry { removed: Incarnation(3), ..word(2) }];
         for length in 0..20 {
             let mut saved = Saved { entries: nodes.clone(), ..Saved::default() };
@@ -194,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_and_damaged_state_is_refused() {
+    fn state_of_another_type_and_corrupt_state_are_rejected() {
         let entries = pack(&List(vec![1, 2, 3])).unwrap();
         let other = SnapshotError::OtherManager { found: "list".into() };
         assert_eq!(snapshot(entries.clone()).custom::<Other>(), Err(other));
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn state_beyond_the_bound_is_refused() {
+    fn state_above_the_size_limit_is_rejected() {
         let mut saved = Saved::default();
         let max = MAX_CUSTOM_STATE;
         let result = saved.put_custom(&List(vec![0; max]));

@@ -1,25 +1,28 @@
-//! The static manager (`partisan_static_peer_service_manager`): the members are a list of peers
-//! that only the application changes.
+//! The static manager (`partisan_static_peer_service_manager` in Erlang): the members are a list of
+//! peers that only the application changes.
 //!
-//! The list comes from the configuration and from the joins and removals of the application, which
-//! are stored. The manager sends no membership messages and learns nothing by gossip.
+//! The list consists of the configured peers, adjusted by the application's joins and removals,
+//! which are persisted. The manager sends no membership messages and does not gossip.
 //!
-//! A peer that the configuration lists belongs to the configuration: once it is deleted there, it is no
-//! member after the next start. So each stored peer says why it is listed. It does that in
-//! [`Presence::joined`], which has no other use here, and which nodes before 0.1.5 do not read:
+//! Membership is not symmetric: A may list B without B listing A. This node keeps dialing each peer
+//! that it lists. An inbound connection from an unlisted peer is either rejected or accepted
+//! without making the peer a member, depending on the configuration. Removing a peer affects only
+//! this node's list, and leaving empties it.
 //!
-//! | `joined` | the peer |
+//! This module is a [`Strategy`] for the pluggable manager, which handles commands, joins and
+//! persistence.
+//!
+//! # Persistence
+//!
+//! A peer that is deleted from the configuration must no longer be a member after a restart. Each
+//! persisted peer therefore records why it is listed. It uses [`Presence::joined`] for that, which
+//! this manager does not otherwise need and releases before 0.1.5 do not read:
+//!
+//! | Value of `joined` | Meaning |
 //! |---|---|
-//! | 0 | was configured |
-//! | the peer's incarnation | was stored by a node before 0.1.5, and may be either |
-//! | any other number | was joined by the application |
-//!
-//! A link is one-sided: that A lists B says nothing about B's list. This node dials a listed peer
-//! for as long as it is listed. An unlisted peer that dials is connected without being a member, or
-//! refused, as configured. Removing a peer concerns this node alone. So does leaving, which empties
-//! the list.
-//!
-//! The pluggable manager handles commands, joins and storage; this module is a [`Strategy`] for it.
+//! | 0 | The peer came from the configuration. |
+//! | The peer's incarnation | A release before 0.1.5 stored the peer, so its origin is unknown. |
+//! | Any other number | The application joined the peer. |
 
 #[deprecated(note = "it is called `Static`")]
 #[doc(hidden)]
@@ -41,31 +44,30 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, Entry, Presence, StableHasher};
 
-/// [`Presence::joined`] of a stored peer that the configuration listed.
+/// The value of [`Presence::joined`] that marks a persisted peer as configured.
 const CONFIGURED: Incarnation = Incarnation::NONE;
 
-/// The rules of the static manager.
+/// The membership strategy of the static manager.
 #[derive(Debug)]
 pub struct Static {
     me: Member,
     joined: Incarnation,
     refuse_unlisted: bool,
     max_peers: usize,
-    /// By identifier. The incarnation is [`Incarnation::NONE`] until the peer has been connected
-    /// once.
+    /// The member list. A peer's incarnation is [`Incarnation::NONE`] until it first connects.
     listed: OrderedMap<NodeId, Member>,
     /// Configured peers that the application removed. They stay removed after a restart.
     removed: OrderedSet<NodeId>,
     configured: OrderedSet<NodeId>,
-    /// Listed peers that are not configured, and of which the stored state does not say why they are listed.
-    unexplained: OrderedSet<NodeId>,
+    /// Listed peers that are not configured and whose origin the snapshot does not record.
+    unknown_origin: OrderedSet<NodeId>,
     /// Peers that are connected and not listed.
     unlisted: OrderedMap<NodeId, Member>,
     counters: MembershipCounters,
 }
 
 impl Static {
-    /// Creates the static manager of a node: the pluggable manager with these rules.
+    /// Creates a static manager, which is the pluggable manager with this strategy.
     ///
     /// # Errors
     /// [`ConfigError::Snapshot`] when the snapshot belongs to another node, or
@@ -93,7 +95,7 @@ impl Static {
             listed: OrderedMap::new(),
             removed: OrderedSet::new(),
             configured: peers.iter().map(|spec| spec.id()).filter(|node| *node != own).collect(),
-            unexplained: OrderedSet::new(),
+            unknown_origin: OrderedSet::new(),
             unlisted: OrderedMap::new(),
             counters: MembershipCounters::default(),
         };
@@ -124,7 +126,7 @@ impl Static {
                         None if joined == CONFIGURED => {}
                         None if room => {
                             if joined == incarnation {
-                                self.unexplained.insert(node);
+                                self.unknown_origin.insert(node);
                             }
                             self.listed.insert(node, Member { incarnation, spec });
                         }
@@ -136,8 +138,8 @@ impl Static {
         }
     }
 
-    /// Reports a listed peer as a member to stay connected to.
-    fn tell(&self, out: &mut Outcomes, node: NodeId) {
+    /// Reports a listed peer to the pluggable manager as a member to stay connected to.
+    fn report_member(&self, out: &mut Outcomes, node: NodeId) {
         let Some(Member { incarnation, spec }) = self.listed.get(&node) else {
             return;
         };
@@ -146,7 +148,7 @@ impl Static {
         out.push(Outcome::Keep { instance, spec: spec.clone() });
     }
 
-    /// Lists a connected node. If the list is full, refuses the node and closes its session.
+    /// Adds a connected node to the list. If the list is full, rejects it and closes its session.
     fn list(&mut self, out: &mut Outcomes, node: NodeId, member: Member) {
         if self.listed.len() >= self.max_peers {
             self.counters.refused += 1;
@@ -155,14 +157,14 @@ impl Static {
         }
         self.listed.insert(node, member);
         self.removed.remove(&node);
-        self.tell(out, node);
+        self.report_member(out, node);
         out.push(Outcome::Changed);
         out.push(Outcome::Synced { node });
     }
 
     fn unlist(&mut self, out: &mut Outcomes, node: NodeId, reason: CloseReason) {
         if self.listed.remove(&node).is_some() {
-            self.unexplained.remove(&node);
+            self.unknown_origin.remove(&node);
             if self.configured.contains(&node) {
                 self.removed.insert(node);
             }
@@ -180,9 +182,9 @@ impl Strategy for Static {
             self.joined = cx.me.instance.incarnation;
         }
         for node in self.listed.keys() {
-            self.tell(out, *node);
+            self.report_member(out, *node);
         }
-        for member in self.unexplained.iter().filter_map(|node| self.listed.get(node)) {
+        for member in self.unknown_origin.iter().filter_map(|node| self.listed.get(node)) {
             cx.notify(Notification::UnconfiguredPeer { spec: member.spec.clone() });
         }
     }
@@ -227,7 +229,7 @@ impl Strategy for Static {
             Some(known) => {
                 if *known != fresh {
                     *known = fresh;
-                    self.tell(out, node);
+                    self.report_member(out, node);
                     out.push(Outcome::Changed);
                 }
                 out.push(Outcome::Synced { node });
@@ -290,8 +292,8 @@ impl Strategy for Static {
 
     fn send_news(&mut self, _cx: &mut Context<'_>) {}
 
-    /// Every connected peer is a neighbor, on both sides: one of the two lists the other, and the
-    /// link serves both.
+    /// Every connected peer is a neighbor. Only one of the two nodes may list the other, but both
+    /// use the link.
     fn is_neighbor(&self, _node: NodeId) -> bool {
         true
     }
@@ -328,7 +330,8 @@ impl Strategy for Static {
                 incarnation: member.incarnation,
                 joined: match node {
                     node if self.configured.contains(node) => CONFIGURED,
-                    node if self.unexplained.contains(node) => member.incarnation,
+                    node if self.unknown_origin.contains(node) => member.incarnation,
+                    // Any value other than 0 and the incarnation means "joined by the application".
                     _ if member.incarnation == Incarnation(1) => Incarnation(2),
                     _ => Incarnation(1),
                 },
@@ -462,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_beyond_the_limit_continues_and_reports_the_refusal() {
+    fn a_join_beyond_max_peers_keeps_retrying_and_reports_the_rejection() {
         let config = StaticConfig { max_peers: 1, ..listed(&[("a", 2)]) };
         let mut machine = machine(&config, None);
         machine.start();
@@ -490,9 +493,9 @@ mod tests {
         assert_eq!(second.names(), ["b", "m"]);
     }
 
-    /// Of `a`, `b` and `c`, the earlier node had never reached `c`, so it cannot have joined it.
+    /// The old release never connected to `c` (incarnation 0), so `c` cannot stem from a join.
     #[test]
-    fn earlier_state_keeps_and_reports_the_peers_that_may_have_been_joined() {
+    fn a_legacy_snapshot_keeps_and_reports_peers_of_unknown_origin() {
         let entry = |(name, incarnation)| {
             let spec = spec_at(name, 2);
             let incarnation = Incarnation(incarnation);
@@ -509,10 +512,11 @@ mod tests {
             let mut machine = machine(config, Some(stored.clone()));
             let output = machine.start();
             stored = Snapshot::decode(output.persisted()[0]).unwrap();
-            let reported = output.notifications().into_iter().filter_map(|told| match told {
-                Notification::UnconfiguredPeer { spec } => Some(spec.id()),
-                _ => None,
-            });
+            let reported =
+                output.notifications().into_iter().filter_map(|notification| match notification {
+                    Notification::UnconfiguredPeer { spec } => Some(spec.id()),
+                    _ => None,
+                });
             (machine.names().len(), reported.collect::<Vec<_>>())
         };
         for _ in 0..2 {
@@ -523,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_dials_from_a_new_address_is_known_there() {
+    fn a_peer_that_dials_from_a_new_address_updates_its_entry() {
         let mut machine = machine(&listed(&[("a", 2)]), None);
         machine.start();
         let moved = spec_at("a", 77);

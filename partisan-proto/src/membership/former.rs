@@ -1,8 +1,9 @@
-//! The addresses that this node had before it moved.
+//! Remembers this node's previous addresses after they have changed.
 //!
-//! When two nodes exchange their addresses, each of them dials only itself. So a node stores its own
-//! addresses, and looks there for the other one after a move. They are stored as the last entry of
-//! the snapshot, an entry of the node itself. Earlier releases skip it.
+//! If two nodes swap addresses across a restart, each one reaches only itself when it dials the
+//! other. A node therefore persists its own addresses, and after a change looks for other members
+//! at its previous ones. They are stored in the last entry of the snapshot, under the node's own
+//! ID. Older releases skip that entry.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,12 +12,12 @@ use crate::interface::{Me, Snapshot};
 use crate::types::{Address, Incarnation, NodeSpec};
 use crate::wire::{Entry, Presence};
 
-/// The spec by which the members know this node, while it has other addresses than the present one.
+/// The spec under which other members know this node, if its addresses have changed since.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Former(Option<Arc<NodeSpec>>);
 
 impl Former {
-    /// Takes the entry out of a snapshot.
+    /// Removes the node's own entry from a snapshot, and keeps it if the addresses have changed.
     pub(crate) fn restore(me: &Me, snapshot: &mut Snapshot) -> Self {
         let is_own = |entry: &mut Entry| {
             let incarnation = entry.presence.as_ref().map(|presence| presence.incarnation);
@@ -29,7 +30,7 @@ impl Former {
         Self(spec.filter(differs))
     }
 
-    /// Appends the entry, if the other entries name a node that may know this one.
+    /// Appends the node's own entry, unless `entries` lists no other node that could know this one.
     pub(crate) fn store(&self, me: &Me, entries: &mut Vec<Entry>) {
         let node = me.instance.node;
         let incarnation = me.instance.incarnation;
@@ -40,12 +41,12 @@ impl Former {
         }
     }
 
-    /// The former addresses, if the node has moved and has met no member since.
+    /// The previous addresses, if they have changed and the node has not reached a member since.
     pub(crate) fn addresses(&self) -> Option<&[Address]> {
         self.0.as_ref().map(|spec| spec.addresses())
     }
 
-    /// Forgets the former addresses. Returns whether that is a change to store.
+    /// Clears the previous addresses. Returns whether that is a change that must be persisted.
     pub(crate) fn forget(&mut self) -> bool {
         self.0.take().is_some()
     }

@@ -1,16 +1,16 @@
 //! Membership managers, which decide which nodes are members.
 //!
 //! A manager implements the [`Manager`] trait. It decides which nodes are members and which of them
-//! to stay connected to. `connections` opens the connections and reports which peers are up and
-//! down. To run a manager without a node, on a transport of your own, use an
+//! to stay connected to. The connection layer opens the connections and reports which peers are up
+//! or down. To run a manager on your own transport, without a full node, use an
 //! [`Overlay`](crate::overlay::Overlay).
 //!
-//! An application may bring its own manager, with its own messages and stored state ([`custom`]).
-//! The example `ring` of `partisan-sim` is a complete one. To change only how news of members
-//! spreads, write a strategy for the pluggable manager: [`pluggable::strategy`].
+//! An application can supply its own manager, with its own messages and persistent state (see
+//! [`custom`]). The `ring` example of `partisan-sim` is a complete one. To change only how
+//! membership updates are disseminated, write a [`pluggable::strategy`] instead.
 //!
-//! A manager is a boxed trait object, so that custom and built-in ones start in the same way. The
-//! price is a virtual call, and that states are compared by fingerprints instead of `derive(Hash)`.
+//! A manager is a boxed trait object, so that custom and built-in managers start in the same way.
+//! This costs a virtual call, and states have to be compared by fingerprint, not `derive(Hash)`.
 
 pub mod client_server;
 mod commands;
@@ -25,7 +25,7 @@ pub(crate) mod start;
 #[cfg(test)]
 pub(crate) mod testing;
 
-// The documentation shows what is for drivers in `crate::driver` alone.
+// This private wrapper makes rustdoc show `discovery` only under `crate::driver`.
 #[path = ""]
 mod for_drivers {
     pub mod discovery;
@@ -45,7 +45,7 @@ use crate::interface::{Change, Command, Contact, Context, QuestionId, Response, 
 use crate::types::{Duration, Instance, Instant, JoinError, NodeId, Ticket};
 use crate::wire::ControlMessage;
 
-/// The views of a manager that knows a part of the cluster.
+/// The partial views of a manager that knows only part of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Views {
     /// Nodes it stays connected to: HyParView's active view, SCAMP's partial view.
@@ -54,31 +54,32 @@ pub struct Views {
     pub passive: Vec<NodeId>,
 }
 
-/// A join that is under way.
+/// The status of a pending join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JoinInfo {
-    /// The contact, as the application named it.
+    /// The contact that the application passed to the join.
     pub contact: Contact,
     /// When the application asked for the join.
     pub began: Instant,
-    /// The number of attempts, with the current one.
+    /// The number of attempts, including the current one.
     pub attempts: u32,
     /// Why the last attempt failed, if one did.
     pub last_failure: Option<JoinError>,
 }
 
-/// What a manager has refused or dropped since the start.
+/// Counts what a manager has rejected or dropped since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct MembershipCounters {
-    /// News of members that contradicted itself.
+    /// Membership updates that were internally inconsistent.
     pub malformed: u64,
-    /// News of a node that has the identifier of a known node and another name.
+    /// Membership updates for a node that has the ID of a known node but a different name.
     pub collisions: u64,
     /// Members or sessions refused because a limit was reached.
     pub refused: u64,
-    /// Removals forgotten early, to make room for newer ones.
+    /// Tombstones of removed nodes that were evicted early to make room for newer ones.
+    #[doc(alias = "evicted tombstones")]
     pub crowded_out: u64,
     /// The changes of the active view, under HyParView.
     pub views: ViewCounters,
@@ -92,11 +93,13 @@ pub struct ViewCounters {
     pub gained: u64,
     /// Neighbors whose session ended while they were still neighbors.
     pub lost: u64,
-    /// Neighbors that this node dropped, to make room or in an exchange.
+    /// Neighbors that this node disconnected, by eviction or in an X-BOT exchange.
+    #[doc(alias = "evicted")]
     pub parted: u64,
-    /// Neighbors that dropped this node.
+    /// Neighbors that disconnected this node.
+    #[doc(alias = "evicted by peer")]
     pub parted_by_peer: u64,
-    /// How often the node had as many neighbors again as before a loss.
+    /// How often the active view recovered to the size that it had before losing a neighbor.
     pub refills: u64,
     /// The total time that these refills took.
     pub refill_time: Duration,
@@ -104,36 +107,37 @@ pub struct ViewCounters {
     pub declined: u64,
     /// Neighbor requests of this node that other nodes declined.
     pub declined_by_peer: u64,
-    /// Newcomers that asked to join the cluster through this node.
+    /// Join requests that this node received as a contact.
     pub joins: u64,
-    /// Walks that ended at this node: walks of newcomers, and of nodes that lack neighbors.
+    /// Random walks that ended at this node, for joining nodes or nodes that lack neighbors.
     pub walks: u64,
     /// The total number of hops of these walks.
     pub walk_hops: u64,
-    /// Shuffles that this node began: samples of its views, sent on a walk.
+    /// Shuffles that this node initiated. Each sends a sample of its views on a random walk.
     pub shuffles: u64,
 }
 
-/// A membership manager, like the peer service managers of Partisan, without I/O.
+/// A sans-IO membership manager, the equivalent of a peer service manager in Erlang's Partisan.
 ///
-/// Every method runs to completion and leaves its results in the context. It must not panic,
+/// Every method runs to completion and writes its outputs to the [`Context`]. No method may panic,
 /// whatever a peer has sent.
 #[doc(alias("peer service", "topology", "overlay"))]
 pub trait Manager: fmt::Debug + Send {
-    /// The node starts. The manager sets its timers and asks to stay connected to the members it
-    /// knows from before.
+    /// Called when the node starts. The manager sets its timers and requests connections to the
+    /// members that it already knows.
     fn start(&mut self, cx: &mut Context<'_>);
 
-    /// The application gives a membership command: [`Command::Join`], [`Command::SyncJoin`],
-    /// [`Command::TryJoin`], [`Command::Leave`], [`Command::Remove`] or [`Command::UpdateMembers`].
-    /// The manager answers the ticket exactly once, now or later.
+    /// Handles one of the application's membership commands: [`Command::Join`],
+    /// [`Command::SyncJoin`], [`Command::TryJoin`], [`Command::Leave`], [`Command::Remove`] or
+    /// [`Command::UpdateMembers`]. The manager must reply to the ticket exactly once, now or later.
     fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command);
 
-    /// Another part of the node reports a change. The manager must answer [`Change::Knock`].
+    /// Handles an event from another component of the node. The manager must respond to each
+    /// [`Change::Knock`], an inbound handshake, by admitting or rejecting the peer.
     fn change(&mut self, cx: &mut Context<'_>, change: &Change);
 
-    /// A peer with a session sent a message. If it belongs to another kind of manager, the method
-    /// returns it as an error, and the session ends.
+    /// Handles a message from a connected peer. A message meant for another kind of manager must be
+    /// returned as an error, which closes the session.
     ///
     /// # Errors
     /// The message, if this manager does not understand it.
@@ -144,10 +148,10 @@ pub trait Manager: fmt::Debug + Send {
         message: ControlMessage,
     ) -> Result<(), Box<ControlMessage>>;
 
-    /// The application answered a question of this manager. Does nothing by default.
+    /// Handles the application's response to a query from this manager. Does nothing by default.
     fn answered(&mut self, _cx: &mut Context<'_>, _id: QuestionId, _response: &Response) {}
 
-    /// A timer of this manager is due.
+    /// Handles the expiry of one of this manager's timers.
     fn fire(&mut self, cx: &mut Context<'_>, timer: Timer);
 
     /// All members, this node included, sorted by name.
@@ -162,13 +166,13 @@ pub trait Manager: fmt::Debug + Send {
         Views::default()
     }
 
-    /// The connected peer that leads to `to`, a node that is not connected itself, if the manager
-    /// knows one. `None` by default.
+    /// The connected peer through which to relay to `to`, a node that is not directly connected, if
+    /// the manager knows a route. `None` by default.
     fn next_hop(&self, _to: NodeId) -> Option<NodeId> {
         None
     }
 
-    /// The joins that are under way. Empty by default.
+    /// The pending joins. Empty by default.
     fn joins(&self) -> Vec<JoinInfo> {
         Vec::new()
     }
@@ -178,6 +182,6 @@ pub trait Manager: fmt::Debug + Send {
         MembershipCounters::default()
     }
 
-    /// A number that is equal for equal states. The simulator compares runs with it.
+    /// A hash of the manager's state, which the simulator uses to compare runs.
     fn fingerprint(&self) -> u64;
 }

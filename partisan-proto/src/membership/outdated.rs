@@ -1,20 +1,21 @@
-//! What a node does when a peer refuses its incarnation. The rule is the same under every manager.
+//! How a node reacts when a peer rejects its incarnation. All managers share these rules.
 //!
-//! A node without stored state takes its incarnation from the clock. If the clock went back, peers
-//! know a greater incarnation that is in fact an earlier one. The node then behaves as if its clock
-//! had not gone back:
+//! A node without persisted state derives its incarnation from the clock. If the clock was set
+//! back, peers know an incarnation that is numerically greater but actually older. The node then
+//! behaves as if the clock had been correct:
 //!
-//! - An old removal does not end a stay that began after it.
-//! - A node that has left, or was removed, ends the greater incarnation too. Otherwise the peers
-//!   that know it would bring the node back.
+//! - An old removal does not end a membership period (the time from a join to the next leave or
+//!   removal) that began after it.
+//! - A node that has left or was removed also retires the greater incarnation. Otherwise the peers
+//!   that know that incarnation would pull the node back into the cluster.
 
 use crate::interface::Context;
 use crate::types::{Duration, Incarnation, Instant, Refusal};
 
-/// For this long after a node heard of another live node with its name, that node may be alive.
+/// How long a node assumes that a duplicate, another node with its name, is still alive.
 const DUPLICATE_MEMORY: Duration = Duration::from_secs(10);
 
-/// What a manager knows of the stay of its node.
+/// The facts about this node's membership that determine its reaction to a rejection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stay {
     /// Whether the node has left its cluster or was removed, and has not joined one since.
@@ -23,16 +24,16 @@ pub(crate) struct Stay {
     pub(crate) has_members: bool,
     /// The incarnation in the snapshot that the node started with; `NONE` without one.
     pub(crate) stored: Incarnation,
-    /// When the node last heard of another live node with its name.
+    /// When the node last learned of another live node with its name.
     pub(crate) duplicate: Option<Instant>,
 }
 
-/// A greater incarnation of this node, which it knows only from gossip.
+/// A greater incarnation of this node that it has learned of only through gossip.
 ///
-/// A peer refuses a node only in a handshake. If all sessions began before the peers heard of the greater
-/// incarnation, no refusal comes, and the members that must dial the node keep dialing the addresses of
-/// that earlier run. So the node takes the gossip for a refusal, once its dials have had the time to find
-/// a live node with its name.
+/// Peers reject an incarnation only during a handshake. If all sessions were established before the
+/// peers learned of the greater incarnation, no rejection ever comes, and members keep dialing that
+/// incarnation's addresses. The node therefore treats the gossip as a rejection, after a delay in
+/// which its dials would have detected a live duplicate.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Rumor {
     pub(crate) known: Incarnation,
@@ -44,8 +45,8 @@ impl Rumor {
         now.since(self.heard) >= DUPLICATE_MEMORY
     }
 
-    /// The refusal that the gossip stands for. `duplicate` is as in [`Stay`]. A live node with the same
-    /// name shows only at each dial, so its memory must outlast the longest pause between two.
+    /// The rejection that the gossip amounts to, unless a duplicate may be alive. `duplicate` is
+    /// when one was last detected. Only dials detect it, so the wait exceeds the maximum backoff.
     pub(crate) fn refusal(self, cx: &Context<'_>, duplicate: Option<Instant>) -> Option<Refusal> {
         let memory = cx.config.connections.retry_most.saturating_add(DUPLICATE_MEMORY);
         let is_unique = duplicate.is_none_or(|heard| cx.now.since(heard) >= memory);
@@ -54,34 +55,35 @@ impl Rumor {
     }
 }
 
-/// What the node must do.
+/// How the node must react to a rejection of its incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reaction {
-    /// Take an incarnation after this one, and continue the stay.
+    /// Take an incarnation greater than this one, and remain a member.
     CatchUp(Incarnation),
-    /// Take an incarnation after this removed one, and remain a member. The removal ended an
-    /// earlier stay.
+    /// Take an incarnation greater than this removed one, and remain a member, because the removal
+    /// applied to an earlier membership period.
     Outlast(Incarnation),
-    /// End the incarnations up to this one as well, and remain alone.
+    /// Also retire the incarnations up to this one, and stay outside the cluster.
     EndToo(Incarnation),
-    /// The node was removed, up to this incarnation: go on alone.
+    /// The node was removed, up to this incarnation, and must continue alone.
     Removed(Incarnation),
-    /// Tell the application that another node has this name.
+    /// Notify the application that another node has the same name.
     Duplicate,
 }
 
 impl Stay {
-    /// The reaction to a proven refusal, if it needs one.
+    /// Decides how to react to a verified rejection. Returns `None` if no reaction is needed.
     pub(crate) fn on_refusal(self, cx: &Context<'_>, refusal: Refusal) -> Option<Reaction> {
         let own = cx.me.instance.incarnation;
-        // While another node with this name is alive, a greater incarnation is that node's. Each of
-        // the two would keep taking a later incarnation than the other.
+        // While a duplicate is alive, the greater incarnation belongs to it. Catching up would make
+        // the two nodes outbid each other forever.
         let is_unique = self.duplicate.is_none_or(|heard| cx.now.since(heard) >= DUPLICATE_MEMORY);
-        // Stored state may be an old copy, from the very stay that was removed.
+        // Only a node without a snapshot can be sure that it joined after the removal, because a
+        // snapshot may be an old copy from the very membership period that was removed.
         let began_here = self.has_members && self.stored == Incarnation::NONE;
         match refusal {
             Refusal::DuplicateName => Some(Reaction::Duplicate),
-            // No later incarnation exists. The dial is repeated later.
+            // There is no greater incarnation to take. The dial is retried later.
             _ if own == Incarnation::MAX => None,
             Refusal::StaleIncarnation(known) if known >= own && is_unique => match self.has_ended {
                 true => Some(Reaction::EndToo(known)),

@@ -1,4 +1,4 @@
-//! The options with which a node starts, and the manager that follows from them.
+//! A node's startup options, and the construction of its manager from them.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -15,22 +15,22 @@ use crate::types::{ConfigError, Incarnation, Instance, NodeSpec, Seed};
 /// The options with which a node starts.
 #[derive(Debug)]
 pub struct NodeOptions {
-    /// The spec that the node tells its peers. Its channels must be those of the configuration.
+    /// The spec that the node advertises to its peers. Its channels must match the configuration.
     pub spec: NodeSpec,
     /// Must be greater than every earlier incarnation of the node. Use the stored incarnation plus
     /// one, or the time in milliseconds since 1970 if none is stored. Values above
-    /// [`Incarnation::MAX`] count as that.
+    /// [`Incarnation::MAX`] are clamped to it.
     pub incarnation: Incarnation,
     /// The seed of all random numbers of the node.
     pub seed: Seed,
     /// The snapshot that the node stored in its last incarnation, if any.
     pub snapshot: Option<Snapshot>,
-    /// A manager of the application's own. It replaces the configured one.
+    /// A custom manager, which replaces the configured one.
     pub manager: Option<Box<dyn Manager>>,
 }
 
 impl NodeOptions {
-    /// The node's identity at the start, as its manager gets it.
+    /// The node's initial identity, as passed to its manager.
     #[must_use]
     pub fn me(&self) -> Me {
         let incarnation = self.incarnation.min(Incarnation::MAX);
@@ -38,7 +38,7 @@ impl NodeOptions {
         Me { instance, spec: Arc::new(self.spec.clone()), stopping: false }
     }
 
-    /// Checks what every manager needs of the options and of the configuration.
+    /// Validates the configuration, and the options that all managers depend on.
     pub(crate) fn validate(&self, config: &Config) -> Result<(), ConfigError> {
         config.validate()?;
         if self.incarnation == Incarnation::NONE {

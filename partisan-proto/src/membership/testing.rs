@@ -1,4 +1,4 @@
-//! Runs the manager of an [`Overlay`] step by step, or several overlays on a network.
+//! Test harnesses: [`Machine`] steps one manager, and [`Mesh`] connects several [`Overlay`]s.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -38,7 +38,7 @@ pub(crate) fn instance(spec: &NodeSpec, incarnation: u64) -> Instance {
     Instance { node: spec.id(), incarnation: Incarnation(incarnation) }
 }
 
-/// An overlay whose manager a test calls directly. The other parts learn nothing of such a step.
+/// An overlay whose manager the test calls directly, bypassing the overlay's other components.
 #[derive(Debug)]
 pub(crate) struct Machine<M>(Overlay<M>);
 
@@ -75,7 +75,7 @@ impl<M> DerefMut for Overlay<M> {
 pub(crate) struct Output {
     pub(crate) actions: Vec<Action>,
     pub(crate) changes: Vec<Change>,
-    /// The changes of neighbors. They are kept apart because most tests do not check them.
+    /// The neighbor events, which are separate from `changes` because most tests ignore them.
     pub(crate) overlay: Vec<Change>,
 }
 
@@ -132,11 +132,11 @@ impl<M: Manager> Machine<M> {
     /// Runs one step of the manager. Its changes are returned, not applied.
     pub(crate) fn run(&mut self, step: impl FnOnce(&mut M, &mut Context<'_>)) -> Output {
         step(&mut self.0.manager, &mut self.0.environment.context());
-        let of_overlay = |change: &Change| {
+        let is_neighbor_event = |change: &Change| {
             use Change::{NeighborDown, NeighborSwapped, NeighborUp};
             matches!(change, NeighborUp { .. } | NeighborDown { .. } | NeighborSwapped { .. })
         };
-        let (overlay, changes) = self.changes.drain(..).partition(of_overlay);
+        let (overlay, changes) = self.changes.drain(..).partition(is_neighbor_event);
         Output { actions: core::mem::take(&mut self.actions), changes, overlay }
     }
 
@@ -185,7 +185,7 @@ impl<M: Manager> Machine<M> {
         self.environment.route(peer, membership, other);
     }
 
-    /// A session begins.
+    /// Reports a new session to the manager, with all lanes open.
     pub(crate) fn up(
         &mut self,
         spec: &Arc<NodeSpec>,
@@ -198,7 +198,7 @@ impl<M: Manager> Machine<M> {
         self.change(Change::PeerUp { instance, spec: spec.clone(), epoch: Epoch(1), contact })
     }
 
-    /// A session ends.
+    /// Reports to the manager that the peer has closed its session.
     pub(crate) fn down(&mut self, instance: Instance) -> Output {
         self.down_for(instance, CloseReason::ClosedByPeer)
     }
@@ -217,8 +217,8 @@ impl<M: Manager> Machine<M> {
     }
 }
 
-/// Overlays on a network without delay. The messages of managers wait until the test lets them arrive.
-/// All others arrive at once, unless they are behind such a message.
+/// Several overlays on a simulated network without latency. Manager messages are queued until the
+/// test delivers them. Other messages arrive immediately, unless they are queued behind one.
 #[derive(Debug)]
 pub(crate) struct Mesh<M> {
     pub(crate) machines: Vec<Machine<M>>,
@@ -227,7 +227,7 @@ pub(crate) struct Mesh<M> {
     pub(crate) cut: Vec<usize>,
     /// The round-trip time of a ping between two nodes.
     pub(crate) round_trip: fn(usize, usize) -> Duration,
-    /// The number of the managers' messages that arrived, and the bytes of their frames.
+    /// How many manager messages have been delivered. `bytes` is the total size of their frames.
     pub(crate) messages: usize,
     pub(crate) bytes: usize,
     pub(crate) notifications: Vec<(usize, Notification)>,
@@ -243,7 +243,7 @@ struct InFlight {
 }
 
 impl InFlight {
-    fn is_of_manager(&self) -> bool {
+    fn is_manager_message(&self) -> bool {
         use ControlMessage::{Goodbye, Ping, Pong};
         matches!(&self.frame, Some(Frame::Control(message))
             if !message.is_handshake() && !matches!(message, Ping { .. } | Pong { .. } | Goodbye(_)))
@@ -312,9 +312,9 @@ impl<M: Manager> Mesh<M> {
         true
     }
 
-    /// Delivers the messages that are in flight now, but not their answers: half a round trip.
+    /// Delivers the messages now in flight, but not the replies to them: half a round trip.
     pub(crate) fn hop(&mut self) {
-        for _ in 0..self.in_flight.iter().filter(|it| it.is_of_manager()).count() {
+        for _ in 0..self.in_flight.iter().filter(|it| it.is_manager_message()).count() {
             self.step();
         }
     }
@@ -323,7 +323,7 @@ impl<M: Manager> Mesh<M> {
         self.machines[node].me.spec.name().clone()
     }
 
-    /// Calls an overlay, and then delivers all that does not wait.
+    /// Calls one overlay, and then delivers all messages that need not wait for the test.
     fn drive(&mut self, node: usize, call: impl FnOnce(&mut Overlay<M>, Instant)) {
         let now = self.machines[node].now;
         call(&mut self.machines[node], now);
@@ -341,7 +341,7 @@ impl<M: Manager> Mesh<M> {
         self.in_flight
             .iter()
             .enumerate()
-            .position(|(at, it)| !it.is_of_manager() && is_first(at, it))
+            .position(|(at, it)| !it.is_manager_message() && is_first(at, it))
     }
 
     fn arrive(&mut self, InFlight { from, to, bytes, frame }: &InFlight) {

@@ -1,4 +1,4 @@
-//! The contacts that a provider has named: which of them to join next, and when.
+//! Tracks the contacts that a provider has returned, and schedules the joins to them.
 
 use alloc::vec::Vec;
 
@@ -7,21 +7,21 @@ use crate::interface::Contact;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Address, Duration, Instant, NodeId, NodeName, NodeSpec};
 
-/// The time between two joins while the node is alone.
-const PACE_ALONE: Duration = Duration::from_millis(250);
-/// The time between two joins of a node in a cluster, for each found contact. All nodes together
-/// therefore try about ten contacts a second, however many they are.
-const PACE_FOR_EACH: Duration = Duration::from_millis(100);
-/// The shortest time between two joins of a node in a cluster.
-const PACE_MIN: Duration = Duration::from_millis(500);
-/// The pause after the first failed join of a contact. It doubles with each further failure.
-const RETRY_MIN: Duration = Duration::from_secs(5);
-const RETRY_MAX: Duration = Duration::from_secs(300);
-/// How long a joined node counts as known although it is not a member. With a partial view, no node
-/// sees all members.
-const REMEMBERED: Duration = Duration::from_secs(3600);
+/// The interval between joins while this node has no session.
+const JOIN_INTERVAL_ISOLATED: Duration = Duration::from_millis(250);
+/// The interval between the joins of a connected node is this times the number of contacts. The
+/// whole cluster therefore attempts about ten joins per second, regardless of its size.
+const JOIN_INTERVAL_PER_CONTACT: Duration = Duration::from_millis(100);
+/// The minimum interval between the joins of a connected node.
+const MIN_JOIN_INTERVAL: Duration = Duration::from_millis(500);
+/// The backoff after a contact's first failed join. It doubles with each further failure.
+const MIN_JOIN_BACKOFF: Duration = Duration::from_secs(5);
+const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(300);
+/// How long to wait before joining a node again that is no longer among the members. Its absence
+/// means little with a partial view, where no node sees all members.
+const REJOIN_DELAY: Duration = Duration::from_secs(3600);
 
-/// The contacts of the last answer, and what is known of each.
+/// The contacts from the last successful lookup, and the join state of each.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Contacts {
     /// Sorted by [`key`].
@@ -32,7 +32,7 @@ pub(super) struct Contacts {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The contact must be joined, from this time on.
+    /// The contact still has to be joined, at `from` or later.
     Unknown {
         failures: u32,
         from: Instant,
@@ -41,12 +41,12 @@ enum State {
         failures: u32,
     },
     ThisNode,
-    /// This node was at the contact when it was last seen as a member, or joined.
+    /// The contact is the node `id`, which was last seen as a member or joined at `seen`.
     Node {
         id: NodeId,
         seen: Instant,
     },
-    /// This node was at the contact, and has left or was removed. To come back, it joins by itself.
+    /// The contact is the node `id`, which left or was removed. It has to rejoin by itself.
     Left {
         id: NodeId,
     },
@@ -56,7 +56,7 @@ impl State {
     const NEW: Self = Self::Unknown { failures: 0, from: Instant::ZERO };
 }
 
-/// How the join of a contact has ended.
+/// The outcome of a join to one contact.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum JoinOutcome {
     Joined(NodeId),
@@ -65,7 +65,7 @@ pub(super) enum JoinOutcome {
 }
 
 impl Contacts {
-    /// Takes the [`usable`] contacts of a new answer, and forgets all others.
+    /// Replaces the contacts with the [`usable`] ones of a new lookup, keeping known states.
     pub(super) fn replace(&mut self, found: Vec<Contact>) {
         let with_state = |contact| {
             let state = self.index_of(&contact).map_or(State::NEW, |index| self.all[index].1);
@@ -74,7 +74,7 @@ impl Contacts {
         self.all = found.into_iter().map(with_state).collect();
     }
 
-    /// Notes which contacts are this node or one of its members.
+    /// Updates which contacts are this node itself or one of its members.
     pub(super) fn compare(&mut self, now: Instant, node: &NodeState<'_>) {
         let specs = node.members.iter().map(|member| &member.spec);
         let members: OrderedSet<NodeId> = specs.clone().map(|spec| spec.id()).collect();
@@ -84,26 +84,26 @@ impl Contacts {
             let by_name = contact.name.as_ref().map(NodeName::id).filter(|id| members.contains(id));
             let by_address = || contact.addresses.iter().find_map(|at| addresses.get(at)).copied();
             *state = match (*state, by_name.or_else(by_address)) {
-                _ if is_own(contact, node.spec) => State::ThisNode,
+                _ if is_local_node(contact, node.spec) => State::ThisNode,
                 (State::ThisNode | State::Joining { .. }, _) => *state,
                 (_, Some(id)) => State::Node { id, seen: now },
                 (State::Node { id, .. } | State::Left { id }, None) if members.contains(&id) => {
                     State::Node { id, seen: now }
                 }
-                (State::Node { seen, .. }, None) if now >= seen + REMEMBERED => State::NEW,
+                (State::Node { seen, .. }, None) if now >= seen + REJOIN_DELAY => State::NEW,
                 _ => *state,
             };
         }
     }
 
-    /// The contact to join now, if one is due. The search begins after the node's own contact, or at
-    /// a place that follows from its identifier.
+    /// Returns the contact to join now, if one is due. The scan starts after this node's own
+    /// contact or, if that is not listed, at an index derived from the node ID.
     pub(super) fn begin_join(&mut self, now: Instant, node: &NodeState<'_>) -> Option<Contact> {
         if now < self.paused_until || self.all.is_empty() {
             return None;
         }
         let count = self.all.len();
-        let own = self.all.iter().position(|(contact, _)| is_own(contact, node.spec));
+        let own = self.all.iter().position(|(contact, _)| is_local_node(contact, node.spec));
         let by_id = (node.spec.id().as_u64() % count as u64) as usize;
         let first = own.map_or(by_id, |own| own + 1);
         let due = |index: usize| match self.all[index].1 {
@@ -111,11 +111,11 @@ impl Contacts {
             _ => None,
         };
         let (index, failures) = (first..count).chain(0..first).find_map(due)?;
-        let pace = match node.is_connected {
-            true => (PACE_FOR_EACH * count as u32).max(PACE_MIN),
-            false => PACE_ALONE,
+        let interval = match node.is_connected {
+            true => (JOIN_INTERVAL_PER_CONTACT * count as u32).max(MIN_JOIN_INTERVAL),
+            false => JOIN_INTERVAL_ISOLATED,
         };
-        self.paused_until = now + pace;
+        self.paused_until = now + interval;
         let (contact, state) = &mut self.all[index];
         *state = State::Joining { failures };
         Some(contact.clone())
@@ -129,8 +129,8 @@ impl Contacts {
             JoinOutcome::Joined(id) => State::Node { id, seen: now },
             JoinOutcome::ThisNode => State::ThisNode,
             JoinOutcome::Failed => {
-                let pause = (RETRY_MIN * (1 << failures.min(16))).min(RETRY_MAX);
-                State::Unknown { failures: failures.saturating_add(1), from: now + pause }
+                let backoff = (MIN_JOIN_BACKOFF * (1 << failures.min(16))).min(MAX_JOIN_BACKOFF);
+                State::Unknown { failures: failures.saturating_add(1), from: now + backoff }
             }
         };
     }
@@ -144,7 +144,7 @@ impl Contacts {
         Some(self.all.iter().filter_map(due_at).min()?.max(self.paused_until))
     }
 
-    /// A node has left the cluster, or was removed.
+    /// Records that a node has left the cluster or was removed, so that it is not joined again.
     pub(super) fn on_left(&mut self, node: NodeId) {
         for (_, state) in &mut self.all {
             if matches!(state, State::Node { id, .. } if *id == node) {
@@ -153,7 +153,7 @@ impl Contacts {
         }
     }
 
-    /// What the contacts say about the cluster of this node.
+    /// Summarizes the states of the contacts.
     pub(super) fn finding(&self) -> Finding {
         let states = || self.all.iter().map(|(_, state)| state);
         if states().any(|state| matches!(state, State::Unknown { .. } | State::Joining { .. })) {
@@ -170,8 +170,8 @@ impl Contacts {
     }
 }
 
-/// The contacts with an address that can be dialed: sorted, without duplicates, and with at most
-/// [`MAX_FOUND`] addresses together.
+/// Keeps the contacts that have a dialable address, sorts and deduplicates them, and limits them to
+/// [`MAX_FOUND`] addresses in total.
 pub(super) fn usable(mut contacts: Vec<Contact>) -> Vec<Contact> {
     for contact in &mut contacts {
         contact.addresses.retain(Address::is_dialable);
@@ -187,11 +187,11 @@ pub(super) fn usable(mut contacts: Vec<Contact>) -> Vec<Contact> {
     contacts
 }
 
-/// The order of contacts. It is the same on all nodes.
+/// The sort key of a contact, which gives the same order on all nodes.
 fn key(contact: &Contact) -> (&[Address], Option<&NodeName>) {
     (&contact.addresses, contact.name.as_ref())
 }
 
-fn is_own(contact: &Contact, own: &NodeSpec) -> bool {
+fn is_local_node(contact: &Contact, own: &NodeSpec) -> bool {
     contact.addresses.iter().any(|address| own.addresses().contains(address))
 }

@@ -1,25 +1,26 @@
-//! Discovery: when to ask a provider for the nodes of the cluster, and which of them to join.
+//! Node discovery: when to query a provider for the cluster's nodes, and which of them to join.
 //!
-//! A provider is any source of contacts, such as DNS or a file. One [`Discovery`] stands beside the
-//! node for each provider. It does no I/O: its driver looks up contacts and passes commands to the
-//! node. The driver has four duties:
+//! A provider is any source of contacts, such as DNS or a file. The driver runs one [`Discovery`]
+//! per provider alongside the node. A `Discovery` does no I/O, so the driver must:
 //!
-//! - call [`Discovery::poll`] when [`Discovery::wake_at`] has come, and perform the [`Step`]s;
-//! - end each lookup with [`Discovery::on_found`] or [`Discovery::on_failure`];
-//! - pass the reply to each join to [`Discovery::on_reply`];
-//! - pass every notification of the node to [`Discovery::on_notification`].
+//! - call [`Discovery::poll`] at the time given by [`Discovery::wake_at`], and perform the returned
+//!   [`Step`]s;
+//! - complete each lookup with [`Discovery::on_found`] or [`Discovery::on_failure`];
+//! - pass the reply to each join command to [`Discovery::on_reply`];
+//! - pass every notification from the node to [`Discovery::on_notification`].
 //!
 //! # Discovery only joins
 //!
-//! It joins each contact that is neither this node nor a member. It never removes a member, because
-//! an answer of DNS may lack live nodes. Each join gives up after a while ([`Command::TryJoin`]),
-//! because a found address may be gone.
+//! Discovery joins each contact that is neither this node nor a member. It never removes a member,
+//! because a DNS response may omit live nodes. Each join has a deadline ([`Command::TryJoin`]),
+//! because a discovered address may be stale.
 //!
-//! Each node begins with the contact after its own. Nodes that start together therefore form one
-//! ring of joins, so one cluster, and no node is joined by all. The price: if members advertise
-//! other addresses than the provider names, each node dials each found address once.
+//! All nodes sort the contacts in the same order, and each starts with the one after its own. The
+//! joins of nodes that start together therefore form a ring, which yields a single cluster without
+//! a hot spot. If members advertise different addresses than the provider returns, each node has to
+//! dial each discovered address once to learn who is there.
 //!
-//! Discovery ends when the node leaves its cluster or is removed from it.
+//! Discovery stops when the node leaves its cluster or is removed from it.
 
 mod contacts;
 #[cfg(test)]
@@ -35,34 +36,34 @@ use crate::types::{
     CommandError, Duration, Incarnation, Instant, JoinError, Member, NodeSpec, Refusal,
 };
 
-/// The greatest number of addresses in one answer of a provider. Further ones are ignored.
+/// The maximum number of addresses used from one lookup. Any others are ignored.
 pub const MAX_FOUND: usize = 1000;
-/// The greatest number of joins that one discovery has in progress.
+/// The maximum number of concurrent joins per [`Discovery`].
 pub const MAX_JOINS: usize = 16;
 
-/// How long a provider may take for an answer.
+/// How long a provider may take to respond.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// The shortest pause between two lookups.
-const LOOKUP_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest pause between two lookups.
-const LOOKUP_PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// The longest pause after a failed lookup.
-const LOOKUP_RETRY_MAX: Duration = Duration::from_secs(60);
+/// The minimum interval between lookups, and the initial backoff after a failed one.
+const MIN_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+/// The maximum interval between lookups.
+const MAX_LOOKUP_INTERVAL: Duration = Duration::from_secs(3600);
+/// The maximum backoff after a failed lookup.
+const MAX_LOOKUP_BACKOFF: Duration = Duration::from_secs(60);
 /// How long the node tries to join one contact.
 const JOIN_DEADLINE: Duration = Duration::from_secs(10);
-/// How long to wait for the reply to a join. A manager of the application may never reply.
+/// How long to wait for the reply to a join, because a custom manager might never reply.
 const REPLY_TIMEOUT: Duration = JOIN_DEADLINE.saturating_mul(2);
-/// The longest time between two comparisons of the contacts with the members.
+/// The maximum interval between comparisons of the contacts with the members.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What a discovery reads of its node.
+/// The node's state, as an input to [`Discovery`].
 #[derive(Clone, Copy, Debug)]
 pub struct NodeState<'a> {
-    /// The description of the node.
+    /// The node's name, addresses and other advertised properties.
     pub spec: &'a NodeSpec,
-    /// Its present incarnation.
+    /// The node's current incarnation.
     pub incarnation: Incarnation,
-    /// Its members.
+    /// The members that the node's manager reports.
     pub members: &'a [Member],
     /// Whether it has a session with at least one peer.
     pub is_connected: bool,
@@ -72,20 +73,22 @@ pub struct NodeState<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// Ask the provider. No other lookup begins until this one has ended.
+    /// Query the provider. No other lookup starts until this one has completed.
     LookUp {
         /// After this time, cancel the lookup and call [`Discovery::on_failure`].
         timeout: Duration,
     },
-    /// Give a command to the node.
+    /// Submit a join command to the node.
     Join {
         /// Identifies the reply for [`Discovery::on_reply`].
         id: JoinId,
         /// The command.
         command: Command,
     },
-    /// Pass a new finding to [`Readiness::on_finding`](crate::driver::readiness::Readiness::on_finding).
-    /// A failure is reported once, until another failure or an answer follows.
+    /// Pass a changed discovery status to [`Readiness::on_finding`]. Repeated failures with the
+    /// same reason are reported only once.
+    ///
+    /// [`Readiness::on_finding`]: crate::driver::readiness::Readiness::on_finding
     Report(Finding),
     /// The node has left its cluster or was removed. This is the last step.
     End,
@@ -95,40 +98,43 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JoinId(u64);
 
-/// What a discovery has found.
+/// The status of discovery: what the lookups say about the cluster.
+#[doc(alias = "discovery status")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Finding {
     /// The lookup failed, for this reason. It does not replace the result of an earlier lookup that
     /// succeeded.
     Failed(String),
-    /// The lookup names no node but this one.
+    /// The lookup returned no node other than this one.
     OnlyItself,
-    /// The lookup names a node that this node has not met.
+    /// The lookup returned a node that this node has not yet joined or seen as a member.
+    #[doc(alias = "unknown nodes")]
     Strangers,
-    /// The lookup names other nodes, and each of them is or was a member.
+    /// The lookup returned other nodes, each of which is or was a member.
     Known,
 }
 
-/// The policy of discovery for one provider: see the [module](self).
+/// The discovery state machine for one provider. See the [module documentation](self).
 #[derive(Clone, Debug)]
 pub struct Discovery {
-    /// The last answer of the provider. `None` before the first one.
+    /// The result of the last successful lookup. `None` before the first one.
     contacts: Option<Contacts>,
     /// When the next lookup begins. `None` during a lookup.
     lookup_at: Option<Instant>,
-    /// The pause after the next failed lookup.
-    lookup_retry: Duration,
+    /// The backoff to apply if the next lookup fails.
+    lookup_backoff: Duration,
     /// Why the last lookup failed, if it did.
     failure: Option<String>,
     is_failure_reported: bool,
-    /// The last finding about the contacts that was reported.
+    /// The last status that was reported, other than a failure.
     reported: Option<Finding>,
     joins: Vec<Join>,
     next_join: u64,
     /// When to compare the contacts with the members again.
     check_at: Instant,
-    /// Whether a lost member has left the cluster. In a partial view it may only have made room.
+    /// Whether `MemberLeft` means that the node has left the cluster. With a partial view, it may
+    /// only have been evicted from the view.
     sees_all_members: bool,
     incarnation: Incarnation,
     stage: Stage,
@@ -139,11 +145,11 @@ pub struct Discovery {
 struct Join {
     id: JoinId,
     contact: Contact,
-    gives_up_at: Instant,
+    reply_deadline: Instant,
     command: JoinCommand,
 }
 
-/// A manager of the application may not support `TryJoin`. It then gets `SyncJoin`.
+/// The state of a join's command. If a custom manager rejects `TryJoin`, `SyncJoin` is sent next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinCommand {
     TrySent,
@@ -151,7 +157,7 @@ enum JoinCommand {
     SyncSent,
 }
 
-/// The node's relation to its cluster.
+/// The life cycle of a discovery, which follows that of the node's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The node has had no session yet.
@@ -163,13 +169,13 @@ enum Stage {
 }
 
 impl Discovery {
-    /// A discovery for a node with this manager. Its first lookup is due at once.
+    /// Creates the discovery for a node that uses `manager`. The first lookup is due immediately.
     #[must_use]
     pub fn new(manager: &ManagerConfig, node: &NodeState<'_>) -> Self {
         Self {
             contacts: None,
             lookup_at: Some(Instant::ZERO),
-            lookup_retry: LOOKUP_PAUSE_MIN,
+            lookup_backoff: MIN_LOOKUP_INTERVAL,
             failure: None,
             is_failure_reported: false,
             reported: None,
@@ -182,10 +188,11 @@ impl Discovery {
         }
     }
 
-    /// When to call [`Discovery::poll`]. Each other call may change it. `None` after [`Step::End`].
+    /// When to call [`Discovery::poll`] next, or `None` after [`Step::End`]. Read it again after
+    /// any other call.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
-        let replies = self.joins.iter().map(|join| join.gives_up_at);
+        let replies = self.joins.iter().map(|join| join.reply_deadline);
         let first = replies.chain(self.lookup_at).fold(self.check_at, Instant::min);
         (self.stage != Stage::Ended).then_some(first)
     }
@@ -213,11 +220,12 @@ impl Discovery {
         steps
     }
 
-    /// The provider has named all nodes that it knows, and wants the next lookup after `again`.
+    /// Completes a lookup with all contacts that the provider knows. The next lookup is due after
+    /// `again`, clamped to between a second and an hour.
     ///
-    /// [`Duration::MAX`] says that the answer never changes. Only such an answer may be empty, as on
-    /// the first node of a cluster. Any other answer without an address that can be dialed is a
-    /// failure, because the provider may just be late.
+    /// [`Duration::MAX`] means that the result is static. Only a static result may be empty, as on
+    /// the first node of a cluster. Any other result without a dialable address counts as a
+    /// failure, because the provider may be lagging behind.
     pub fn on_found(&mut self, now: Instant, contacts: Vec<Contact>, again: Duration) {
         let is_first_node = contacts.is_empty() && again == Duration::MAX;
         let contacts = contacts::usable(contacts);
@@ -226,16 +234,16 @@ impl Discovery {
         }
         self.contacts.get_or_insert_default().replace(contacts);
         self.failure = None;
-        self.lookup_at = Some(now + again.clamp(LOOKUP_PAUSE_MIN, LOOKUP_PAUSE_MAX));
-        self.lookup_retry = LOOKUP_PAUSE_MIN;
+        self.lookup_at = Some(now + again.clamp(MIN_LOOKUP_INTERVAL, MAX_LOOKUP_INTERVAL));
+        self.lookup_backoff = MIN_LOOKUP_INTERVAL;
         self.check_at = now;
     }
 
-    /// The lookup has failed. The last answer stays in use, and each further failure doubles the
-    /// pause before the next lookup, up to a minute.
+    /// Completes a lookup with a failure. The last successful result stays in use, and lookups are
+    /// retried with exponential backoff of up to a minute.
     pub fn on_failure(&mut self, now: Instant, reason: String) {
-        self.lookup_at = Some(now + self.lookup_retry);
-        self.lookup_retry = (self.lookup_retry * 2).min(LOOKUP_RETRY_MAX);
+        self.lookup_at = Some(now + self.lookup_backoff);
+        self.lookup_backoff = (self.lookup_backoff * 2).min(MAX_LOOKUP_BACKOFF);
         if self.failure.as_ref() != Some(&reason) {
             (self.failure, self.is_failure_reported) = (Some(reason), false);
             self.check_at = now;
@@ -248,7 +256,7 @@ impl Discovery {
         self.failure.is_some()
     }
 
-    /// The node has replied to the command of a [`Step::Join`]. A late reply is ignored.
+    /// Handles the node's reply to the command of a [`Step::Join`]. A late reply is ignored.
     pub fn on_reply(&mut self, now: Instant, id: JoinId, reply: &Result<Answer, CommandError>) {
         let Some(index) = self.joins.iter().position(|join| join.id == id) else { return };
         self.check_at = now;
@@ -276,7 +284,7 @@ impl Discovery {
         self.joins.iter().any(|join| join.id == id)
     }
 
-    /// Takes in a notification of the node.
+    /// Handles a notification from the node.
     pub fn on_notification(&mut self, notification: &Notification) {
         match notification {
             Notification::NodeUp { .. } if self.stage == Stage::Seeking => {
@@ -290,8 +298,9 @@ impl Discovery {
         }
     }
 
-    /// A node takes a new incarnation when it leaves or is removed. A node that returns and learns
-    /// that it was removed while it was away has not joined yet, so its discovery goes on.
+    /// Stops discovery on a new incarnation, which means that the node has left or was removed.
+    /// Discovery continues if the node has had no session yet: it was then removed while it was
+    /// down, and still has to join.
     fn on_incarnation(&mut self, incarnation: Incarnation) {
         if incarnation > self.incarnation {
             self.incarnation = incarnation;
@@ -301,15 +310,15 @@ impl Discovery {
         }
     }
 
-    /// Repeats the joins whose command was not supported, and gives up those without a reply.
+    /// Resends unsupported `TryJoin` commands as `SyncJoin`, and fails joins that have timed out.
     fn continue_joins(&mut self, now: Instant, steps: &mut Vec<Step>) {
         for join in self.joins.iter_mut().filter(|join| join.command == JoinCommand::SyncDue) {
-            (join.command, join.gives_up_at) = (JoinCommand::SyncSent, now + REPLY_TIMEOUT);
+            (join.command, join.reply_deadline) = (JoinCommand::SyncSent, now + REPLY_TIMEOUT);
             let command =
                 Command::SyncJoin { contact: join.contact.clone(), deadline: JOIN_DEADLINE };
             steps.push(Step::Join { id: join.id, command });
         }
-        while let Some(index) = self.joins.iter().position(|join| join.gives_up_at <= now) {
+        while let Some(index) = self.joins.iter().position(|join| join.reply_deadline <= now) {
             self.end_join(now, index, JoinOutcome::Failed);
         }
     }
@@ -324,8 +333,8 @@ impl Discovery {
             self.next_join += 1;
             let command = Command::TryJoin { contact: contact.clone(), deadline: JOIN_DEADLINE };
             steps.push(Step::Join { id, command });
-            let gives_up_at = now + REPLY_TIMEOUT;
-            self.joins.push(Join { id, contact, gives_up_at, command: JoinCommand::TrySent });
+            let reply_deadline = now + REPLY_TIMEOUT;
+            self.joins.push(Join { id, contact, reply_deadline, command: JoinCommand::TrySent });
         }
         if let Some(at) = contacts.next_join_at().filter(|_| self.joins.len() < MAX_JOINS) {
             self.check_at = self.check_at.min(at);

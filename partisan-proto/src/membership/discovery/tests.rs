@@ -1,4 +1,4 @@
-//! The rules of discovery, for one node.
+//! Unit tests for the discovery state machine of a single node.
 
 use alloc::{format, vec};
 
@@ -25,7 +25,7 @@ fn node_up() -> Notification {
     Notification::NodeUp { instance, spec, epoch: Epoch::default() }
 }
 
-/// The discovery of node 2, which is the first of its members.
+/// Drives the discovery of node 2. `members[0]` is that node itself.
 struct Driver {
     members: Vec<Member>,
     discovery: Discovery,
@@ -66,7 +66,7 @@ impl Driver {
         self.discovery.poll(self.now, &state(&self.members))
     }
 
-    /// The next join within this time, with the number of its contact.
+    /// Runs until the next join, for at most `within`. Returns its ID and its contact's number.
     fn next_join(&mut self, within: Duration) -> Option<(JoinId, u16)> {
         let end = self.now + within;
         while self.discovery.wake_at().unwrap() <= end {
@@ -85,7 +85,7 @@ impl Driver {
 }
 
 #[test]
-fn a_node_begins_after_its_own_address_and_joins_no_member() {
+fn joins_start_after_the_local_address_and_skip_members() {
     let mut driver = Driver::new([4, 1, 3, 2, 5]);
     driver.set_members(&[4]);
     let mut next = || driver.next_join(SECOND).map(|(_, number)| number);
@@ -93,18 +93,18 @@ fn a_node_begins_after_its_own_address_and_joins_no_member() {
 }
 
 #[test]
-fn a_contact_that_does_not_answer_is_tried_later_and_later() {
+fn an_unresponsive_contact_is_retried_with_exponential_backoff() {
     let mut driver = Driver::new([3]);
-    let mut pauses = Vec::new();
+    let mut delays = Vec::new();
     for _ in 0..9 {
         let before = driver.now;
         let (id, _) = driver.next_join(HOUR).unwrap();
-        pauses.push(driver.now.since(before).as_secs());
+        delays.push(driver.now.since(before).as_secs());
         driver.time_out(id, None);
-        // A new answer does not end the pause.
+        // A new lookup result does not reset the backoff.
         driver.find([3]);
     }
-    assert_eq!(pauses, [0, 5, 10, 20, 40, 80, 160, 300, 300]);
+    assert_eq!(delays, [0, 5, 10, 20, 40, 80, 160, 300, 300]);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_node_that_left_is_not_joined_unless_the_view_is_partial() {
 }
 
 #[test]
-fn the_nodes_of_a_large_cluster_take_turns() {
+fn the_join_interval_grows_with_the_number_of_contacts() {
     let mut driver = Driver::new(3..=202);
     driver.set_members(&[3]);
     driver.next_join(HOUR).unwrap();
@@ -141,7 +141,7 @@ fn the_nodes_of_a_large_cluster_take_turns() {
 }
 
 #[test]
-fn joins_are_bounded_and_end_without_a_reply() {
+fn concurrent_joins_are_bounded_and_time_out_without_a_reply() {
     let mut driver = Driver::new(3..100);
     let open: Vec<_> = core::iter::from_fn(|| driver.next_join(SECOND)).collect();
     assert_eq!(open.len(), MAX_JOINS);
@@ -165,7 +165,7 @@ fn a_manager_without_try_join_gets_sync_join_once() {
 #[test]
 fn failed_lookups_back_off_and_each_reason_is_reported_once() {
     let mut driver = Driver::with(&ManagerConfig::default());
-    let mut pauses = Vec::new();
+    let mut delays = Vec::new();
     let mut steps = Vec::new();
     for reason in ["a", "a", "a", "b", "b", "b", "b", "b"] {
         let failed_at = driver.now;
@@ -173,14 +173,14 @@ fn failed_lookups_back_off_and_each_reason_is_reported_once() {
         while steps.pop_if(|step| matches!(step, Step::LookUp { .. })).is_none() {
             steps.extend(driver.poll());
         }
-        pauses.push(driver.now.since(failed_at).as_secs());
+        delays.push(driver.now.since(failed_at).as_secs());
     }
-    assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60]);
+    assert_eq!(delays, [1, 2, 4, 8, 16, 32, 60, 60]);
     assert_eq!(steps, ["a", "b"].map(|reason| Step::Report(Finding::Failed(reason.into()))));
 }
 
 #[test]
-fn only_an_answer_that_never_changes_may_be_empty() {
+fn only_a_static_lookup_result_may_be_empty() {
     let undialable = vec![Contact::at("0.0.0.0:1".parse().unwrap())];
     let failed = Finding::Failed("no address was found".into());
     for (contacts, again, finding) in [
@@ -195,7 +195,7 @@ fn only_an_answer_that_never_changes_may_be_empty() {
 }
 
 #[test]
-fn an_answer_is_sorted_and_bounded() {
+fn a_lookup_result_is_sorted_deduplicated_and_bounded() {
     assert_eq!(contacts::usable([2, 0, 1, 2].map(contact).into()), [1, 2].map(contact));
     assert_eq!(contacts::usable((1..=2000).map(contact).collect()).len(), MAX_FOUND);
 }
@@ -210,7 +210,7 @@ fn discovery_ends_when_the_node_leaves() {
 }
 
 #[test]
-fn a_node_that_was_removed_while_it_was_away_goes_on() {
+fn discovery_continues_if_the_node_was_removed_before_its_first_session() {
     let mut driver = Driver::new([3]);
     driver.members[0].incarnation = Incarnation(2);
     driver.discovery.on_notification(&Notification::Removed { incarnation: Incarnation(2) });

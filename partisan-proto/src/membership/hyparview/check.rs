@@ -1,118 +1,123 @@
-//! Checks of whether the nodes in the passive view are alive.
+//! Liveness checks, which remove dead nodes from the passive view.
 //!
-//! In the paper, dead nodes leave the passive views as shuffles bring others. That takes long, and
-//! in a cluster not much larger than a view it never ends: a node with room takes in dead nodes
-//! that others still name.
+//! In the paper, dead nodes leave the passive views only as shuffles replace them. That is slow,
+//! and in a cluster not much larger than a view it never completes, because a node with free space
+//! keeps adding the dead nodes that others still advertise.
 //!
-//! Here a node schedules checks when it loses a neighbor that did not leave, or cannot reach a
-//! node, since other nodes may be dead too. Each shuffle begins two checks. If a session begins,
-//! the node is alive, and the session soon ends. A node that cannot be reached leaves the passive
-//! view, and the next check begins at once. While checks are due, this node tells others only of
-//! nodes that it found alive. The checks end when as many nodes in a row were alive as
-//! [`checks`](crate::config::HyParViewConfig::checks) says, or when every node was checked.
+//! Here a node schedules checks when it loses a neighbor unexpectedly or fails to reach a node,
+//! because other nodes may have died too. Each shuffle then starts two checks. A check dials a node
+//! of the passive view:
 //!
-//! A cluster in which no node fails sends nothing for this. A loss costs each neighbor a handshake
-//! for each node that it finds alive, at most two per shuffle, and a dial for each dead node.
+//! - If a session is established, the node is alive, and the session is closed soon afterward.
+//! - If the node is unreachable, it leaves the passive view and the next check starts immediately.
 //!
-//! Checks also find isolated nodes: a node that has lost all nodes it knew takes in any node that
-//! connects to it.
+//! While checks are scheduled, this node advertises only passive nodes that it has found alive. The
+//! checks stop after [`checks`](crate::config::HyParViewConfig::checks) consecutive successes, or
+//! when every node has been checked.
 //!
-//! A memory of the dead would need fewer dials, but would delay the reunion of parts that took each
-//! other for dead.
+//! Checks cause no traffic unless a node fails. After a failure, each neighbor of the failed node
+//! pays one handshake per live node (at most two per shuffle) and one dial per dead node.
+//!
+//! Checks also rescue isolated nodes, because a node that has lost all nodes it knew adds any node
+//! that connects to it to its passive view.
+//!
+//! A blocklist of dead nodes would save dials, but it would delay recovery from a network
+//! partition, in which each side considers the other dead.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hash::Hash;
 
 use super::HyParView;
-use super::passive::Known;
+use super::passive::KnownNode;
 use super::peers::Purpose;
 use crate::interface::{Context, DialError};
 use crate::types::{CloseReason, NodeId, OpenError, Refusal};
 use crate::wire::Introduction;
 
-/// How many checks a shuffle begins. With only one, small clusters would need twice the time to
-/// forget dead nodes; the number of checks is the same.
+/// How many checks each shuffle starts. With only one, small clusters would take twice as long to
+/// remove dead nodes, for the same total number of checks.
 const CHECKS_PER_SHUFFLE: usize = 2;
 
-/// Checks that are due.
+/// The progress of the scheduled liveness checks.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Checks {
-    /// How many checks in a row found the node alive.
-    row: usize,
-    /// The nodes found alive, the latest last; at most as many as the passive view holds.
+    /// How many consecutive checks have succeeded.
+    consecutive_alive: usize,
+    /// The nodes found alive, oldest first. Bounded by the size of the passive view.
     alive: Vec<NodeId>,
 }
 
 impl HyParView {
-    /// Schedules checks: a node was lost or cannot be reached, and the same may hold for others.
+    /// Schedules checks after a node was lost or unreachable, because others may be dead too.
     pub(super) fn schedule_checks(&mut self) {
         if self.config.checks > 0 {
-            self.checks.get_or_insert_with(Box::default).row = 0;
+            self.checks.get_or_insert_with(Box::default).consecutive_alive = 0;
         }
     }
 
-    /// Begins the checks of a shuffle.
-    pub(super) fn check_some(&mut self, cx: &mut Context<'_>) {
+    /// Starts the checks that accompany one shuffle.
+    pub(super) fn start_checks(&mut self, cx: &mut Context<'_>) {
         (0..CHECKS_PER_SHUFFLE).for_each(|_| self.check(cx));
     }
 
-    /// Begins a check, if checks are due and not too many are under way. Suspects are checked
-    /// first.
+    /// Starts one check, if checks are scheduled and fewer than `parallel_requests` are in
+    /// progress. Suspected nodes are checked first.
     pub(super) fn check(&mut self, cx: &mut Context<'_>) {
-        let under_way = self.peers.in_pursuit(Purpose::Check);
-        let busy = under_way >= self.config.parallel_requests;
+        let in_progress = self.peers.count_pending(Purpose::Check);
+        let busy = in_progress >= self.config.parallel_requests;
         let Some(checks) = self.checks.as_ref().filter(|_| !busy && !cx.me.stopping) else {
             return;
         };
-        let eligible = |known: &Known| {
+        let eligible = |known: &KnownNode| {
             self.peers.get(known.node).is_none() && !checks.alive.contains(&known.node)
         };
         let suspect = self.passive.suspects().find(|known| eligible(known));
         let picked = suspect.or_else(|| self.passive.pick(&mut self.random, eligible)).cloned();
         match picked {
-            Some(known) => self.seek(cx, known, Purpose::Check),
-            None if under_way == 0 => self.checks = None,
+            Some(known) => self.connect_for(cx, known, Purpose::Check),
+            None if in_progress == 0 => self.checks = None,
             None => {}
         }
     }
 
-    /// A sample of the passive view to tell other nodes. While checks are due, it names only nodes
-    /// found alive. Otherwise dead nodes would spread faster than the checks find them.
-    pub(super) fn sample_reserve(&mut self, count: usize) -> Vec<Introduction> {
+    /// Samples the passive view for other nodes. While checks are scheduled, the sample has only
+    /// nodes found alive, because dead nodes would otherwise spread faster than checks remove them.
+    pub(super) fn sample_passive(&mut self, count: usize) -> Vec<Introduction> {
         let checks = self.checks.as_ref();
-        let sound = |known: &Known| checks.is_none_or(|checks| checks.alive.contains(&known.node));
-        let some = self.passive.sample(&mut self.random, count, sound);
-        some.into_iter().map(Known::introduction).collect()
+        let is_verified =
+            |known: &KnownNode| checks.is_none_or(|checks| checks.alive.contains(&known.node));
+        let some = self.passive.sample(&mut self.random, count, is_verified);
+        some.into_iter().map(KnownNode::introduction).collect()
     }
 
-    /// There is a session with a checked node, so it is alive. Nothing else is asked of it.
+    /// Completes a check: a session was established, so the node is alive. No request is sent.
     pub(super) fn on_found_alive(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(peer) = self.peers.get(node) {
             let known = peer.introduction().into();
-            self.reserve(known);
-            self.passive.trust(node);
+            self.add_to_passive(known);
+            self.passive.clear_suspicion(node);
         }
         self.drain(cx, node);
         let Some(checks) = &mut self.checks else {
             return;
         };
-        checks.row += 1;
+        checks.consecutive_alive += 1;
         if checks.alive.len() >= self.config.passive_size {
             checks.alive.remove(0);
         }
         checks.alive.push(node);
-        if checks.row >= self.config.checks {
+        if checks.consecutive_alive >= self.config.checks {
             self.checks = None;
         }
     }
 }
 
-/// Whether the failure of a dial does not mean that the dialed node is gone. Either the node
-/// answered and refuses this node, perhaps only for now, or this node cannot dial any node.
+/// Whether a failed dial leaves open if the node is alive. That is so if the node responded with a
+/// rejection, which may be temporary, or if a local error prevents all dials.
 pub(super) const fn is_inconclusive(error: DialError) -> bool {
     match error {
-        // The node is not at this address, or will stop soon.
+        // The node is no longer at this address, or is shutting down.
         DialError::Closed(CloseReason::Refused(
             Refusal::UnexpectedPeer | Refusal::SelfConnection | Refusal::Stopping,
         )) => false,

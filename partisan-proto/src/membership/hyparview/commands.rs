@@ -1,9 +1,9 @@
-//! The membership commands of the application.
+//! How HyParView handles the application's membership commands.
 
 use alloc::vec::Vec;
 
 use super::HyParView;
-use super::passive::Known;
+use super::passive::KnownNode;
 use crate::interface::{Contact, Context};
 use crate::membership::commands::MembershipCommands;
 use crate::types::ordered::OrderedMap;
@@ -12,8 +12,8 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, DisconnectReason, HyParViewMessage, NeighborEnd};
 
-/// A node without neighbors joins through at most this many of the listed nodes.
-const LISTED_JOINS: usize = 3;
+/// How many nodes of an `UpdateMembers` list an isolated node uses as contacts.
+const MAX_LISTED_JOINS: usize = 3;
 
 impl MembershipCommands for HyParView {
     fn join(&mut self, cx: &mut Context<'_>, contact: Contact) -> Result<(), CommandError> {
@@ -28,16 +28,16 @@ impl MembershipCommands for HyParView {
         cx: &mut Context<'_>,
         ticket: Ticket,
         contact: (Contact, Duration),
-        lasting: bool,
+        outlives_deadline: bool,
     ) {
         let peers = &self.peers;
         let is_member = |node| peers.is_active(node);
         let target = contact.0.clone();
-        match lasting {
+        match outlives_deadline {
             true => self.joining.sync_join(cx, ticket, contact, is_member),
             false => self.joining.try_join(cx, ticket, contact, is_member),
         }
-        if lasting && !self.joining.is_empty() {
+        if outlives_deadline && !self.joining.is_empty() {
             self.remember_contact(target);
         }
     }
@@ -50,8 +50,8 @@ impl MembershipCommands for HyParView {
         let own = cx.me.instance;
         let neighbors: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         for neighbor in neighbors {
-            // Each of them loses a neighbor. The hints name nodes to ask instead, such as each
-            // other.
+            // Each neighbor is about to have a free slot. The hints suggest replacements, including
+            // the other neighbors.
             let hints = self.hints(neighbor, Vec::new());
             let end = NeighborEnd { why: DisconnectReason::Leaving, hints };
             let message = HyParViewMessage::Disconnect(end.into());
@@ -71,9 +71,9 @@ impl MembershipCommands for HyParView {
         }
     }
 
-    /// Takes the listed nodes into the passive view and the address book; a node without neighbors
-    /// joins through some of them. Nodes that are not listed stay: an outside list, such as one
-    /// from DNS, may lack live nodes, and a removal would reach the whole cluster.
+    /// Adds the listed nodes to the passive view, which overflows into the address book. An
+    /// isolated node also joins through some of them. Unlisted nodes are not removed, because an
+    /// external list, such as one from DNS, may omit live nodes, and a removal is cluster-wide.
     fn update_members(
         &mut self,
         cx: &mut Context<'_>,
@@ -92,14 +92,14 @@ impl MembershipCommands for HyParView {
         self.random.shuffle(&mut listed);
         let isolated = self.peers.active().next().is_none();
         let mut joined = Ok(());
-        for (place, spec) in listed.into_iter().enumerate() {
-            if isolated && place < LISTED_JOINS {
+        for (index, spec) in listed.into_iter().enumerate() {
+            if isolated && index < MAX_LISTED_JOINS {
                 let asked = self.join(cx, Contact::from(&spec));
                 joined = joined.and(asked);
             } else if !known.contains(&spec.id()) && !spec.addresses().is_empty() {
                 let node = spec.id();
                 let incarnation = Incarnation::NONE;
-                self.reserve(Known { node, incarnation, spec: spec.into() });
+                self.add_to_passive(KnownNode { node, incarnation, spec: spec.into() });
             }
         }
         joined

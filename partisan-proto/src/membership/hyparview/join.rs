@@ -1,99 +1,104 @@
-//! Joining: how a newcomer finds its neighbors in the overlay.
+//! Joining: how a new node gets its first neighbors.
 //!
-//! The newcomer asks its contact. A contact with room accepts the newcomer and sends it on random
-//! walks. The node at the end of a walk accepts the newcomer in the place of one of its own
-//! neighbors, and tells that neighbor to ask the newcomer. This splits a link in two: the newcomer
-//! gains two neighbors, and no other node gains or loses one. An overlay that grows like this stays
-//! a random graph in which every node has a full active view.
+//! The joining node sends a `Neighbor` request with priority `Join` to its contact. A contact with
+//! a free slot accepts, and starts random walks for the joining node (`FORWARDJOIN` in the paper).
 //!
-//! A contact without room splits a link of its own in this way, at most once per `eviction_pause`.
-//! To the other newcomers it offers only the walks.
+//! The node at which a walk ends *splits a link*: it replaces one of its neighbors with the joining
+//! node, and redirects the evicted neighbor to the joining node. The link A–B becomes A–new and
+//! new–B, so the joining node gains two neighbors and no other node's degree changes. An overlay
+//! that grows like this remains a random graph in which every node has a full active view.
 //!
-//! When very many nodes join at once, walks from one contact through a cluster that is still small
-//! would make a bad graph. The contact then tells each newcomer of a random sample of the others,
-//! and the newcomers ask each other.
+//! A contact without a free slot splits one of its own links, at most once per `eviction_pause`.
+//! For other joining nodes it only starts the walks.
 //!
-//! In the paper the contact always makes room and sends a walk to each of its neighbors. Each walk
-//! then leaves another node without one of its neighbors.
+//! In a *join burst*, very many nodes join at once. Walks from one contact through a cluster that
+//! is still small would produce a poorly mixed graph, so the contact rate-limits them. It declines
+//! the excess joins as `Crowded` and sends each of these nodes a random sample of the other joining
+//! nodes, which then connect to each other.
+//!
+//! In the paper, the contact always evicts a neighbor if necessary and sends a walk to each of its
+//! neighbors. This module differs because each such walk leaves another node short of a neighbor.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::hash::Hash;
 
 use super::HyParView;
-use super::passive::Known;
+use super::anonymous_dial::AnonymousDials;
+use super::passive::KnownNode;
 use super::peers::{Purpose, State};
 use super::shuffle::introduction_of_self;
-use super::stray::Strays;
 use crate::interface::{Change, Contact, ContactId, Context};
 use crate::types::compact::make_room;
 use crate::types::{Duration, Instant, NodeId};
 use crate::wire::{ControlMessage, Declined, HyParViewMessage, Introduction, Introductions, Walk};
 
-/// The most newcomers that a contact remembers.
-const SAMPLE: usize = 512;
-/// The number of other newcomers that a newcomer in a crowd is told of.
-const CROWD_INTRODUCTIONS: usize = 16;
-/// The crowd is forgotten when no node has joined for this long.
-const CROWD_ENDS: Duration = Duration::from_secs(10);
-/// The most contacts that are remembered, to dial when no other node can be reached.
+/// The maximum size of a contact's sample of joining nodes.
+const MAX_BURST_SAMPLE: usize = 512;
+/// How many other joining nodes a `Crowded` reply lists.
+const BURST_INTRODUCTIONS: usize = 16;
+/// The state of a join burst expires when no node has joined for this long.
+const JOIN_BURST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of contacts kept as a fallback for when no other node is reachable.
 const MAX_CONTACTS: usize = 8;
-/// The first number of the contacts that are dialed again. The range is far above the numbers of
-/// joins, and just below those of strays.
-const RECALLED: u32 = Strays::FIRST - MAX_CONTACTS as u32;
+/// The first `ContactId` for dials of fallback contacts. The range is far above the IDs of joins,
+/// and just below those of [`AnonymousDials`].
+const FIRST_FALLBACK_ID: u32 = AnonymousDials::FIRST - MAX_CONTACTS as u32;
 
-/// The nodes that recently joined through this node.
+/// A token bucket that rate-limits join walks, and a sample of the nodes that recently joined here.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Crowd {
-    /// How many more newcomers may be sent on walks now.
-    allowance: u32,
-    /// When the allowance last grew.
-    grown: Instant,
-    /// When the last newcomer came.
-    last: Instant,
-    came: usize,
-    /// A uniform sample of all newcomers.
-    sample: Vec<Known>,
+pub(super) struct JoinBurst {
+    /// How many more joining nodes may get walks right now.
+    tokens: u32,
+    /// When tokens were last added.
+    refilled_at: Instant,
+    /// When the last join request arrived.
+    last_at: Instant,
+    arrivals: usize,
+    /// A uniform sample of the nodes that have joined in this burst.
+    sample: Vec<KnownNode>,
 }
 
-impl Crowd {
-    fn new(now: Instant, burst: u32) -> Self {
-        Self { allowance: burst, grown: now, last: now, came: 0, sample: Vec::new() }
+impl JoinBurst {
+    fn new(now: Instant, tokens: u32) -> Self {
+        Self { tokens, refilled_at: now, last_at: now, arrivals: 0, sample: Vec::new() }
     }
 
-    /// Whether one more newcomer may be sent on walks. Uses up a part of the allowance.
-    fn allows(&mut self, now: Instant, per_second: u32) -> bool {
-        let earned = now.since(self.grown).as_nanos() * u128::from(per_second) / 1_000_000_000;
+    /// Refills the bucket and takes one token. Returns whether one was available.
+    fn try_acquire(&mut self, now: Instant, per_second: u32) -> bool {
+        let earned =
+            now.since(self.refilled_at).as_nanos() * u128::from(per_second) / 1_000_000_000;
         if earned > 0 {
             let earned = u32::try_from(earned).unwrap_or(u32::MAX);
-            self.allowance = self.allowance.saturating_add(earned).min(burst(per_second));
-            self.grown = now;
+            self.tokens = self.tokens.saturating_add(earned).min(bucket_capacity(per_second));
+            self.refilled_at = now;
         }
-        let admitted = self.allowance > 0;
-        self.allowance = self.allowance.saturating_sub(1);
+        let admitted = self.tokens > 0;
+        self.tokens = self.tokens.saturating_sub(1);
         admitted
     }
 }
 
-const fn burst(per_second: u32) -> u32 {
-    // Constant functions cannot call `max`.
+/// The capacity of the token bucket: an eighth of a second's worth, and at least one.
+const fn bucket_capacity(per_second: u32) -> u32 {
+    // `Ord::max` is not available in a `const fn`.
     if per_second < 8 { 1 } else { per_second / 8 }
 }
 
 impl HyParView {
-    /// A session with a contact has begun, or exists already: asks the contact to let this node
-    /// join.
+    /// Sends a join request to a connected contact, unless it is a neighbor already or another
+    /// request to it is pending.
     pub(super) fn join_at(&mut self, cx: &mut Context<'_>, node: NodeId) {
         match self.peers.state(node) {
             Some(State::Active) => self.finish_joins(cx, node),
-            Some(State::Stranger | State::Draining) => self.pursue(cx, node, Purpose::Join),
-            // If that request fails, the contact is asked again.
-            Some(State::Asked(_) | State::Dialled(_)) => {}
+            Some(State::Idle | State::Draining) => self.on_session_ready(cx, node, Purpose::Join),
+            // If the pending request fails, the join is retried.
+            Some(State::Requested(_) | State::Dialing(_)) => {}
             None => self.joining.retry(cx, node),
         }
     }
 
-    /// A newcomer asks to join the cluster through this node.
+    /// Handles the request of a node that wants to join the cluster through this one.
     pub(super) fn on_join(
         &mut self,
         cx: &mut Context<'_>,
@@ -101,94 +106,99 @@ impl HyParView {
         room: bool,
         offer: Option<Introduction>,
     ) {
-        let Some(newcomer) = self.peers.get(node).map(|peer| peer.introduction()) else {
+        let Some(joiner) = self.peers.get(node).map(|peer| peer.introduction()) else {
             return;
         };
-        self.tally.counters.joins += 1;
+        self.stats.counters.joins += 1;
         let per_second = self.config.joins_per_second;
-        let crowd = &mut self.crowd;
-        let crowd = crowd.get_or_insert_with(|| Box::new(Crowd::new(cx.now, burst(per_second))));
-        let admitted = crowd.allows(cx.now, per_second);
-        // A newcomer that offers a neighbor brings its own cluster, and needs no more neighbors.
-        let walks = |places: usize| if offer.is_some() { 0 } else { places.div_ceil(2) };
+        let join_burst = &mut self.join_burst;
+        let join_burst = join_burst
+            .get_or_insert_with(|| Box::new(JoinBurst::new(cx.now, bucket_capacity(per_second))));
+        let admitted = join_burst.try_acquire(cx.now, per_second);
+        // A joining node that offers one of its neighbors is already part of an overlay and needs
+        // no walks. Otherwise each walk fills two slots.
+        let walks = |slots: usize| if offer.is_some() { 0 } else { slots.div_ceil(2) };
         let size = self.config.active_size;
-        let hints = offer.iter().cloned().chain([newcomer.clone()]).collect();
+        let hints = offer.iter().cloned().chain([joiner.clone()]).collect();
         if room {
             self.accept(cx, node);
-            self.send_join_walks(cx, &newcomer, if admitted { walks(size - 1) } else { 0 });
+            self.send_join_walks(cx, &joiner, if admitted { walks(size - 1) } else { 0 });
         } else if !admitted {
             self.send_decline(cx, node, Declined::Crowded);
-        } else if self.may_evict(cx.now) {
-            self.send_join_walks(cx, &newcomer, walks(size.saturating_sub(2)));
-            self.accept_instead(cx, node, hints);
+        } else if self.can_evict(cx.now) {
+            self.send_join_walks(cx, &joiner, walks(size.saturating_sub(2)));
+            self.evict_and_accept(cx, node, hints);
         } else {
-            self.send_join_walks(cx, &newcomer, walks(size));
+            self.send_join_walks(cx, &joiner, walks(size));
             self.send_decline(cx, node, Declined::Placed);
         }
-        self.add_to_crowd(cx.now, newcomer.into());
+        self.add_to_join_burst(cx.now, joiner.into());
     }
 
-    /// Whether a neighbor may be dropped now to make room for another node.
-    pub(super) fn may_evict(&self, now: Instant) -> bool {
+    /// Whether `eviction_pause` has passed since the last eviction of a neighbor.
+    pub(super) fn can_evict(&self, now: Instant) -> bool {
         let pause = self.config.eviction_pause;
-        self.last_eviction.is_none_or(|last| now.since(last) >= pause)
+        self.last_eviction.is_none_or(|last_at| now.since(last_at) >= pause)
     }
 
-    /// Adds a newcomer to the sample. In a full sample it takes a random place (reservoir
-    /// sampling).
-    fn add_to_crowd(&mut self, now: Instant, known: Known) {
-        let Some(crowd) = &mut self.crowd else {
+    /// Adds a joining node to the sample of the current burst, by reservoir sampling.
+    fn add_to_join_burst(&mut self, now: Instant, known: KnownNode) {
+        let Some(join_burst) = &mut self.join_burst else {
             return;
         };
-        crowd.last = now;
-        crowd.came += 1;
-        if crowd.sample.len() < SAMPLE {
-            crowd.sample.push(known);
+        join_burst.last_at = now;
+        join_burst.arrivals += 1;
+        if join_burst.sample.len() < MAX_BURST_SAMPLE {
+            join_burst.sample.push(known);
         } else {
-            let place = self.random.below(crowd.came);
-            if let Some(old) = crowd.sample.get_mut(place) {
+            let index = self.random.below(join_burst.arrivals);
+            if let Some(old) = join_burst.sample.get_mut(index) {
                 *old = known;
             }
         }
     }
 
-    /// Other nodes of the crowd that a newcomer may ask.
-    pub(super) fn crowd_sample(&mut self, except: NodeId) -> Introductions {
+    /// Picks random nodes of the current join burst for the joining node `except` to connect to.
+    pub(super) fn sample_join_burst(&mut self, except: NodeId) -> Introductions {
         let mut others: Vec<Introduction> = Vec::new();
-        if let Some(crowd) = &mut self.crowd {
-            self.random.shuffle_front(&mut crowd.sample, CROWD_INTRODUCTIONS + 1);
-            let sample = crowd.sample.iter().filter(|known| known.node != except);
-            others = sample.take(CROWD_INTRODUCTIONS).map(Known::introduction).collect();
+        if let Some(join_burst) = &mut self.join_burst {
+            self.random.shuffle_front(&mut join_burst.sample, BURST_INTRODUCTIONS + 1);
+            let sample = join_burst.sample.iter().filter(|known| known.node != except);
+            others = sample.take(BURST_INTRODUCTIONS).map(KnownNode::introduction).collect();
         }
         super::shuffle::introductions(others)
     }
 
-    /// Forgets a crowd to which no node was added for [`CROWD_ENDS`].
-    pub(super) fn expire_crowd(&mut self, now: Instant) {
-        if self.crowd.as_ref().is_some_and(|crowd| now.since(crowd.last) >= CROWD_ENDS) {
-            self.crowd = None;
+    /// Discards the state of the join burst if no node has joined for [`JOIN_BURST_TIMEOUT`].
+    pub(super) fn expire_join_burst(&mut self, now: Instant) {
+        if self
+            .join_burst
+            .as_ref()
+            .is_some_and(|burst| now.since(burst.last_at) >= JOIN_BURST_TIMEOUT)
+        {
+            self.join_burst = None;
         }
     }
 
-    /// Sends a newcomer on this many walks.
-    fn send_join_walks(&mut self, cx: &mut Context<'_>, newcomer: &Introduction, walks: usize) {
-        let node = newcomer.spec.id();
+    /// Starts up to `walks` random walks for a joining node, each through a different neighbor.
+    fn send_join_walks(&mut self, cx: &mut Context<'_>, joiner: &Introduction, walks: usize) {
+        let node = joiner.spec.id();
         let mut hops: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         hops.retain(|hop| *hop != node);
         self.random.shuffle_front(&mut hops, walks);
         for hop in hops.into_iter().take(walks) {
             let length = self.config.active_walk.saturating_mul(2);
-            let walk = Walk { node: newcomer.clone(), hops: length, joins: true };
+            let walk = Walk { node: joiner.clone(), hops: length, joins: true };
             cx.send(hop, ControlMessage::HyParView(HyParViewMessage::Walk(Box::new(walk))));
         }
     }
 
-    /// Sends a walk that looks for a node with room. If two neighbors are missing, and earlier
-    /// searches failed or this node is new, the walk may split a link, as for a newcomer.
+    /// Starts a walk that looks for a node with a free slot. The walk may split a link like a join
+    /// walk if this node lacks two neighbors, and either is new or has searched without success.
     pub(super) fn send_search_walk(&mut self, cx: &mut Context<'_>) {
         let node = introduction_of_self(cx);
-        let may_join = self.search.failed_searches > 1 || self.is_in_a_hurry(cx.now);
-        let joins = may_join && self.lacks_two(cx);
+        let can_join = self.search.failed_searches > 1 || self.is_in_fast_search(cx.now);
+        let joins = can_join && self.has_two_free_slots(cx);
         if let Some(hop) = self.next_hop_of_walk(|_| true) {
             let hops = self.config.active_walk.saturating_mul(2);
             let walk = Walk { node, hops, joins };
@@ -199,56 +209,58 @@ impl HyParView {
     /// A random neighbor for which `eligible` returns true.
     pub(super) fn next_hop_of_walk(&mut self, eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let hops = || self.peers.active().map(|peer| peer.node).filter(|hop| eligible(*hop));
-        let place = self.random.below(hops().count());
-        hops().nth(place)
+        let index = self.random.below(hops().count());
+        hops().nth(index)
     }
 
-    /// The walk of another node arrives: passes it on, or ends it here.
+    /// Handles another node's random walk: forwards it, or ends it at this node.
     pub(super) fn on_walk(&mut self, cx: &mut Context<'_>, from: NodeId, mut walk: Box<Walk>) {
-        let known = Known::from(walk.node.clone());
+        let known = KnownNode::from(walk.node.clone());
         let node = known.node;
         if node == cx.me.instance.node || self.report_if_removed(cx, from, &known) {
             return;
         }
-        // No correct peer sends more hops than that.
+        // Clamp the TTL, because only a faulty peer sends a higher one.
         walk.hops = walk.hops.min(2 * self.config.active_walk);
         let linked = matches!(
             self.peers.state(node),
-            Some(State::Active | State::Asked(_) | State::Dialled(_))
+            Some(State::Active | State::Requested(_) | State::Dialing(_))
         );
-        // A node that lacks one neighbor is not accepted by a neighbor of its neighbor: that would
-        // close a triangle. So the walk does not end in its first hops.
-        let far = walk.hops + 2 <= 2 * self.config.active_walk;
-        let wants = !linked && !walk.joins && far && self.has_room(&known.spec);
+        // A search walk does not end early within its first hops, because a link to a neighbor's
+        // neighbor would form a triangle.
+        let is_far_enough = walk.hops + 2 <= 2 * self.config.active_walk;
+        let wants_link = !linked && !walk.joins && is_far_enough && self.has_free_slot(&known.spec);
         let next = self.next_hop_of_walk(|hop| hop != from && hop != node);
-        let next = next.filter(|_| walk.hops > 0 && !wants);
+        let next = next.filter(|_| walk.hops > 0 && !wants_link);
         if next.is_none() {
             self.count_walk(walk.hops);
         }
         match next {
             Some(next) => {
                 if walk.joins && walk.hops == self.config.passive_walk {
-                    self.reserve(known);
+                    self.add_to_passive(known);
                 }
                 walk.hops -= 1;
                 let message = HyParViewMessage::Walk(walk);
                 cx.send(next, ControlMessage::HyParView(message));
             }
             None if linked => {}
-            None if self.has_room(&known.spec) => self.ask_walker(cx, known, Purpose::Fill),
-            None if walk.joins => self.ask_walker(cx, known, Purpose::Place),
+            None if self.has_free_slot(&known.spec) => {
+                self.request_link_to_origin(cx, known, Purpose::Fill)
+            }
+            None if walk.joins => self.request_link_to_origin(cx, known, Purpose::SplitLink),
             None => {}
         }
     }
 
-    /// A walk ends here: asks the node that it is about.
-    fn ask_walker(&mut self, cx: &mut Context<'_>, known: Known, purpose: Purpose) {
-        if self.peers.in_pursuit(purpose) < 2 * self.config.parallel_requests {
-            self.seek(cx, known, purpose);
+    /// Ends a walk by sending a neighbor request to its origin, unless too many are pending.
+    fn request_link_to_origin(&mut self, cx: &mut Context<'_>, known: KnownNode, purpose: Purpose) {
+        if self.peers.count_pending(purpose) < 2 * self.config.parallel_requests {
+            self.connect_for(cx, known, purpose);
         }
     }
 
-    /// The contact declined, and has told other nodes of this one or named other nodes to ask.
+    /// Handles a declined join. The contact has started walks, or has listed other nodes to try.
     pub(super) fn on_join_declined(
         &mut self,
         cx: &mut Context<'_>,
@@ -257,18 +269,19 @@ impl HyParView {
     ) {
         self.joining.refer(contact, cx.me.instance.node);
         if self.is_isolated() {
-            self.start_hurry(cx);
+            self.start_fast_search(cx);
         }
         match why {
             Declined::Crowded => {
-                self.search.crowded = true;
+                self.search.joined_in_burst = true;
                 self.restart_search(cx);
             }
             Declined::Placed | Declined::Full => self.postpone_search(cx),
         }
     }
 
-    /// The contact of a join is this node itself. That is enough if it has a neighbor already.
+    /// Handles a join whose contact address leads to this node itself. The join succeeds if this
+    /// node already has a neighbor.
     pub(super) fn on_own_contact(&mut self, cx: &mut Context<'_>, contact: ContactId) {
         let neighbor = self.peers.active().next().map(|peer| peer.node);
         if let Some(node) = neighbor {
@@ -277,13 +290,13 @@ impl HyParView {
         }
     }
 
-    /// Completes the joins that waited for a first neighbor. Called when `node` has become a neighbor.
+    /// Completes the joins that were waiting for a neighbor, now that `node` has become one.
     pub(super) fn finish_joins(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let through = self.joining.is_through(node);
         let me = cx.me.instance.node;
         if through || self.joining.is_through(me) {
-            // Stored at once: a node that was told that it joined finds its cluster again after a
-            // crash.
+            // Persist immediately, so that a node whose application has seen the join succeed can
+            // find its cluster after a crash.
             self.save(cx);
             self.postpone_search(cx);
         }
@@ -295,7 +308,7 @@ impl HyParView {
         }
     }
 
-    /// Remembers how to reach a contact.
+    /// Keeps a contact as a fallback, evicting the oldest one if there are too many.
     pub(super) fn remember_contact(&mut self, contact: Contact) {
         self.contacts.retain(|other| *other != contact);
         if self.contacts.len() == MAX_CONTACTS {
@@ -307,38 +320,38 @@ impl HyParView {
 
     /// Dials the contacts of earlier joins, because no other node can be reached.
     pub(super) fn dial_old_contacts(&mut self, cx: &mut Context<'_>) {
-        if self.recalling {
+        if self.is_dialing_old_contacts {
             return;
         }
-        self.recalling = !self.contacts.is_empty();
-        for (contact, target) in (RECALLED..).map(ContactId).zip(self.contacts.clone()) {
+        self.is_dialing_old_contacts = !self.contacts.is_empty();
+        for (contact, target) in (FIRST_FALLBACK_ID..).map(ContactId).zip(self.contacts.clone()) {
             let lanes = false;
             let failures = 0;
             cx.change(Change::DialContact { contact, target, lanes, failures });
         }
     }
 
-    /// Another node was reached: stops dialing the contacts of earlier joins.
+    /// Stops dialing the contacts of earlier joins.
     pub(super) fn stop_old_contacts(&mut self, cx: &mut Context<'_>) {
-        if core::mem::take(&mut self.recalling) {
-            for contact in (RECALLED..).map(ContactId).take(MAX_CONTACTS) {
+        if core::mem::take(&mut self.is_dialing_old_contacts) {
+            for contact in (FIRST_FALLBACK_ID..).map(ContactId).take(MAX_CONTACTS) {
                 cx.change(Change::DropContact { contact });
             }
         }
     }
 
-    /// Whether this is the number of a contact of an earlier join that is dialed again.
+    /// Whether this ID belongs to a dial of a fallback contact.
     pub(super) const fn is_old_contact(contact: ContactId) -> bool {
-        contact.0 >= RECALLED && !Strays::is_stray(contact)
+        contact.0 >= FIRST_FALLBACK_ID && !AnonymousDials::is_anonymous(contact)
     }
 
-    /// A contact was reached: of a join, of an earlier join, or at the address of a stray.
+    /// Handles a successful contact dial: an anonymous dial, a fallback contact or a current join.
     pub(super) fn on_reached(&mut self, cx: &mut Context<'_>, contact: ContactId, node: NodeId) {
-        if Strays::is_stray(contact) {
-            self.on_stray_reached(cx, contact, node);
+        if AnonymousDials::is_anonymous(contact) {
+            self.on_anonymous_dial_connected(cx, contact, node);
         } else if Self::is_old_contact(contact) {
-            if let Some(State::Stranger | State::Draining) = self.peers.state(node) {
-                self.pursue(cx, node, Purpose::Join);
+            if let Some(State::Idle | State::Draining) = self.peers.state(node) {
+                self.on_session_ready(cx, node, Purpose::Join);
             }
         } else {
             self.joining.reached(contact, node);
@@ -352,18 +365,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_allowance_is_spent_and_grows_again() {
+    fn the_token_bucket_limits_bursts_and_refills_at_the_configured_rate() {
         let mut now = Instant::ZERO;
-        let mut crowd = Crowd::new(now, burst(80));
-        let at_once = (0..100).filter(|_| crowd.allows(now, 80)).count();
+        let mut join_burst = JoinBurst::new(now, bucket_capacity(80));
+        let at_once = (0..100).filter(|_| join_burst.try_acquire(now, 80)).count();
         assert_eq!(at_once, 10);
         for _ in 0..100 {
             now += Duration::from_nanos(12_500_000);
-            assert!(crowd.allows(now, 80));
-            assert!(!crowd.allows(now, 80));
+            assert!(join_burst.try_acquire(now, 80));
+            assert!(!join_burst.try_acquire(now, 80));
         }
         now += Duration::from_secs(60);
-        assert_eq!((0..100).filter(|_| crowd.allows(now, 80)).count(), 10);
-        assert_eq!([1, 7, 8, 128].map(burst), [1, 1, 1, 16]);
+        assert_eq!((0..100).filter(|_| join_burst.try_acquire(now, 80)).count(), 10);
+        assert_eq!([1, 7, 8, 128].map(bucket_capacity), [1, 1, 1, 16]);
     }
 }

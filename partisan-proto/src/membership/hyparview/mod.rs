@@ -1,27 +1,41 @@
-//! The HyParView manager (`partisan_hyparview_peer_service_manager`): membership for large clusters
-//! with partial views (Leitão, Pereira, Rodrigues: HyParView, DSN 2007).
+//! The HyParView manager: membership for large clusters, based on partial views (Leitão, Pereira,
+//! Rodrigues: HyParView, DSN 2007). In Erlang it is `partisan_hyparview_peer_service_manager`.
 //!
-//! Each node has a small *active view*, the neighbors that it is connected to, and a larger
-//! *passive view* of nodes in reserve.
+//! # Algorithm
 //!
-//! - Two nodes become neighbors when both agree (`neighbor`), so the active view is symmetric.
-//! - A lost neighbor is replaced at once (`repair`).
-//! - Shuffles exchange samples of the views and keep the passive view fresh (`shuffle`). Checks
-//!   after a loss remove dead nodes from it (`check`).
-//! - Newcomers split existing links to find their neighbors (`join`).
-//! - Stale views do not bring back a node that left or was removed (`removal`).
-//! - With X-BOT, nodes exchange neighbors for cheaper ones (`xbot`).
+//! Each node has a small *active view* of neighbors that it stays connected to, and a larger
+//! *passive view* of backup nodes from which it replaces them. Both views are bounded, they are
+//! disjoint, and neither contains the node itself.
 //!
-//! [`Manager::members`] returns this node and its neighbors, and the notifications of members cover
-//! the same nodes: no node knows the whole cluster. [`Manager::views`] also returns the passive
-//! view.
+//! - Two nodes become neighbors by a `Neighbor` request and an `Accept`, and either one ends the
+//!   link with a `Disconnect`. The active views are therefore symmetric (module `neighbor`).
+//! - A joining node gets its neighbors through random walks that split existing links (`join`).
+//! - A node replaces a lost neighbor immediately, from its passive view (`repair`).
+//! - Periodic shuffles exchange samples of the views to keep the passive view fresh (`shuffle`).
+//!   After a failure, liveness checks remove dead nodes from it (`check`).
+//! - Leaves and removals are flooded and kept as tombstones, so that stale views cannot
+//!   reintroduce the node (`removal`).
+//! - With X-BOT, nodes swap expensive links for cheaper ones (`xbot`).
 //!
-//! Differences from Partisan in Erlang: the node itself is in no view. A node enters an active view
-//! only with a session and the consent of both sides. Views are refilled up to their size, with low
-//! priority unless they are empty. A shuffle keeps its origin. The manager waits only for timers
-//! and answers.
+//! No node knows the whole cluster. [`Manager::members`] and the membership notifications cover
+//! only this node and its neighbors. [`Manager::views`] also returns the passive view.
+//!
+//! # Differences from the paper
+//!
+//! - A join splits links, whereas in the paper it leaves other nodes short of a neighbor.
+//! - A shuffle reply retraces the walk, so that it needs no new connection.
+//! - Nodes check their passive views after a failure, because shuffles remove dead nodes slowly.
+//!
+//! # Differences from Erlang's Partisan
+//!
+//! - The views do not include the node itself.
+//! - A node enters an active view only if there is a session and both sides agree.
+//! - The active view is refilled to its full size, normally with low priority unless it is empty.
+//! - A forwarded shuffle keeps its origin.
+//! - The manager never blocks: it waits only by setting timers and handling replies.
 
-mod book;
+mod address_book;
+mod anonymous_dial;
 mod check;
 mod commands;
 mod counting;
@@ -33,7 +47,6 @@ mod removal;
 mod repair;
 mod shuffle;
 mod store;
-mod stray;
 #[cfg(test)]
 mod tests;
 mod xbot;
@@ -57,15 +70,15 @@ use crate::types::{
     NodeId, NodeSpec, Random, Refusal, Seed, Ticket,
 };
 use crate::wire::{ControlMessage, HyParViewMessage, StableHasher};
-use book::Book;
+use address_book::AddressBook;
+use anonymous_dial::AnonymousDials;
 use check::Checks;
-use counting::Tally;
-use join::Crowd;
-use passive::{Known, Passive};
+use counting::ViewStats;
+use join::JoinBurst;
+use passive::{KnownNode, PassiveView};
 use peers::{Peer, Peers, State};
 use removal::Removals;
 use repair::Search;
-use stray::Strays;
 use xbot::Exchanges;
 
 /// The HyParView manager.
@@ -75,47 +88,48 @@ pub struct HyParView {
     own: Member,
     config: Arc<HyParViewConfig>,
     peers: Peers,
-    passive: Passive,
-    book: Book,
-    /// The checks of whether nodes in reserve are alive; `None` while none are due.
+    passive: PassiveView,
+    address_book: AddressBook,
+    /// The liveness checks of the passive view; `None` while none are scheduled.
     checks: Option<Box<Checks>>,
     removals: Removals,
     search: Search,
-    /// The number of the last shuffle, and the nodes that it named.
-    shuffled: (u32, Vec<NodeId>),
+    /// The sequence number of the last shuffle that this node sent, and the nodes in its sample.
+    last_shuffle: (u32, Vec<NodeId>),
     joining: Joining,
-    /// Contacts of earlier joins, to dial when no other node can be reached.
+    /// The contacts of earlier joins, dialed as a fallback when no other node is reachable.
     contacts: Vec<Contact>,
     /// Whether these contacts are being dialed.
-    recalling: bool,
-    strays: Strays,
+    is_dialing_old_contacts: bool,
+    anonymous_dials: AnonymousDials,
     former: Former,
     /// The nodes that recently joined through this node, if there are any.
-    crowd: Option<Box<Crowd>>,
-    /// The neighbor that the last request offered in exchange.
+    join_burst: Option<Box<JoinBurst>>,
+    /// The neighbor that this node offered to give up in its last `Neighbor` request.
     offered: Option<NodeId>,
     last_eviction: Option<Instant>,
     last_merge: Option<Instant>,
     /// When a shuffle last arrived whose origin is not a neighbor.
-    heard_of_others: Instant,
+    last_non_neighbor_shuffle: Instant,
     exchanges: Exchanges,
     random: Random,
-    /// The incarnation in which the current stay in the cluster began: see `removal`.
+    /// The incarnation in which the current membership period began: see `removal`.
     joined: Incarnation,
-    /// The last incarnation of the earlier stays, which ended because the node left or was removed.
-    /// `NONE` if no stay has ended, as far as the node knows.
+    /// The last incarnation of the earlier membership periods, which ended because this node left
+    /// or was removed. `NONE` if this node knows of no such period.
     ended: Incarnation,
     /// The incarnation in the snapshot that the node started with.
     stored: Incarnation,
-    /// Whether there are changes to store.
+    /// Whether the state has changed since it was last persisted.
     unsaved: bool,
-    /// Whether the stored state names no other node. After a crash the node would find no other
-    /// node.
+    /// Whether the persisted state lists no other node, so that this node could not find its
+    /// cluster after a crash.
     stored_alone: bool,
-    /// When the node last heard of another live node with its name, if it told the application.
+    /// When this node last learned of another live node with its name. `Some` also means that the
+    /// application has been notified.
     duplicate: Option<Instant>,
     refused: u64,
-    tally: Tally,
+    stats: ViewStats,
 }
 
 impl HyParView {
@@ -135,22 +149,22 @@ impl HyParView {
             me: me.instance.node,
             own: Member { incarnation, spec: me.spec.clone() },
             peers: Peers::default(),
-            passive: Passive::new(config.passive_size),
-            book: Book::new(config.remembered),
+            passive: PassiveView::new(config.passive_size),
+            address_book: AddressBook::new(config.remembered),
             checks: None,
             removals: Removals::new(config.max_removals, config.removal_memory),
             search: Search::default(),
-            shuffled: (0, Vec::new()),
+            last_shuffle: (0, Vec::new()),
             joining: Joining::new(config.max_joins, false),
             contacts: Vec::new(),
-            recalling: false,
-            strays: Strays::default(),
+            is_dialing_old_contacts: false,
+            anonymous_dials: AnonymousDials::default(),
             former: Former::default(),
-            crowd: None,
+            join_burst: None,
             offered: None,
             last_eviction: None,
             last_merge: None,
-            heard_of_others: Instant::ZERO,
+            last_non_neighbor_shuffle: Instant::ZERO,
             exchanges: Exchanges::default(),
             random: Random::fork(seed, "hyparview manager"),
             joined: incarnation,
@@ -160,7 +174,7 @@ impl HyParView {
             stored_alone: true,
             duplicate: None,
             refused: 0,
-            tally: Tally::default(),
+            stats: ViewStats::default(),
             config,
         };
         if let Some(snapshot) = snapshot {
@@ -169,18 +183,18 @@ impl HyParView {
         Ok(manager)
     }
 
-    /// Admits or refuses a peer that asks for a session.
-    fn on_knock(
+    /// Accepts or rejects a peer's handshake.
+    fn on_handshake(
         &mut self,
         cx: &mut Context<'_>,
         connection: ConnectionId,
         (instance, spec, known): (Instance, &NodeSpec, Option<Incarnation>),
     ) {
-        let strangers = self.peers.get(instance.node).is_none()
-            && self.peers.strangers() >= self.config.max_strangers;
+        let too_many_non_neighbors = self.peers.get(instance.node).is_none()
+            && self.peers.count_non_neighbors() >= self.config.max_strangers;
         let own = cx.me.instance.incarnation;
-        // The peer met this node by chance after the node had left, and counts it as a member.
-        let mistaken =
+        // The peer came across this node after it had left, and wrongly considers it a member.
+        let peer_missed_leave =
             known.is_some_and(|known| known > self.ended && known <= own) && self.has_left();
         let verdict = if cx.me.stopping {
             Err(Refusal::Stopping)
@@ -192,13 +206,13 @@ impl HyParView {
         } else if self.removals.covers(instance) {
             Err(Refusal::Removed(self.removals.upto(instance.node).unwrap_or_default()))
         } else if known.is_some_and(|known| known != Incarnation::NONE && known <= self.ended) {
-            // The peer counts a stay that has ended as the current one. An earlier incarnation that
-            // did not end a stay is different: a node that restarts without stored state must be
-            // found again.
+            // The peer refers to a membership period that has ended. An earlier incarnation alone
+            // is no reason to reject it, because peers must be able to reconnect to a node that
+            // restarted without persisted state.
             Err(Refusal::NotMember(self.ended))
-        } else if mistaken {
+        } else if peer_missed_leave {
             Err(Refusal::NotMember(own))
-        } else if strangers {
+        } else if too_many_non_neighbors {
             self.refused += 1;
             Err(Refusal::TooMany)
         } else {
@@ -208,9 +222,9 @@ impl HyParView {
             Ok(()) => Change::Admit { connection },
             Err(refusal) => Change::TurnAway { connection, refusal },
         });
-        if verdict == Err(Refusal::NotMember(own)) && mistaken {
-            // The refusal ended this incarnation for the peer. As a new one, this node can join
-            // again.
+        if verdict == Err(Refusal::NotMember(own)) && peer_missed_leave {
+            // The peer now treats this incarnation as removed. Start a new one, so that this node
+            // can join again later.
             self.start_alone(cx, own, CloseReason::Left);
         }
     }
@@ -225,7 +239,7 @@ impl HyParView {
         let node = instance.node;
         let before = self.peers.get(node).map(|peer| (peer.state, peer.epoch));
         if before.is_none_or(|(_, old)| old != epoch) {
-            self.peers.insert(Peer::new(instance, spec.clone(), epoch, State::Stranger));
+            self.peers.insert(Peer::new(instance, spec.clone(), epoch, State::Idle));
             cx.set_timer(Timer::Peer(node), self.config.answer_timeout);
             self.notify_removed_peer(cx, node);
         }
@@ -234,10 +248,10 @@ impl HyParView {
         } else if self.joining.is_through(node) {
             self.join_at(cx, node);
         }
-        if self.peers.state(node) == Some(State::Stranger)
-            && let Some((State::Dialled(purpose), _)) = before
+        if self.peers.state(node) == Some(State::Idle)
+            && let Some((State::Dialing(purpose), _)) = before
         {
-            self.pursue(cx, node, purpose);
+            self.on_session_ready(cx, node, purpose);
         }
     }
 
@@ -250,12 +264,12 @@ impl HyParView {
     ) {
         let node = instance.node;
         let Some(peer) = self.peers.get(node).filter(|peer| {
-            // The epoch is zero if this node asked for a new session while the old one was ending.
+            // The epoch is zero if this node redialed while the old session was closing.
             peer.epoch == epoch || peer.epoch == Epoch::default()
         }) else {
             return self.joining.lost(cx, node, reason);
         };
-        let (state, known): (_, Known) = (peer.state, peer.introduction().into());
+        let (state, known): (_, KnownNode) = (peer.state, peer.introduction().into());
         let released = self.has_released(node);
         if state == State::Active {
             self.count_loss(cx.now);
@@ -268,34 +282,34 @@ impl HyParView {
             cx.change(Change::Release { node, reason: CloseReason::NotWanted });
         }
         self.joining.lost(cx, node, reason);
-        self.on_lost_in_round(cx, node);
-        let foreign = reason == CloseReason::OTHER_MANAGER;
-        if foreign {
+        self.on_exchange_peer_lost(cx, node);
+        let has_other_manager = reason == CloseReason::OTHER_MANAGER;
+        if has_other_manager {
             self.passive.remove(node);
-            self.book.forget(node);
+            self.address_book.remove(node);
         }
         match state {
             State::Active => {
-                if !foreign {
-                    self.reserve(known);
+                if !has_other_manager {
+                    self.add_to_passive(known);
                 }
                 if !released {
                     self.passive.suspect(node);
                     self.schedule_checks();
-                    // Other nodes have lost this neighbor too, and have room.
-                    self.search.crowded = false;
+                    // The lost node's other neighbors now have free slots too.
+                    self.search.joined_in_burst = false;
                 }
                 self.search_after_loss(cx, node, reason);
             }
-            State::Dialled(purpose) | State::Asked(purpose) => {
+            State::Dialing(purpose) | State::Requested(purpose) => {
                 self.on_attempt_failed(cx, purpose, node)
             }
-            // A peer that connected only for a while, perhaps to check this node, is alive itself.
-            State::Stranger if !self.passive.is_full() && !foreign && !self.has_left() => {
-                self.reserve(known);
-                self.search_after_visit(cx, node);
+            // The peer connected only briefly, perhaps for a liveness check, so it is alive.
+            State::Idle if !self.passive.is_full() && !has_other_manager && !self.has_left() => {
+                self.add_to_passive(known);
+                self.search_after_brief_session(cx, node);
             }
-            State::Stranger | State::Draining => {}
+            State::Idle | State::Draining => {}
         }
     }
 
@@ -306,7 +320,7 @@ impl HyParView {
         }
     }
 
-    /// The node stops without leaving.
+    /// Shuts the manager down without leaving the cluster.
     fn stop(&mut self, cx: &mut Context<'_>) {
         self.save(cx);
         for timer in [
@@ -320,20 +334,19 @@ impl HyParView {
             cx.timers.cancel(timer);
         }
         self.joining.cancel_all(cx, &CommandError::Stopping);
-        self.forget_rounds(cx);
-        // Connected peers are removed when their sessions end. For a dialed peer no such event
-        // comes.
-        let dialled = |peer: &&Peer| matches!(peer.state, State::Dialled(_));
-        let dialled: Vec<NodeId> =
-            self.peers.iter().filter(dialled).map(|peer| peer.node).collect();
-        for node in dialled {
+        self.reset_exchanges(cx);
+        // A connected peer is removed by its `PeerDown` event. A peer that is still being dialed
+        // produces no such event, so remove it here.
+        let dialed = |peer: &&Peer| matches!(peer.state, State::Dialing(_));
+        let dialed: Vec<NodeId> = self.peers.iter().filter(dialed).map(|peer| peer.node).collect();
+        for node in dialed {
             self.peers.remove(node);
             cx.timers.cancel(Timer::Peer(node));
         }
     }
 
-    /// Sets the timers and stores changes, after each event.
-    fn settle(&mut self, cx: &mut Context<'_>) {
+    /// Updates the timers and persists changes. Runs after each event.
+    fn after_event(&mut self, cx: &mut Context<'_>) {
         self.own.incarnation = cx.me.instance.incarnation;
         self.unsaved |= !self.is_isolated() && self.former.forget();
         if !cx.me.stopping {
@@ -362,8 +375,8 @@ impl Manager for HyParView {
         if cx.me.instance.incarnation <= self.stored {
             cx.reincarnate(self.stored);
         }
-        self.removals.begin(cx.now);
-        self.heard_of_others = cx.now;
+        self.removals.restart_expiry(cx.now);
+        self.last_non_neighbor_shuffle = cx.now;
         if self.stored == Incarnation::NONE {
             self.joined = cx.me.instance.incarnation;
         }
@@ -373,18 +386,18 @@ impl Manager for HyParView {
         self.restart_search(cx);
         self.dial_former_address(cx);
         self.save(cx);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn command(&mut self, cx: &mut Context<'_>, ticket: Ticket, command: Command) {
         self.run_command(cx, ticket, command);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn change(&mut self, cx: &mut Context<'_>, change: &Change) {
         match change {
             Change::Knock { connection, instance, spec, known } => {
-                return self.on_knock(cx, *connection, (*instance, spec, *known));
+                return self.on_handshake(cx, *connection, (*instance, spec, *known));
             }
             Change::PeerUp { instance, spec, epoch, contact } => {
                 self.on_peer_up(cx, (*instance, spec), *epoch, *contact);
@@ -394,8 +407,8 @@ impl Manager for HyParView {
             }
             Change::FullyConnected { node } => return self.joining.fully_connected(cx, *node),
             Change::ContactFailed { contact, error } => {
-                if Strays::is_stray(*contact) {
-                    self.on_stray_failed(cx, *contact);
+                if AnonymousDials::is_anonymous(*contact) {
+                    self.on_anonymous_dial_failed(cx, *contact);
                 } else if !Self::is_old_contact(*contact) {
                     self.joining.failed(cx, *contact, *error);
                     if met_itself(*error) {
@@ -412,7 +425,7 @@ impl Manager for HyParView {
             // Other changes do not concern this manager.
             _ => return,
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn receive(
@@ -425,7 +438,7 @@ impl Manager for HyParView {
             ControlMessage::HyParView(message) => {
                 if self.peers.get(from.node).is_some_and(|peer| peer.instance() == from) {
                     self.on_message(cx, from.node, message);
-                    self.settle(cx);
+                    self.after_event(cx);
                 }
                 Ok(())
             }
@@ -435,22 +448,22 @@ impl Manager for HyParView {
 
     fn answered(&mut self, cx: &mut Context<'_>, id: QuestionId, response: &Response) {
         self.on_cost_answered(cx, id, response);
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::Shuffle => self.shuffle(cx),
-            Timer::Promote => self.promote(cx),
-            Timer::Reconcile => self.reconcile(cx),
+            Timer::Promote => self.on_promote_timer(cx),
+            Timer::Reconcile => self.on_reconcile_timer(cx),
             Timer::Store => self.save(cx),
             Timer::Peer(node) => self.on_peer_timeout(cx, node),
             Timer::Optimize => self.optimize(cx),
-            Timer::EndRound => self.end_round(cx),
+            Timer::EndRound => self.on_exchange_timeout(cx),
             Timer::EndJoin(ticket) => self.joining.expire(cx, ticket),
             _ => {}
         }
-        self.settle(cx);
+        self.after_event(cx);
     }
 
     fn members(&self) -> Vec<Member> {
@@ -485,7 +498,7 @@ impl Manager for HyParView {
         MembershipCounters {
             refused: self.refused,
             crowded_out: self.removals.crowded_out,
-            views: self.tally.counters,
+            views: self.stats.counters,
             ..MembershipCounters::default()
         }
     }
@@ -493,19 +506,19 @@ impl Manager for HyParView {
     fn fingerprint(&self) -> u64 {
         let mut hasher = StableHasher::default();
         (self.own.incarnation, self.joined, self.ended).hash(&mut hasher);
-        (self.recalling, &self.strays, &self.former).hash(&mut hasher);
+        (self.is_dialing_old_contacts, &self.anonymous_dials, &self.former).hash(&mut hasher);
         (self.unsaved, self.stored_alone).hash(&mut hasher);
-        (self.last_eviction, self.last_merge, self.heard_of_others).hash(&mut hasher);
+        (self.last_eviction, self.last_merge, self.last_non_neighbor_shuffle).hash(&mut hasher);
         self.peers.hash(&mut hasher);
         self.passive.hash(&mut hasher);
-        self.book.hash(&mut hasher);
+        self.address_book.hash(&mut hasher);
         self.checks.hash(&mut hasher);
         self.removals.hash(&mut hasher);
         self.search.hash(&mut hasher);
-        self.shuffled.hash(&mut hasher);
-        self.crowd.hash(&mut hasher);
+        self.last_shuffle.hash(&mut hasher);
+        self.join_burst.hash(&mut hasher);
         self.exchanges.hash(&mut hasher);
-        self.tally.hash(&mut hasher);
+        self.stats.hash(&mut hasher);
         (self.joining.len(), self.joining.waiting(), self.contacts.len()).hash(&mut hasher);
         hasher.finish()
     }

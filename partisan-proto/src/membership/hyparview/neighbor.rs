@@ -1,20 +1,21 @@
-//! Becoming neighbors, and ending that.
+//! The protocol that adds and removes neighbors.
 //!
-//! Two nodes agree to be neighbors within one session, whose messages arrive in order. The
-//! agreement ends with the session. One node asks, the other accepts or declines; if both ask, both
-//! accept. Either node may disconnect at any time, and that always takes effect.
+//! One node sends a `Neighbor` request, and the other replies with `Accept` or `Decline`. If both
+//! send a request at the same time, both accept. Either node may send `Disconnect` at any time,
+//! which always takes effect. All these messages travel in FIFO order within one session, and the
+//! link ends with that session.
 //!
-//! A message that crossed a disconnect is void. Each request and each acceptance carries the number
-//! of disconnects that its sender has received within the session, and the receiver compares it
-//! with the number that it has sent. These are the disconnect ids of Partisan in Erlang, without
-//! their memory across sessions and incarnations.
+//! A request or an `Accept` can cross a `Disconnect` in flight, and must then be ignored. To detect
+//! this race, each carries the number of disconnects that its sender has received in the session.
+//! The receiver compares it with the number that it has sent. These counters correspond to the
+//! disconnect IDs of Erlang's Partisan, but do not outlive the session.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use super::HyParView;
 use super::check::is_inconclusive;
-use super::passive::Known;
+use super::passive::KnownNode;
 use super::peers::{Peer, Purpose, State};
 use crate::interface::{Change, Context, DialError, Notification, Timer};
 use crate::types::planted::Bug;
@@ -25,39 +26,39 @@ use crate::wire::{
 };
 
 impl HyParView {
-    /// Whether there is room for a peer with this spec. Places that are kept for other nodes are
-    /// not free.
-    pub(super) fn has_room(&self, spec: &NodeSpec) -> bool {
-        self.fits(spec, self.places_kept())
+    /// Whether the active view has a free slot for a peer with this spec. Slots that are held for
+    /// pending requests or reserved for other tags are not free.
+    pub(super) fn has_free_slot(&self, spec: &NodeSpec) -> bool {
+        self.fits(spec, self.held_slots())
     }
 
-    /// How many places are kept, for nodes that were asked or for the candidate of an exchange.
-    pub(super) fn places_kept(&self) -> usize {
-        self.peers.asked().count() + self.places_for_candidate()
+    /// How many slots are held for pending requests and for an X-BOT candidate.
+    pub(super) fn held_slots(&self) -> usize {
+        self.peers.pending_fills().count() + self.slots_for_candidate()
     }
 
-    /// Like [`HyParView::has_room`], with `pledged` as the number of places that are kept.
-    pub(super) fn fits(&self, spec: &NodeSpec, pledged: usize) -> bool {
-        let taken = self.peers.active().count() + pledged;
+    /// Like [`HyParView::has_free_slot`], but assumes that `held` slots are held.
+    pub(super) fn fits(&self, spec: &NodeSpec, held: usize) -> bool {
+        let taken = self.peers.active().count() + held;
         if taken >= self.config.active_size || self.config.reservations.is_empty() {
             return taken < self.config.active_size;
         }
-        let open = self.config.reservations.iter().map(|(tag, places)| {
+        let open = self.config.reservations.iter().map(|(tag, slots)| {
             let holders = self.peers.active().filter(|peer| peer.has(tag)).count();
-            let kept = places.saturating_sub(holders);
+            let kept = slots.saturating_sub(holders);
             if spec.tags().contains(tag) { 0 } else { kept }
         });
         taken + open.sum::<usize>() < self.config.active_size
     }
 
-    /// Whether a neighbor has a place that is reserved for its tag.
+    /// Whether a neighbor occupies a slot that is reserved for its tag.
     pub(super) fn is_reserved(&self, peer: &Peer) -> bool {
-        self.config.reservations.iter().any(|(tag, places)| {
-            peer.has(tag) && self.peers.active().filter(|other| other.has(tag)).count() <= *places
+        self.config.reservations.iter().any(|(tag, slots)| {
+            peer.has(tag) && self.peers.active().filter(|other| other.has(tag)).count() <= *slots
         })
     }
 
-    /// A random neighbor that may be dropped.
+    /// Picks a random neighbor to evict. Skips reserved slots and partners in an X-BOT exchange.
     pub(super) fn pick_victim(&mut self, except: NodeId) -> Option<NodeId> {
         let free = |peer: &&Peer| {
             peer.node != except && !self.is_reserved(peer) && !self.is_committed(peer.node)
@@ -66,24 +67,24 @@ impl HyParView {
         victims.get(self.random.below(victims.len())).copied()
     }
 
-    /// Asks a node for `purpose`. Without a session, dials the node first.
-    pub(super) fn seek(&mut self, cx: &mut Context<'_>, known: Known, purpose: Purpose) {
+    /// Contacts a node for `purpose`, and dials it first if there is no session.
+    pub(super) fn connect_for(&mut self, cx: &mut Context<'_>, known: KnownNode, purpose: Purpose) {
         let instance = known.instance();
         let node = instance.node;
         match self.peers.state(node) {
-            Some(State::Stranger | State::Draining) => self.pursue(cx, node, purpose),
-            // The new purpose takes precedence over a mere check.
-            Some(State::Dialled(Purpose::Check)) => {
+            Some(State::Idle | State::Draining) => self.on_session_ready(cx, node, purpose),
+            // Reuse the dial of a liveness check, because any other purpose takes precedence.
+            Some(State::Dialing(Purpose::Check)) => {
                 if let Some(peer) = self.peers.get_mut(node) {
-                    peer.state = State::Dialled(purpose);
+                    peer.state = State::Dialing(purpose);
                 }
             }
-            Some(State::Dialled(_) | State::Asked(_) | State::Active) => {}
+            Some(State::Dialing(_) | State::Requested(_) | State::Active) => {}
             None if node == cx.me.instance.node => {}
             None => {
                 let spec = known.spec;
                 cx.change(Change::Probe { instance, spec: spec.clone() });
-                let state = State::Dialled(purpose);
+                let state = State::Dialing(purpose);
                 self.peers.insert(Peer::new(instance, spec, Default::default(), state));
                 // Long enough to try every address, and for a handshake.
                 cx.set_timer(Timer::Peer(node), self.config.answer_timeout.saturating_mul(4));
@@ -91,20 +92,27 @@ impl HyParView {
         }
     }
 
-    /// There is a session with a node that this node looked for: asks it.
-    pub(super) fn pursue(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose) {
+    /// Carries out `purpose` now that there is a session with the node.
+    pub(super) fn on_session_ready(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: NodeId,
+        purpose: Purpose,
+    ) {
         let Some(peer) = self.peers.get(node) else {
             return;
         };
         match purpose {
-            Purpose::Fill if !self.has_room(&peer.spec) => self.drain(cx, node),
-            Purpose::Merge if self.has_room(&peer.spec) => self.request(cx, node, Purpose::Fill),
-            Purpose::Merge if !self.may_merge(cx.now) => {
+            Purpose::Fill if !self.has_free_slot(&peer.spec) => self.drain(cx, node),
+            Purpose::Merge if self.has_free_slot(&peer.spec) => {
+                self.request(cx, node, Purpose::Fill)
+            }
+            Purpose::Merge if !self.can_merge(cx.now) => {
                 let known = peer.introduction().into();
-                self.book.remember(known);
+                self.address_book.insert(known);
                 self.drain(cx, node);
             }
-            Purpose::Fill | Purpose::Join | Purpose::Place | Purpose::Merge => {
+            Purpose::Fill | Purpose::Join | Purpose::SplitLink | Purpose::Merge => {
                 self.request(cx, node, purpose);
             }
             Purpose::Candidate | Purpose::Exchange => self.measure(cx, node, purpose),
@@ -116,25 +124,25 @@ impl HyParView {
         let wish = match purpose {
             Purpose::Join => Priority::Join,
             Purpose::Merge => Priority::Merge,
-            _ if self.may_split(cx) => Priority::High,
+            _ if self.can_split_link(cx) => Priority::High,
             _ => Priority::Low,
         };
-        let trades = matches!(wish, Priority::Join | Priority::Merge);
-        let full = self.peers.get(node).is_some_and(|peer| !self.has_room(&peer.spec));
-        self.offered = if trades && full { self.pick_victim(node) } else { None };
+        let may_swap = matches!(wish, Priority::Join | Priority::Merge);
+        let full = self.peers.get(node).is_some_and(|peer| !self.has_free_slot(&peer.spec));
+        self.offered = if may_swap && full { self.pick_victim(node) } else { None };
         let offer = self.offered.and_then(|node| self.peers.get(node)).map(Peer::introduction);
         let exchange = self.sample(node);
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
-        peer.state = State::Asked(purpose);
+        peer.state = State::Requested(purpose);
         let request = NeighborRequest { wish, seen: peer.seen, offer, exchange };
         let message = HyParViewMessage::Neighbor(request.into());
         cx.send(node, ControlMessage::HyParView(message));
         cx.set_timer(Timer::Peer(node), self.config.answer_timeout);
     }
 
-    /// A peer asks to become a neighbor.
+    /// Handles a `Neighbor` request.
     pub(super) fn on_neighbor(
         &mut self,
         cx: &mut Context<'_>,
@@ -146,37 +154,38 @@ impl HyParView {
             return self.leave_again(cx, node);
         }
         self.learn(cx, node, exchange);
-        if let Some(State::Asked(Purpose::Candidate | Purpose::Exchange)) = self.peers.state(node) {
-            // The peer has not seen the request of this node yet, and will refuse it.
+        if let Some(State::Requested(Purpose::Candidate | Purpose::Exchange)) =
+            self.peers.state(node)
+        {
+            // The peer's request crossed this node's X-BOT request, which the peer will reject.
             self.end_exchange_with(cx, node);
         }
+        // Ignore a request that crossed a `Disconnect` from this node.
         let Some(peer) = self.peers.get(node).filter(|peer| peer.sent == seen) else {
             return;
         };
-        let room = self.has_room(&peer.spec);
-        let newcomer = peer.introduction();
+        let room = self.has_free_slot(&peer.spec);
+        let requester = peer.introduction();
         match (peer.state, wish) {
-            (State::Dialled(_), _) => {}
+            (State::Dialing(_), _) => {}
             (State::Active, _) => self.send_accept(cx, node),
-            // Places are kept for nodes that were asked to fill one. For other nodes that were
-            // asked, this node makes room.
-            (State::Asked(Purpose::Fill), _) => self.accept(cx, node),
-            (State::Asked(_), _) if room => self.accept(cx, node),
-            (State::Asked(_), _) => self.accept_instead(cx, node, vec![newcomer]),
-            (State::Stranger | State::Draining, Priority::Join) => {
-                self.on_join(cx, node, room, offer)
-            }
-            (State::Stranger | State::Draining, _) if room => self.accept(cx, node),
-            (State::Stranger | State::Draining, Priority::Low) => {
+            // Both nodes sent a request at the same time, so both accept. A `Fill` request already
+            // holds a slot. For any other, this node evicts a neighbor if necessary.
+            (State::Requested(Purpose::Fill), _) => self.accept(cx, node),
+            (State::Requested(_), _) if room => self.accept(cx, node),
+            (State::Requested(_), _) => self.evict_and_accept(cx, node, vec![requester]),
+            (State::Idle | State::Draining, Priority::Join) => self.on_join(cx, node, room, offer),
+            (State::Idle | State::Draining, _) if room => self.accept(cx, node),
+            (State::Idle | State::Draining, Priority::Low) => {
                 self.send_decline(cx, node, Declined::Full);
             }
-            (State::Stranger | State::Draining, Priority::High) => {
-                self.accept_instead(cx, node, vec![newcomer]);
+            (State::Idle | State::Draining, Priority::High) => {
+                self.evict_and_accept(cx, node, vec![requester]);
             }
-            (State::Stranger | State::Draining, Priority::Merge) => {
-                let hints = offer.into_iter().chain([newcomer]).collect();
-                match self.may_evict(cx.now) {
-                    true => self.accept_instead(cx, node, hints),
+            (State::Idle | State::Draining, Priority::Merge) => {
+                let hints = offer.into_iter().chain([requester]).collect();
+                match self.can_evict(cx.now) {
+                    true => self.evict_and_accept(cx, node, hints),
                     false => self.send_decline(cx, node, Declined::Full),
                 }
             }
@@ -188,9 +197,9 @@ impl HyParView {
         self.activate(cx, node);
     }
 
-    /// Accepts a neighbor in the place of another one, and tells the dropped one which nodes to
-    /// ask.
-    pub(super) fn accept_instead(
+    /// Evicts a neighbor to accept `node`, and sends `hints` to the evicted neighbor as possible
+    /// replacements. Declines the request if no neighbor can be evicted.
+    pub(super) fn evict_and_accept(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -214,33 +223,34 @@ impl HyParView {
 
     pub(super) fn send_decline(&mut self, cx: &mut Context<'_>, node: NodeId, why: Declined) {
         let exchange = match why {
-            Declined::Crowded => self.crowd_sample(node),
+            Declined::Crowded => self.sample_join_burst(node),
             Declined::Full | Declined::Placed => self.sample_of_both(node),
         };
-        self.tally.counters.declined += 1;
+        self.stats.counters.declined += 1;
         let message = HyParViewMessage::Decline(NeighborDecline { why, exchange }.into());
         cx.send(node, ControlMessage::HyParView(message));
     }
 
-    /// A peer accepts a request of this node.
+    /// Handles a peer's `Accept` of a request from this node.
     pub(super) fn on_accept(&mut self, cx: &mut Context<'_>, node: NodeId, accept: NeighborAccept) {
         self.learn(cx, node, accept.exchange);
+        // Ignore an `Accept` that crossed a `Disconnect` from this node.
         let peer = self.peers.get(node).filter(|peer| peer.sent == accept.seen);
-        let Some(State::Asked(purpose)) = peer.map(|peer| peer.state) else {
+        let Some(State::Requested(purpose)) = peer.map(|peer| peer.state) else {
             return;
         };
         let offered = self.offered.take();
         let free = |node: &NodeId| self.peers.is_active(*node) && !self.is_committed(*node);
         let offered = offered.filter(free);
-        // The place that was kept for this peer does not count against it.
-        let pledged = self.peers.asked().filter(|peer| peer.node != node).count();
-        let pledged = pledged + self.places_for_candidate();
-        let room = peer.is_some_and(|peer| self.fits(&peer.spec, pledged));
+        // The slot that was held for this peer is available to it.
+        let held = self.peers.pending_fills().filter(|peer| peer.node != node).count();
+        let held = held + self.slots_for_candidate();
+        let room = peer.is_some_and(|peer| self.fits(&peer.spec, held));
         if !room && !Bug::FullViewAccepts.is_planted() {
             let (victim, why, hints) = match purpose {
-                Purpose::Place => {
-                    let newcomer = peer.map(Peer::introduction).into_iter().collect();
-                    (self.pick_victim(node), DisconnectReason::Evicted, newcomer)
+                Purpose::SplitLink => {
+                    let requester = peer.map(Peer::introduction).into_iter().collect();
+                    (self.pick_victim(node), DisconnectReason::Evicted, requester)
                 }
                 Purpose::Join | Purpose::Merge => {
                     let victim = offered.or_else(|| self.pick_victim(node));
@@ -261,7 +271,7 @@ impl HyParView {
         self.activate(cx, node);
     }
 
-    /// A peer declines a request of this node.
+    /// Handles a peer's `Decline` of a request from this node.
     pub(super) fn on_decline(
         &mut self,
         cx: &mut Context<'_>,
@@ -269,14 +279,14 @@ impl HyParView {
         decline: NeighborDecline,
     ) {
         self.learn(cx, node, decline.exchange);
-        let Some(State::Asked(purpose)) = self.peers.state(node) else {
+        let Some(State::Requested(purpose)) = self.peers.state(node) else {
             return;
         };
         self.on_declined(cx, node, purpose, decline.why);
     }
 
     fn on_declined(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose, why: Declined) {
-        self.tally.counters.declined_by_peer += 1;
+        self.stats.counters.declined_by_peer += 1;
         if purpose == Purpose::Join {
             self.on_join_declined(cx, node, why);
         } else if self.joining.is_through(node) {
@@ -284,7 +294,7 @@ impl HyParView {
         }
         if let Some(peer) = self.peers.get(node) {
             let known = peer.introduction().into();
-            self.reserve(known);
+            self.add_to_passive(known);
         }
         self.release(cx, node);
         if purpose == Purpose::Fill || why == Declined::Crowded {
@@ -292,30 +302,30 @@ impl HyParView {
         }
     }
 
-    /// Makes a peer a neighbor.
+    /// Adds a connected peer to the active view.
     pub(super) fn activate(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.activate_for(cx, node, None);
     }
 
-    /// Makes `node` a neighbor in the place of `gone`. The session with `gone` goes on for
-    /// `lasting`.
+    /// Gives `node` the slot of the neighbor `replaced`, whose session stays open for
+    /// `drain_timeout`.
     pub(super) fn swap(
         &mut self,
         cx: &mut Context<'_>,
-        gone: NodeId,
+        replaced: NodeId,
         node: NodeId,
-        lasting: Duration,
+        drain_timeout: Duration,
     ) {
-        let known = self.peers.get(gone).map(|peer| peer.introduction().into());
-        self.leave_active_view(cx, gone);
-        cx.set_timer(Timer::Peer(gone), lasting);
-        self.activate_for(cx, node, Some(gone));
+        let known = self.peers.get(replaced).map(|peer| peer.introduction().into());
+        self.leave_active_view(cx, replaced);
+        cx.set_timer(Timer::Peer(replaced), drain_timeout);
+        self.activate_for(cx, node, Some(replaced));
         if let Some(known) = known {
-            self.reserve(known);
+            self.add_to_passive(known);
         }
     }
 
-    fn activate_for(&mut self, cx: &mut Context<'_>, node: NodeId, gone: Option<NodeId>) {
+    fn activate_for(&mut self, cx: &mut Context<'_>, node: NodeId, replaced: Option<NodeId>) {
         let alone = self.is_isolated();
         let Some(peer) = self.peers.get_mut(node) else {
             return;
@@ -326,37 +336,37 @@ impl HyParView {
         self.count_gain(cx.now);
         cx.timers.cancel(Timer::Peer(node));
         self.passive.remove(node);
-        self.book.forget(node);
+        self.address_book.remove(node);
         cx.change(Change::Keep { instance, spec: spec.clone(), patient: false });
         let incarnation = instance.incarnation;
         cx.notify(Notification::MemberJoined { spec, incarnation });
-        match gone {
-            Some(gone) => cx.neighbor_swapped(gone, instance),
+        match replaced {
+            Some(replaced) => cx.neighbor_swapped(replaced, instance),
             None => cx.neighbor_up(instance),
         }
         cx.change(Change::MembersChanged);
         self.unsaved = true;
         self.search.failed_searches = 0;
-        self.tell_removals(cx, node);
-        // A node that joined in a crowd was told of other nodes a moment ago.
-        if alone && !self.search.crowded {
-            self.send_sample(cx);
+        self.send_recent_removals(cx, node);
+        // After a join burst no shuffle is needed, because the contact has just sent a sample.
+        if alone && !self.search.joined_in_burst {
+            self.send_shuffle(cx);
         }
         self.stop_old_contacts(cx);
         if alone {
-            self.start_hurry(cx);
+            self.start_fast_search(cx);
         }
         self.finish_joins(cx, node);
     }
 
-    /// A neighbor stops being one: updates the view, and tells the application and the broadcast
-    /// overlay.
+    /// Removes a neighbor from the active view, and notifies the application and the broadcast
+    /// layer.
     pub(super) fn deactivate(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.leave_active_view(cx, node);
         cx.neighbor_down(node);
     }
 
-    /// Like [`HyParView::deactivate`], but does not tell the broadcast overlay.
+    /// Like [`HyParView::deactivate`], but does not notify the broadcast layer.
     pub(super) fn leave_active_view(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(peer) = self.peers.get_mut(node).filter(|peer| peer.state == State::Active) else {
             return;
@@ -366,10 +376,10 @@ impl HyParView {
         cx.change(Change::MembersChanged);
         self.unsaved = true;
         self.joining.settle(cx, node);
-        self.on_lost_in_round(cx, node);
+        self.on_exchange_peer_lost(cx, node);
     }
 
-    /// Drops a neighbor. The session goes on for a while.
+    /// Sends `Disconnect` to a neighbor and moves it to the passive view. The session drains.
     pub(super) fn drop_neighbor(
         &mut self,
         cx: &mut Context<'_>,
@@ -383,10 +393,10 @@ impl HyParView {
         self.send_disconnect(cx, node, why, hints);
         self.deactivate(cx, node);
         self.drain(cx, node);
-        self.reserve(known);
+        self.add_to_passive(known);
     }
 
-    /// Tells a peer that this node drops it.
+    /// Sends `Disconnect` and counts it, so that messages that cross it can be detected.
     pub(super) fn send_disconnect(
         &mut self,
         cx: &mut Context<'_>,
@@ -396,21 +406,21 @@ impl HyParView {
     ) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.sent = peer.sent.wrapping_add(1);
-            self.tally.counters.parted += u64::from(peer.state == State::Active);
+            self.stats.counters.parted += u64::from(peer.state == State::Active);
             let hints = self.hints(node, hints);
             let message = HyParViewMessage::Disconnect(NeighborEnd { why, hints }.into());
             cx.send(node, ControlMessage::HyParView(message));
         }
     }
 
-    /// A peer that was asked to take part in an exchange asks for something else. Its request takes
-    /// precedence, so this node ends the exchange.
+    /// Aborts the X-BOT exchange with a peer whose `Neighbor` request crossed this node's X-BOT
+    /// request. The `Neighbor` request takes precedence.
     fn end_exchange_with(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.drain(cx, node);
-        self.on_lost_in_round(cx, node);
+        self.on_exchange_peer_lost(cx, node);
     }
 
-    /// Keeps the session with a former neighbor for `draining`, so that messages in flight arrive.
+    /// Closes the session after the `draining` period, so that messages in flight still arrive.
     pub(super) fn drain(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.state = State::Draining;
@@ -418,7 +428,7 @@ impl HyParView {
         }
     }
 
-    /// A peer disconnects: it drops this node as a neighbor, or withdraws a request.
+    /// Handles a `Disconnect`: the peer evicts this node, leaves, or withdraws a request.
     pub(super) fn on_disconnect(&mut self, cx: &mut Context<'_>, node: NodeId, end: NeighborEnd) {
         let Some(peer) = self.peers.get_mut(node) else {
             return;
@@ -426,12 +436,12 @@ impl HyParView {
         peer.seen = peer.seen.wrapping_add(1);
         let state = peer.state;
         let instance = peer.instance();
-        let known: Known = peer.introduction().into();
+        let known: KnownNode = peer.introduction().into();
         if end.why == DisconnectReason::Leaving {
             return self.on_removal(cx, node, instance.node, instance.incarnation);
         }
         let hints: Vec<Introduction> = end.hints.into();
-        self.tally.counters.parted_by_peer += u64::from(state == State::Active);
+        self.stats.counters.parted_by_peer += u64::from(state == State::Active);
         match state {
             State::Active => {
                 let exchanged = match end.why {
@@ -439,65 +449,65 @@ impl HyParView {
                     _ => false,
                 };
                 if exchanged {
-                    return self.reserve(known);
+                    return self.add_to_passive(known);
                 }
                 self.deactivate(cx, node);
-                // The peer ends the session first, unless it fails.
+                // The peer normally closes the session. This timer is a fallback in case it fails.
                 cx.set_timer(Timer::Peer(node), self.config.draining.saturating_mul(2));
-                self.reserve(known);
+                self.add_to_passive(known);
                 self.learn_hints(cx, node, hints);
                 match end.why {
-                    // Another node is about to ask this one.
+                    // Another node is about to send this one a neighbor request.
                     DisconnectReason::Replaced => self.postpone_search(cx),
-                    _ => self.search_after_parting(cx, node),
+                    _ => self.search_after_disconnect(cx, node),
                 }
             }
-            State::Asked(purpose) => self.on_declined(cx, node, purpose, Declined::Full),
-            // The peer may have given up an exchange.
-            State::Stranger | State::Draining => self.on_lost_in_round(cx, node),
-            State::Dialled(_) => {}
+            State::Requested(purpose) => self.on_declined(cx, node, purpose, Declined::Full),
+            // The peer may have aborted an X-BOT exchange.
+            State::Idle | State::Draining => self.on_exchange_peer_lost(cx, node),
+            State::Dialing(_) => {}
         }
     }
 
-    /// Ends a session that has no further use, at once.
+    /// Immediately closes a session that is no longer needed.
     pub(super) fn release(&mut self, cx: &mut Context<'_>, node: NodeId) {
         if self.peers.remove(node).is_some() {
             cx.timers.cancel(Timer::Peer(node));
             cx.change(Change::Release { node, reason: CloseReason::NotWanted });
             self.joining.retry(cx, node);
-            self.on_lost_in_round(cx, node);
+            self.on_exchange_peer_lost(cx, node);
         }
     }
 
-    /// [`Timer::Peer`]: the answer of a peer is overdue, or its session has outlived its use.
+    /// Handles [`Timer::Peer`]: a dial or request timed out, or an unused session has expired.
     pub(super) fn on_peer_timeout(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(peer) = self.peers.get(node) else {
             return;
         };
-        let (state, known): (_, Known) = (peer.state, peer.introduction().into());
+        let (state, known): (_, KnownNode) = (peer.state, peer.introduction().into());
         match state {
-            State::Dialled(purpose) => {
+            State::Dialing(purpose) => {
                 cx.change(Change::Release { node, reason: CloseReason::NotWanted });
                 self.peers.remove(node);
                 self.on_unreachable(cx, known, purpose);
             }
-            State::Asked(purpose) => {
+            State::Requested(purpose) => {
                 self.release(cx, node);
-                self.reserve(known);
+                self.add_to_passive(known);
                 self.passive.suspect(node);
                 self.on_attempt_failed(cx, purpose, node);
             }
-            State::Stranger | State::Draining => self.release(cx, node),
+            State::Idle | State::Draining => self.release(cx, node),
             State::Active => {}
         }
     }
 
-    /// A dial failed.
+    /// Handles a failed dial of a known node.
     pub(super) fn on_probe_failed(&mut self, cx: &mut Context<'_>, node: NodeId, error: DialError) {
-        let Some(State::Dialled(purpose)) = self.peers.state(node) else {
+        let Some(State::Dialing(purpose)) = self.peers.state(node) else {
             return;
         };
-        // The peer's own dial is under way.
+        // Both nodes dialed at the same time. The peer's connection will establish the session.
         if let DialError::Closed(CloseReason::Refused(
             Refusal::SimultaneousDial | Refusal::AlreadyConnected,
         )) = error
@@ -509,28 +519,29 @@ impl HyParView {
             return;
         };
         let known = peer.introduction().into();
-        self.dial_stray(cx, &known, error);
+        self.redial_anonymously(cx, &known, error);
         if !(purpose == Purpose::Check && is_inconclusive(error)) {
             self.on_unreachable(cx, known, purpose);
         }
     }
 
-    /// A node that this node looked for cannot be reached.
-    fn on_unreachable(&mut self, cx: &mut Context<'_>, known: Known, purpose: Purpose) {
+    /// Moves an unreachable node from the passive view to the address book.
+    fn on_unreachable(&mut self, cx: &mut Context<'_>, known: KnownNode, purpose: Purpose) {
         let node = known.node;
         self.passive.remove(node);
         if !self.removals.covers(known.instance()) {
-            self.book.lose(known);
+            self.address_book.mark_unreachable(known);
         }
         self.joining.retry(cx, node);
-        // Nodes that had been lost are dialed again and again, so one more failure is no news.
+        // `Merge` keeps redialing nodes that are known to be unreachable, so its failures do not
+        // suggest that more nodes have died.
         if purpose != Purpose::Merge {
             self.schedule_checks();
         }
         self.on_attempt_failed(cx, purpose, node);
     }
 
-    /// An attempt to reach or to ask a node failed: tries another node if the purpose needs one.
+    /// Handles a failed dial or request, and tries another node if the purpose calls for it.
     pub(super) fn on_attempt_failed(
         &mut self,
         cx: &mut Context<'_>,
@@ -539,9 +550,9 @@ impl HyParView {
     ) {
         match purpose {
             Purpose::Fill => self.refill(cx),
-            Purpose::Candidate | Purpose::Exchange => self.on_lost_in_round(cx, node),
+            Purpose::Candidate | Purpose::Exchange => self.on_exchange_peer_lost(cx, node),
             Purpose::Check => self.check(cx),
-            Purpose::Join | Purpose::Place | Purpose::Merge => {}
+            Purpose::Join | Purpose::SplitLink | Purpose::Merge => {}
         }
     }
 }

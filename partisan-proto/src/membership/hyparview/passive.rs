@@ -1,4 +1,4 @@
-//! The passive view: nodes in reserve.
+//! The passive view: a bounded set of backup nodes from which lost neighbors are replaced.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,17 +8,16 @@ use crate::types::compact::make_room;
 use crate::types::{Incarnation, Instance, NodeId, NodeSpec, Random};
 use crate::wire::Introduction;
 
-/// A node that is known and not connected.
+/// An entry of the passive view or the address book: a node and how to dial it.
 #[derive(Clone, Debug)]
-pub(super) struct Known {
-    // The same as in the spec. The copy makes searches faster, since the spec is elsewhere in
-    // memory.
+pub(super) struct KnownNode {
+    // A copy of the ID in `spec`, so that searches need not follow the pointer.
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) spec: Arc<NodeSpec>,
 }
 
-impl Known {
+impl KnownNode {
     pub(super) const fn instance(&self) -> Instance {
         Instance { node: self.node, incarnation: self.incarnation }
     }
@@ -28,13 +27,13 @@ impl Known {
     }
 }
 
-impl From<Introduction> for Known {
+impl From<Introduction> for KnownNode {
     fn from(Introduction { incarnation, spec }: Introduction) -> Self {
         Self { node: spec.id(), incarnation, spec }
     }
 }
 
-impl Hash for Known {
+impl Hash for KnownNode {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.node, self.incarnation).hash(hasher);
     }
@@ -42,18 +41,19 @@ impl Hash for Known {
 
 /// The passive view, unordered.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Passive {
-    known: Vec<Known>,
+pub(super) struct PassiveView {
+    known: Vec<KnownNode>,
     max_len: usize,
-    /// Nodes whose last session broke, and which may be dead. Other nodes are not told of them, and
-    /// they are the first to make room.
+    /// Nodes that may be dead because their session failed or a request timed out. They are left
+    /// out of samples, and are evicted first.
     suspects: Vec<NodeId>,
 }
 
-/// The identifiers that the other side of an exchange has now.
+/// The nodes that this node sent in a shuffle. They are preferred for eviction, because the other
+/// side knows them now.
 ///
-/// Whenever a node has to make room, the whole passive view is compared with them. A set of 64
-/// bits, with one bit for each identifier, rules out most nodes before the list is searched.
+/// Each eviction compares the whole passive view with this list. `bits` is a 64-bit Bloom filter
+/// with one hash function, which rules out most nodes before the list is searched.
 #[derive(Debug, Default)]
 pub(super) struct Sent {
     nodes: Vec<NodeId>,
@@ -61,8 +61,8 @@ pub(super) struct Sent {
 }
 
 impl Sent {
-    /// The place of the first node in `view` that was sent.
-    fn first_in(&self, view: &[Known]) -> Option<usize> {
+    /// The index of the first node in `view` that was sent.
+    fn first_in(&self, view: &[KnownNode]) -> Option<usize> {
         if self.nodes.is_empty() {
             return None;
         }
@@ -70,7 +70,7 @@ impl Sent {
         view.iter().position(|known| is_sent(known.node))
     }
 
-    /// Identifiers are hashes, so any of their bits will do.
+    /// A node's bit in the filter. Node IDs are hashes already, so their low bits are uniform.
     const fn bit(node: NodeId) -> u64 {
         1 << (node.as_u64() % 64)
     }
@@ -83,18 +83,18 @@ impl From<Vec<NodeId>> for Sent {
     }
 }
 
-/// A node that had to make room in the passive view.
+/// A node that was evicted from the passive view.
 pub(super) struct Evicted {
-    pub(super) known: Known,
+    pub(super) known: KnownNode,
     pub(super) suspect: bool,
 }
 
-impl Passive {
+impl PassiveView {
     pub(super) const fn new(max_len: usize) -> Self {
         Self { known: Vec::new(), max_len, suspects: Vec::new() }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Known> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &KnownNode> {
         self.known.iter()
     }
 
@@ -110,12 +110,12 @@ impl Passive {
         self.known.len() >= self.max_len
     }
 
-    fn place(&self, node: NodeId) -> Option<usize> {
+    fn index(&self, node: NodeId) -> Option<usize> {
         self.known.iter().position(|known| known.node == node)
     }
 
-    pub(super) fn get(&self, node: NodeId) -> Option<&Known> {
-        self.place(node).map(|place| &self.known[place])
+    pub(super) fn get(&self, node: NodeId) -> Option<&KnownNode> {
+        self.index(node).map(|index| &self.known[index])
     }
 
     pub(super) fn suspect(&mut self, node: NodeId) {
@@ -124,30 +124,30 @@ impl Passive {
         }
     }
 
-    /// Notes that a node is alive.
-    pub(super) fn trust(&mut self, node: NodeId) {
+    /// Clears the suspicion of a node.
+    pub(super) fn clear_suspicion(&mut self, node: NodeId) {
         self.suspects.retain(|suspect| *suspect != node);
     }
 
     /// The nodes that may be dead.
-    pub(super) fn suspects(&self) -> impl Iterator<Item = &Known> {
+    pub(super) fn suspects(&self) -> impl Iterator<Item = &KnownNode> {
         self.suspects.iter().filter_map(|node| self.get(*node))
     }
 
-    /// Adds a node, or updates it if the incarnation is later. If the view is full, one node makes
-    /// room: one that may be dead, else one of `sent`, else a random one.
+    /// Adds a node, or updates its entry if the incarnation is later. A full view evicts one node:
+    /// a suspected one if possible, else one of `sent`, else a random one.
     pub(super) fn insert(
         &mut self,
-        known: Known,
+        known: KnownNode,
         sent: &Sent,
         random: &mut Random,
     ) -> Option<Evicted> {
         let node = known.node;
-        if let Some(place) = self.place(node) {
-            let old = &mut self.known[place];
+        if let Some(index) = self.index(node) {
+            let old = &mut self.known[index];
             if known.incarnation > old.incarnation {
                 *old = known;
-                self.trust(node);
+                self.clear_suspicion(node);
             }
             return None;
         }
@@ -156,16 +156,16 @@ impl Passive {
             self.known.push(known);
             return None;
         }
-        let suspect = self.suspects.pop().and_then(|node| self.place(node));
+        let suspect = self.suspects.pop().and_then(|node| self.index(node));
         let exchanged = || sent.first_in(&self.known);
-        let place = suspect.or_else(exchanged).unwrap_or_else(|| random.below(self.known.len()));
-        let known = core::mem::replace(&mut self.known[place], known);
+        let index = suspect.or_else(exchanged).unwrap_or_else(|| random.below(self.known.len()));
+        let known = core::mem::replace(&mut self.known[index], known);
         Some(Evicted { known, suspect: suspect.is_some() })
     }
 
-    pub(super) fn remove(&mut self, node: NodeId) -> Option<Known> {
-        self.trust(node);
-        self.place(node).map(|place| self.known.swap_remove(place))
+    pub(super) fn remove(&mut self, node: NodeId) -> Option<KnownNode> {
+        self.clear_suspicion(node);
+        self.index(node).map(|index| self.known.swap_remove(index))
     }
 
     pub(super) fn clear(&mut self) {
@@ -176,11 +176,11 @@ impl Passive {
     pub(super) fn pick(
         &self,
         random: &mut Random,
-        eligible: impl Fn(&Known) -> bool,
-    ) -> Option<&Known> {
+        eligible: impl Fn(&KnownNode) -> bool,
+    ) -> Option<&KnownNode> {
         let count = self.known.iter().filter(|known| eligible(known)).count();
-        let place = random.below(count);
-        self.known.iter().filter(|known| eligible(known)).nth(place)
+        let index = random.below(count);
+        self.known.iter().filter(|known| eligible(known)).nth(index)
     }
 
     /// A uniform sample, in random order, of the nodes that are not suspects and for which
@@ -189,11 +189,12 @@ impl Passive {
         &self,
         random: &mut Random,
         count: usize,
-        eligible: impl Fn(&Known) -> bool,
-    ) -> Vec<&Known> {
-        let sound = |known: &&Known| !self.suspects.contains(&known.node) && eligible(known);
+        eligible: impl Fn(&KnownNode) -> bool,
+    ) -> Vec<&KnownNode> {
+        let is_eligible =
+            |known: &&KnownNode| !self.suspects.contains(&known.node) && eligible(known);
         let mut all = Vec::with_capacity(self.known.len());
-        all.extend(self.known.iter().filter(sound));
+        all.extend(self.known.iter().filter(is_eligible));
         random.shuffle_front(&mut all, count);
         all.truncate(count);
         all

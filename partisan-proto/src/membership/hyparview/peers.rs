@@ -1,5 +1,5 @@
-//! The peers that this node is connected to or dials, and its relation to each of them. The active
-//! view is a part of them.
+//! The table of peers that this node is dialing or connected to, with the protocol state of each.
+//! The active view consists of the peers in [`State::Active`].
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,36 +9,36 @@ use crate::types::compact::{give_back, make_room};
 use crate::types::{Epoch, Incarnation, Instance, NodeId, NodeSpec, Tag};
 use crate::wire::Introduction;
 
-/// The relation between this node and a peer.
+/// The state of the neighbor protocol with one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum State {
     /// The peer is being dialed for this purpose.
-    Dialled(Purpose),
-    /// Connected, and neither node has asked the other for anything.
-    Stranger,
-    /// The peer was asked for this purpose, and has not answered.
-    Asked(Purpose),
+    Dialing(Purpose),
+    /// Connected, but not a neighbor, and no request is pending.
+    Idle,
+    /// This node has sent a request for this purpose and is waiting for the reply.
+    Requested(Purpose),
     /// A neighbor.
     Active,
     /// Not a neighbor. The session stays open for a while, so that messages in flight arrive.
     Draining,
 }
 
-/// What a peer is dialed or asked for.
+/// Why this node dials a peer or sends it a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Purpose {
-    /// To fill a place in the active view, which is kept for the peer.
+    /// To fill a free slot in the active view. The slot is held while the request is pending.
     Fill,
     /// To join the cluster through the peer.
     Join,
-    /// The peer joins, and its walk ended here. This node makes room for it when it accepts.
-    Place,
-    /// To reconnect with a peer that had been lost, perhaps together with others.
+    /// The peer's join walk ended here. If the peer accepts, this node evicts a neighbor for it.
+    SplitLink,
+    /// To heal a partition by linking to a peer that may be in another component of the overlay.
     Merge,
-    /// X-BOT: to find out the cost of a link to the peer, which is a candidate of this node.
+    /// X-BOT, as the initiator: to measure the link to a candidate and propose an exchange.
     Candidate,
-    /// X-BOT: to find out the cost of a link to the peer, which is the old neighbor of an
-    /// initiator.
+    /// X-BOT, as the fourth node: to measure the link to the initiator's old neighbor and ask it to
+    /// switch.
     Exchange,
     /// To find out whether the peer is alive.
     Check,
@@ -89,32 +89,32 @@ impl Hash for Peer {
 pub(super) struct Peers(Vec<Peer>);
 
 impl Peers {
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn index(&self, node: NodeId) -> Result<usize, usize> {
         self.0.binary_search_by_key(&node, |peer| peer.node)
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<&Peer> {
-        self.place(node).ok().map(|place| &self.0[place])
+        self.index(node).ok().map(|index| &self.0[index])
     }
 
     pub(super) fn get_mut(&mut self, node: NodeId) -> Option<&mut Peer> {
-        self.place(node).ok().map(|place| &mut self.0[place])
+        self.index(node).ok().map(|index| &mut self.0[index])
     }
 
     /// Adds a peer, or replaces the entry with its identifier.
     pub(super) fn insert(&mut self, peer: Peer) {
-        match self.place(peer.node) {
-            Ok(place) => self.0[place] = peer,
-            Err(place) => {
+        match self.index(peer.node) {
+            Ok(index) => self.0[index] = peer,
+            Err(index) => {
                 make_room(&mut self.0);
-                self.0.insert(place, peer);
+                self.0.insert(index, peer);
             }
         }
     }
 
     pub(super) fn remove(&mut self, node: NodeId) -> Option<Peer> {
-        let place = self.place(node).ok()?;
-        let peer = self.0.remove(place);
+        let index = self.index(node).ok()?;
+        let peer = self.0.remove(index);
         give_back(&mut self.0);
         Some(peer)
     }
@@ -140,22 +140,22 @@ impl Peers {
         self.state(node) == Some(State::Active)
     }
 
-    /// Peers that were asked to fill a place, which is kept for them.
-    pub(super) fn asked(&self) -> impl Iterator<Item = &Peer> {
-        self.0.iter().filter(|peer| matches!(peer.state, State::Asked(Purpose::Fill)))
+    /// The peers with a pending `Fill` request. Each holds a slot in the active view.
+    pub(super) fn pending_fills(&self) -> impl Iterator<Item = &Peer> {
+        self.0.iter().filter(|peer| matches!(peer.state, State::Requested(Purpose::Fill)))
     }
 
-    /// How many peers are being dialed or asked for this purpose.
-    pub(super) fn in_pursuit(&self, purpose: Purpose) -> usize {
+    /// How many dials and requests are pending for this purpose.
+    pub(super) fn count_pending(&self, purpose: Purpose) -> usize {
         let sought = |peer: &&Peer| match peer.state {
-            State::Dialled(other) | State::Asked(other) => other == purpose,
-            State::Stranger | State::Active | State::Draining => false,
+            State::Dialing(other) | State::Requested(other) => other == purpose,
+            State::Idle | State::Active | State::Draining => false,
         };
         self.0.iter().filter(sought).count()
     }
 
     /// How many peers are not neighbors.
-    pub(super) fn strangers(&self) -> usize {
+    pub(super) fn count_non_neighbors(&self) -> usize {
         self.0.iter().filter(|peer| peer.state != State::Active).count()
     }
 }

@@ -1,27 +1,29 @@
 //! Leaving the cluster, and removing other nodes.
 //!
-//! A *stay* is the time from joining a cluster until leaving it or being removed. It can span
-//! several incarnations, because a restarted node continues its stay.
+//! A *membership period* lasts from joining a cluster until leaving it or being removed. It can
+//! span several incarnations, because a restart does not end it.
 //!
-//! A node that leaves tells its neighbors. A node that removes another one tells its neighbors of
-//! the removal. The news floods the overlay: each node passes it on once. Every node remembers for
-//! a while which incarnations of the removed node are over, so stale views and shuffles cannot
-//! bring it back. The removed node may join again at any time, as a later incarnation. It learns of
-//! its removal from any node that it meets, and goes on alone.
+//! A node that leaves sends `Disconnect` to its neighbors, and a node that removes another one
+//! sends them `Removal`. The removal then floods the overlay: each node forwards it once. Each node
+//! also keeps a tombstone for `removal_memory`, which records the last removed incarnation, so that
+//! stale views and shuffles cannot reintroduce the node. The removed node learns of its removal
+//! from any node that it connects to, and continues alone. It may join again at any time as a later
+//! incarnation.
 //!
-//! If the clock of the removed node went back, reserves may hold a greater incarnation that is in
-//! fact an earlier one. So a removal takes the node out of the reserves whatever its incarnation
-//! there, and other nodes cannot put it back for a while. A node that has joined again keeps its
-//! neighbors, and returns to the reserves with later shuffles.
+//! Only its neighbors know a node's current incarnation. A removal therefore travels as a
+//! *wildcard*, with `Incarnation::NONE`, until it reaches one of them.
 //!
-//! A removal is remembered for `removal_memory` only. Only its neighbors know the present
-//! incarnation of a node, so a removal names none until it reaches one of them.
+//! If the removed node's clock was set back, passive views may hold an incarnation that is
+//! numerically greater but actually older. A removal therefore deletes the node from the passive
+//! view and the address book regardless of its incarnation, and briefly ignores other nodes that
+//! advertise it. A node that has already joined again keeps its neighbors, and later shuffles
+//! return it to the passive views.
 
 use alloc::vec::Vec;
 use core::hash::Hash;
 
 use super::HyParView;
-use super::passive::Known;
+use super::passive::KnownNode;
 use super::peers::State;
 use crate::interface::{Change, Context, Notification, Timer};
 use crate::membership::outdated::{Reaction, Stay};
@@ -31,32 +33,31 @@ use crate::types::{
 };
 use crate::wire::{ControlMessage, DisconnectReason, HyParViewMessage, NeighborEnd};
 
-/// A new neighbor is told of removals that are younger than this.
-const NEWS: Duration = Duration::from_secs(300);
-/// The most removals that a new neighbor is told of.
-const MAX_NEWS: usize = 64;
+/// The maximum age of the removals that are sent to a new neighbor.
+const MAX_SYNC_AGE: Duration = Duration::from_secs(300);
+/// The maximum number of removals that are sent to a new neighbor.
+const MAX_SYNC_REMOVALS: usize = 64;
 
-/// A node passes on a removal that names no incarnation at most this often, so that its flood ends.
-pub(super) const REPEAT_PAUSE: Duration = Duration::from_secs(10);
+/// A node forwards a wildcard removal at most once in this interval, so that the flood terminates.
+pub(super) const WILDCARD_DEDUP_WINDOW: Duration = Duration::from_secs(10);
 
-/// The incarnations that are over, by node.
+/// The tombstones of nodes that have left or were removed.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Removals {
     by_node: OrderedMap<NodeId, Removal>,
     max_len: usize,
     memory: Duration,
-    /// How many removals were forgotten early, to make room.
+    /// How many tombstones were evicted before they expired, because the table was full.
     pub(super) crowded_out: u64,
 }
 
 #[derive(Clone, Copy, Debug, Hash)]
 struct Removal {
-    /// The last incarnation that is over; `NONE` while this node knows no incarnation of the
-    /// removed one.
+    /// The last removed incarnation; `NONE` while this node knows no incarnation of that node.
     upto: Incarnation,
     at: Instant,
-    /// When this node last passed on a removal that named no incarnation.
-    unnamed_at: Option<Instant>,
+    /// When this node last forwarded a wildcard removal of that node.
+    wildcard_at: Option<Instant>,
 }
 
 impl Removals {
@@ -64,42 +65,42 @@ impl Removals {
         Self { by_node: OrderedMap::new(), max_len, memory, crowded_out: 0 }
     }
 
-    /// Whether this incarnation is over.
+    /// Whether this incarnation has been removed.
     pub(super) fn covers(&self, instance: Instance) -> bool {
         let removal = self.by_node.get(&instance.node);
         removal.is_some_and(|removal| instance.incarnation <= removal.upto)
     }
 
-    /// Whether a removal of this node was recorded lately.
+    /// Whether a removal of `node` was recorded within the last [`WILDCARD_DEDUP_WINDOW`].
     pub(super) fn is_recent(&self, node: NodeId, now: Instant) -> bool {
-        self.by_node.get(&node).is_some_and(|removal| now.since(removal.at) < REPEAT_PAUSE)
+        self.by_node.get(&node).is_some_and(|removal| now.since(removal.at) < WILDCARD_DEDUP_WINDOW)
     }
 
     pub(super) fn upto(&self, node: NodeId) -> Option<Incarnation> {
         self.by_node.get(&node).map(|removal| removal.upto)
     }
 
-    /// Records a removal. Returns whether it is new, and so must be passed on.
-    pub(super) fn note(&mut self, node: NodeId, upto: Incarnation, at: Instant) -> bool {
+    /// Records a removal. Returns whether it is new, in which case it must be forwarded.
+    pub(super) fn record(&mut self, node: NodeId, upto: Incarnation, at: Instant) -> bool {
         let is_new = self.upto(node).is_none_or(|known| upto > known);
         if is_new {
-            let unnamed_at = self.by_node.get(&node).and_then(|known| known.unnamed_at);
-            self.insert(node, Removal { upto, at, unnamed_at });
+            let wildcard_at = self.by_node.get(&node).and_then(|known| known.wildcard_at);
+            self.insert(node, Removal { upto, at, wildcard_at });
         }
         is_new
     }
 
-    /// Whether a removal that names no incarnation is a copy of one that this node has passed on.
-    /// A removal that named one does not count: the node may have joined again since.
-    fn is_repeated(&self, node: NodeId, now: Instant) -> bool {
-        let unnamed_at = self.by_node.get(&node).and_then(|known| known.unnamed_at);
-        unnamed_at.is_some_and(|at| now.since(at) < REPEAT_PAUSE)
+    /// Whether a wildcard removal duplicates one that this node recently forwarded. Removals of a
+    /// specific incarnation do not count, because the node may have joined again since.
+    fn is_duplicate_wildcard(&self, node: NodeId, now: Instant) -> bool {
+        let wildcard_at = self.by_node.get(&node).and_then(|known| known.wildcard_at);
+        wildcard_at.is_some_and(|at| now.since(at) < WILDCARD_DEDUP_WINDOW)
     }
 
-    /// Records a removal that names no incarnation. It ends `latest`, the one that this node knows.
-    fn note_unnamed(&mut self, node: NodeId, latest: Incarnation, at: Instant) {
+    /// Records a wildcard removal. It covers `latest`, the latest incarnation known here.
+    fn record_wildcard(&mut self, node: NodeId, latest: Incarnation, at: Instant) {
         let upto = self.upto(node).map_or(latest, |known| known.max(latest));
-        self.insert(node, Removal { upto, at, unnamed_at: Some(at) });
+        self.insert(node, Removal { upto, at, wildcard_at: Some(at) });
     }
 
     fn insert(&mut self, node: NodeId, removal: Removal) {
@@ -113,8 +114,8 @@ impl Removals {
         self.by_node.insert(node, removal);
     }
 
-    /// Counts the removals from the snapshot as recorded now.
-    pub(super) fn begin(&mut self, now: Instant) {
+    /// Restarts the expiry of all tombstones, because those from a snapshot have no timestamp.
+    pub(super) fn restart_expiry(&mut self, now: Instant) {
         self.by_node.values_mut().for_each(|removal| removal.at = now);
     }
 
@@ -124,16 +125,17 @@ impl Removals {
         }
     }
 
-    /// The recent removals, to tell a new neighbor of. A removal that names no incarnation counts
-    /// only when it is made: later it would also end the stay of a node that has joined since.
-    fn news(&self, now: Instant) -> Vec<(NodeId, Incarnation)> {
-        let is_news =
-            |removal: &Removal| removal.upto != Incarnation::NONE && now.since(removal.at) < NEWS;
-        let fresh = self.by_node.iter().filter(|(_, removal)| is_news(removal));
-        fresh.map(|(node, removal)| (*node, removal.upto)).take(MAX_NEWS).collect()
+    /// The recent removals, to send to a new neighbor. Wildcards are left out, because a delayed
+    /// wildcard would also remove a node that has joined again since.
+    fn recent(&self, now: Instant) -> Vec<(NodeId, Incarnation)> {
+        let should_sync = |removal: &Removal| {
+            removal.upto != Incarnation::NONE && now.since(removal.at) < MAX_SYNC_AGE
+        };
+        let fresh = self.by_node.iter().filter(|(_, removal)| should_sync(removal));
+        fresh.map(|(node, removal)| (*node, removal.upto)).take(MAX_SYNC_REMOVALS).collect()
     }
 
-    /// All removals: the node, and its last incarnation that is over.
+    /// All tombstones, as pairs of a node and its last removed incarnation.
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
         self.by_node.iter().map(|(node, removal)| (*node, removal.upto))
     }
@@ -144,37 +146,36 @@ impl Removals {
 }
 
 impl HyParView {
-    /// If the incarnation that `from` named is over, tells `from` so and returns true.
+    /// If `from` advertised a removed incarnation, sends it the removal and returns true.
     pub(super) fn report_if_removed(
         &self,
         cx: &mut Context<'_>,
         from: NodeId,
-        known: &Known,
+        known: &KnownNode,
     ) -> bool {
-        let over = self.removals.covers(known.instance());
-        if over && let Some(upto) = self.removals.upto(known.node) {
+        let is_removed = self.removals.covers(known.instance());
+        if is_removed && let Some(upto) = self.removals.upto(known.node) {
             send_removal(cx, from, (known.node, upto));
         }
-        over
+        is_removed
     }
 
-    /// Tells a new neighbor of the recent removals, which it may have missed while it was out of
-    /// reach.
-    pub(super) fn tell_removals(&self, cx: &mut Context<'_>, node: NodeId) {
-        for removal in self.removals.news(cx.now) {
+    /// Sends the recent removals to a new neighbor, which may have missed them while disconnected.
+    pub(super) fn send_recent_removals(&self, cx: &mut Context<'_>, node: NodeId) {
+        for removal in self.removals.recent(cx.now) {
             send_removal(cx, node, removal);
         }
     }
 
-    /// Tells a peer whose session has begun which of its incarnations are over. If the current one
-    /// is among them, the peer does not know that yet.
+    /// Sends a newly connected peer its own tombstone, if there is one, because the peer may not
+    /// know yet that it was removed.
     pub(super) fn notify_removed_peer(&self, cx: &mut Context<'_>, node: NodeId) {
         if let Some(upto) = self.removals.upto(node).filter(|upto| *upto != Incarnation::NONE) {
             send_removal(cx, node, (node, upto));
         }
     }
 
-    /// A peer reports that incarnations of a node are over.
+    /// Handles a peer's report that `node` was removed, up to the incarnation `upto`.
     pub(super) fn on_removal(
         &mut self,
         cx: &mut Context<'_>,
@@ -183,8 +184,8 @@ impl HyParView {
         upto: Incarnation,
     ) {
         if node == self.me {
-            let named = upto != Incarnation::NONE;
-            if !named || (upto >= self.joined && !self.is_alone(cx)) {
+            let is_specific = upto != Incarnation::NONE;
+            if !is_specific || (upto >= self.joined && !self.is_alone(cx)) {
                 self.on_removed(cx, upto);
             }
             return;
@@ -192,8 +193,8 @@ impl HyParView {
         self.record_removal(cx, node, upto.min(Incarnation::MAX), Some(from));
     }
 
-    /// Records that incarnations of a node are over. If that is new, tells all neighbors and drops
-    /// the node.
+    /// Records a removal. If it is new, forwards it to the neighbors and drops the removed node.
+    /// `from` is the peer that reported it, or `None` for the local application.
     pub(super) fn record_removal(
         &mut self,
         cx: &mut Context<'_>,
@@ -201,45 +202,47 @@ impl HyParView {
         upto: Incarnation,
         from: Option<NodeId>,
     ) {
-        // Only a neighbor knows the current incarnation. All other nodes pass the removal on
-        // without one, and drop the incarnation that they know.
+        // Only a neighbor knows the current incarnation. Any other node forwards the wildcard, and
+        // removes the latest incarnation that it knows.
         let present = self.peers.get(node).filter(|peer| peer.state == State::Active);
         let latest = self.latest_incarnation(node);
-        let named = match (upto, present) {
+        let to_forward = match (upto, present) {
             (Incarnation::NONE, Some(peer)) => peer.incarnation,
-            (Incarnation::NONE, None) if self.removals.is_repeated(node, cx.now) => {
-                // Other nodes would drop the application's second removal, unless it names more.
+            (Incarnation::NONE, None) if self.removals.is_duplicate_wildcard(node, cx.now) => {
+                // Other nodes would discard a second wildcard as a duplicate. So if the application
+                // removes the node again, send the latest known incarnation instead.
                 let Some(latest) = latest.filter(|_| from.is_none()) else { return };
                 latest
             }
             (upto, _) => upto,
         };
-        let upto = if named == Incarnation::NONE { latest.unwrap_or(named) } else { named };
-        if named == Incarnation::NONE {
-            self.removals.note_unnamed(node, upto, cx.now);
-        } else if !self.removals.note(node, upto, cx.now) {
+        let upto =
+            if to_forward == Incarnation::NONE { latest.unwrap_or(to_forward) } else { to_forward };
+        if to_forward == Incarnation::NONE {
+            self.removals.record_wildcard(node, upto, cx.now);
+        } else if !self.removals.record(node, upto, cx.now) {
             return;
         }
         self.unsaved = true;
         let neighbors: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         for neighbor in neighbors.into_iter().filter(|neighbor| Some(*neighbor) != from) {
-            send_removal(cx, neighbor, (node, named));
+            send_removal(cx, neighbor, (node, to_forward));
         }
-        self.forget_removed(cx, node, upto, from);
+        self.purge_removed(cx, node, upto, from);
     }
 
-    /// Forgets the incarnations of a node that are over.
-    fn forget_removed(
+    /// Deletes a removed node from the views and the address book, and closes its session.
+    fn purge_removed(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         upto: Incarnation,
         from: Option<NodeId>,
     ) {
-        let over = |incarnation: Incarnation| incarnation <= upto;
+        let is_removed = |incarnation: Incarnation| incarnation <= upto;
         self.passive.remove(node);
-        self.book.forget(node);
-        let Some(peer) = self.peers.get(node).filter(|peer| over(peer.incarnation)) else {
+        self.address_book.remove(node);
+        let Some(peer) = self.peers.get(node).filter(|peer| is_removed(peer.incarnation)) else {
             return;
         };
         let was_active = peer.state == State::Active;
@@ -250,17 +253,17 @@ impl HyParView {
         self.deactivate(cx, node);
         self.peers.remove(node);
         cx.timers.cancel(Timer::Peer(node));
-        self.on_lost_in_round(cx, node);
-        // The peer has been told. `connections` lets it close the session after its last messages.
+        self.on_exchange_peer_lost(cx, node);
+        // The peer has been notified. `connections` lets it send its last messages before closing.
         let reason = if from == Some(node) { CloseReason::Left } else { CloseReason::Removed };
         cx.change(Change::Release { node, reason });
         self.joining.retry(cx, node);
         match state {
             State::Active => self.restart_search(cx),
-            State::Dialled(purpose) | State::Asked(purpose) => {
+            State::Dialing(purpose) | State::Requested(purpose) => {
                 self.on_attempt_failed(cx, purpose, node)
             }
-            State::Stranger | State::Draining => {}
+            State::Idle | State::Draining => {}
         }
     }
 
@@ -268,31 +271,36 @@ impl HyParView {
     fn latest_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         let peer = self.peers.get(node).map(|peer| peer.incarnation);
         let passive = self.passive.get(node).map(|known| known.incarnation);
-        let remembered = self.book.get(node).map(|known| known.incarnation);
+        let remembered = self.address_book.get(node).map(|known| known.incarnation);
         peer.max(passive).max(remembered).filter(|known| *known != Incarnation::NONE)
     }
 
-    /// A node reports that its own incarnations up to `upto` are over.
+    /// Handles a node's own report that its incarnations up to `upto` are no longer members.
     pub(super) fn on_not_member(&mut self, cx: &mut Context<'_>, node: NodeId, upto: Incarnation) {
-        self.removals.note(node, upto, cx.now);
-        self.forget_removed(cx, node, upto, Some(node));
+        self.removals.record(node, upto, cx.now);
+        self.purge_removed(cx, node, upto, Some(node));
     }
 
+    /// Whether this node has no sessions and knows no other node or contact.
     pub(super) fn is_alone(&self, cx: &Context<'_>) -> bool {
         let no_nodes = self.peers.iter().next().is_none() && cx.routes.peers().next().is_none();
-        no_nodes && self.passive.is_empty() && self.book.len() == 0 && self.contacts.is_empty()
+        no_nodes
+            && self.passive.is_empty()
+            && self.address_book.len() == 0
+            && self.contacts.is_empty()
     }
 
-    /// Whether this node has left its cluster, or was removed, and has not joined one since. A node
-    /// that meets it by chance must not bring it back.
+    /// Whether this node has left its cluster or was removed, and has not started a join since. A
+    /// peer that happens to connect to it must not pull it back into the cluster.
     pub(super) fn has_left(&self) -> bool {
-        let no_nodes = self.is_isolated() && self.passive.is_empty() && self.book.len() == 0;
+        let no_nodes =
+            self.is_isolated() && self.passive.is_empty() && self.address_book.len() == 0;
         let joins = !self.joining.is_empty() || !self.contacts.is_empty();
         self.ended != Incarnation::NONE && no_nodes && !joins
     }
 
-    /// A peer met this node by chance and takes it for a member, although it has left. Ends this
-    /// incarnation for the whole cluster of the peer. As a new one, this node can join again.
+    /// Repeats the leave for a peer that came across this node and considers it a member. That
+    /// removes this incarnation from the peer's cluster, so this node starts a new one.
     pub(super) fn leave_again(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let own = cx.me.instance.incarnation;
         let end = NeighborEnd { why: DisconnectReason::Leaving, hints: Bounded::default() };
@@ -300,27 +308,27 @@ impl HyParView {
         self.start_alone(cx, own, CloseReason::Left);
     }
 
-    /// This node was removed: goes on alone, as a new incarnation.
+    /// Handles this node's own removal: it continues alone, as a new incarnation.
     pub(super) fn on_removed(&mut self, cx: &mut Context<'_>, upto: Incarnation) {
         let contacts = core::mem::take(&mut self.contacts);
         self.start_alone(cx, upto, CloseReason::Removed);
         let incarnation = cx.me.instance.incarnation;
         cx.notify(Notification::Removed { incarnation });
-        // Joins under way continue as the new incarnation.
+        // Pending joins continue under the new incarnation.
         if !self.joining.is_empty() {
             self.contacts = contacts;
         }
         self.joining.renew(cx);
     }
 
-    /// Becomes a later incarnation that knows no other node.
+    /// Starts a new incarnation and clears all membership state.
     pub(super) fn start_alone(
         &mut self,
         cx: &mut Context<'_>,
         upto: Incarnation,
         reason: CloseReason,
     ) {
-        // The stay is over with all its incarnations, even if the node that ended it knew only an
+        // All incarnations of this membership period end, even if the removal covered only an
         // earlier one.
         self.ended = upto.max(cx.me.instance.incarnation);
         cx.begin_stay_after(self.ended);
@@ -328,7 +336,7 @@ impl HyParView {
         self.duplicate = None;
         self.stop_old_contacts(cx);
         cx.change(Change::Reborn { reason });
-        self.forget_rounds(cx);
+        self.reset_exchanges(cx);
         let active: Vec<NodeId> = self.peers.active().map(|peer| peer.node).collect();
         for node in active {
             self.deactivate(cx, node);
@@ -337,21 +345,21 @@ impl HyParView {
             cx.timers.cancel(Timer::Peer(peer.node));
         }
         self.passive.clear();
-        self.book.clear();
+        self.address_book.clear();
         self.removals.clear();
         self.checks = None;
         self.contacts.clear();
-        self.strays = Default::default();
+        self.anonymous_dials = Default::default();
         self.former.forget();
-        self.crowd = None;
+        self.join_burst = None;
         self.search = Default::default();
-        self.shuffled.1.clear();
-        // Stored at once, so that a crash does not restore the old membership.
+        self.last_shuffle.1.clear();
+        // Persist immediately, so that a restart after a crash does not restore the old views.
         self.unsaved = true;
         self.save(cx);
     }
 
-    /// A peer refused this incarnation.
+    /// Handles a peer's rejection of this node's incarnation.
     pub(super) fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
         let stay = Stay {
             has_ended: self.has_left(),
@@ -363,7 +371,7 @@ impl HyParView {
             Some(Reaction::CatchUp(known)) => self.catch_up(cx, known),
             Some(Reaction::Outlast(upto)) => {
                 self.catch_up(cx, upto);
-                // Neighbors go on telling of that removal.
+                // Neighbors keep reporting that removal. Advance `joined` to ignore it.
                 self.joined = cx.me.instance.incarnation;
             }
             Some(Reaction::EndToo(known)) => self.start_alone(cx, known, CloseReason::Left),
@@ -373,13 +381,13 @@ impl HyParView {
         }
     }
 
-    /// Peers know a later incarnation of this node: takes a still later one, in the same stay. The
-    /// sessions belong to the old incarnation, so this node ends them and connects again.
+    /// Takes an incarnation greater than `known`, the one that peers have, without leaving the
+    /// cluster. The sessions belong to the old incarnation, so this node reconnects.
     fn catch_up(&mut self, cx: &mut Context<'_>, known: Incarnation) {
         cx.catch_up(known);
         self.duplicate = None;
         self.unsaved = true;
-        self.forget_rounds(cx);
+        self.reset_exchanges(cx);
         let peers: Vec<NodeId> = self.peers.iter().map(|peer| peer.node).collect();
         for node in peers {
             let state = self.peers.state(node);
@@ -387,15 +395,15 @@ impl HyParView {
                 let known = self.peers.get(node).map(|peer| peer.introduction().into());
                 self.deactivate(cx, node);
                 if let Some(known) = known {
-                    self.reserve(known);
+                    self.add_to_passive(known);
                 }
             }
-            if !matches!(state, Some(State::Dialled(_))) {
+            if !matches!(state, Some(State::Dialing(_))) {
                 self.release(cx, node);
             }
         }
         if cx.config.on_demand.enabled {
-            // Sessions outlive their release then.
+            // With sessions on demand, releasing a session does not close it.
             cx.change(Change::Verify);
         }
         self.restart_search(cx);

@@ -1,19 +1,21 @@
 //! Shuffles keep the passive views fresh.
 //!
-//! A node sends a sample of its views on a random walk, and the node at its end sends back a sample.
-//! The samples have the same size, but a node that knows few others gets more than it sends. In the
-//! paper the answer uses a new connection to the origin. Here it returns along the path of the
-//! shuffle, which the message carries, so that no connection is opened for it and none can leak.
+//! A node sends a sample of its views on a random walk, and the node at which the walk ends replies
+//! with a sample of its own. The samples normally have the same size, but a node that knows few
+//! others receives more than it sends.
 //!
-//! Besides the regular shuffles, a node that had no neighbor sends one as soon as it has a
-//! neighbor. Otherwise it would know only a few neighbors for a while, and would lose the cluster
-//! if those failed together.
+//! In the paper, the reply uses a new connection to the origin. Here the shuffle records its path
+//! and the reply retraces it, so that no connection has to be opened and none can leak.
+//!
+//! In addition to the periodic shuffles, an isolated node sends one as soon as it gets a neighbor.
+//! Otherwise it would know only its few neighbors for a while, and would be cut off from the
+//! cluster if they all failed.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use super::HyParView;
-use super::passive::{Known, Sent};
+use super::passive::{KnownNode, Sent};
 use super::peers::Peer;
 use crate::interface::{Context, Timer};
 use crate::types::{Bounded, NodeId};
@@ -21,81 +23,80 @@ use crate::wire::{
     ControlMessage, HyParViewMessage, Introduction, Introductions, Shuffle, ShuffleReply,
 };
 
-/// While the address book has fewer entries than this, it takes every node that leaves the passive
-/// view.
-const BOOK_TAKES_ALL: usize = 16;
-/// After that, it takes one of this many nodes that leave the passive view.
-const BOOK_TAKES_ONE_OF: usize = 8;
-/// The most bytes of introductions in one message. They surely fit into a frame.
+/// Below this size, the address book keeps every node that is evicted from the passive view.
+const ADDRESS_BOOK_KEEP_ALL_BELOW: usize = 16;
+/// A larger address book keeps one in this many evicted nodes, chosen at random.
+const ADDRESS_BOOK_KEEP_ONE_IN: usize = 8;
+/// The maximum size of the introductions in one message, low enough to always fit in a frame.
 const MAX_BYTES: usize = 40 << 10;
 
 impl HyParView {
-    /// [`Timer::Shuffle`]: sends a shuffle, and does the other periodic work.
+    /// Handles [`Timer::Shuffle`]: sends a shuffle and runs the other periodic tasks.
     pub(super) fn shuffle(&mut self, cx: &mut Context<'_>) {
         cx.set_timer(Timer::Shuffle, self.config.shuffle_interval);
-        self.expire_crowd(cx.now);
+        self.expire_join_burst(cx.now);
         self.removals.expire(cx.now);
-        self.leave_closed_group(cx);
-        self.send_sample(cx);
-        self.check_some(cx);
+        self.merge_if_in_clique(cx);
+        self.send_shuffle(cx);
+        self.start_checks(cx);
     }
 
-    /// Sends a sample of the views on a walk, to exchange it for another one.
-    pub(super) fn send_sample(&mut self, cx: &mut Context<'_>) {
+    /// Starts a shuffle by sending a sample of both views to a random neighbor.
+    pub(super) fn send_shuffle(&mut self, cx: &mut Context<'_>) {
         let Some(hop) = self.next_hop_of_walk(|_| true) else {
             return;
         };
         let own = introduction_of_self(cx);
-        let some = self.some_of_views(hop);
-        self.shuffled.0 = self.shuffled.0.wrapping_add(1);
-        self.shuffled.1.clear();
-        self.shuffled.1.reserve_exact(some.len());
-        self.shuffled.1.extend(some.iter().map(|node| node.spec.id()));
+        let some = self.sample_views(hop);
+        self.last_shuffle.0 = self.last_shuffle.0.wrapping_add(1);
+        self.last_shuffle.1.clear();
+        self.last_shuffle.1.reserve_exact(some.len());
+        self.last_shuffle.1.extend(some.iter().map(|node| node.spec.id()));
         let shuffle = Shuffle {
-            number: self.shuffled.0,
+            number: self.last_shuffle.0,
             hops: self.config.active_walk,
             path: Bounded::from_first([self.me]),
             nodes: introductions([own].into_iter().chain(some)),
         };
-        self.tally.counters.shuffles += 1;
+        self.stats.counters.shuffles += 1;
         let message = HyParViewMessage::Shuffle(Box::new(shuffle));
         cx.send(hop, ControlMessage::HyParView(message));
     }
 
-    /// Some neighbors other than `except`, and some nodes of the passive view.
-    fn some_of_views(&mut self, except: NodeId) -> Vec<Introduction> {
+    /// Samples both views, leaving out the neighbor `except`.
+    fn sample_views(&mut self, except: NodeId) -> Vec<Introduction> {
         let others = self.peers.active().filter(|peer| peer.node != except);
         let mut active: Vec<&Peer> = others.collect();
         self.random.shuffle_front(&mut active, self.config.shuffle_active);
         active.truncate(self.config.shuffle_active);
         let mut some: Vec<Introduction> = active.into_iter().map(Peer::introduction).collect();
-        some.extend(self.sample_reserve(self.config.shuffle_passive));
+        some.extend(self.sample_passive(self.config.shuffle_passive));
         some
     }
 
-    /// A sample of the passive view, for a peer that may become a neighbor. It names no neighbors:
-    /// if the peer took them as its own, that would close triangles.
+    /// Samples the passive view for a peer that may become a neighbor. Neighbors are left out,
+    /// because a link from the peer to one of them would form a triangle.
     pub(super) fn sample(&mut self, peer: NodeId) -> Introductions {
         let count = self.config.shuffle_active + self.config.shuffle_passive;
-        let passive = self.sample_reserve(count);
+        let passive = self.sample_passive(count);
         introductions(passive.into_iter().filter(|other| other.spec.id() != peer))
     }
 
     /// A sample of both views, for a peer that does not become a neighbor.
     pub(super) fn sample_of_both(&mut self, peer: NodeId) -> Introductions {
-        let some = self.some_of_views(peer);
+        let some = self.sample_views(peer);
         introductions(some.into_iter().filter(|other| other.spec.id() != peer))
     }
 
-    /// Nodes that a former neighbor may ask: those in `first`, then a sample of both views.
+    /// Suggests replacements to a departing neighbor: `first`, followed by a sample of both views.
     pub(super) fn hints(&mut self, peer: NodeId, first: Vec<Introduction>) -> Introductions {
         let named: Vec<NodeId> = first.iter().map(|node| node.spec.id()).collect();
-        let more = self.some_of_views(peer).into_iter();
+        let more = self.sample_views(peer).into_iter();
         let more = more.filter(|other| !named.contains(&other.spec.id()));
         introductions(first.into_iter().chain(more).filter(|other| other.spec.id() != peer))
     }
 
-    /// A shuffle of another node arrives: passes it on, or answers it.
+    /// Handles another node's shuffle: forwards it, or replies if the walk ends here.
     pub(super) fn on_shuffle(
         &mut self,
         cx: &mut Context<'_>,
@@ -108,15 +109,15 @@ impl HyParView {
             .first()
             .is_some_and(|origin| *origin != me && !self.peers.is_active(*origin))
         {
-            self.heard_of_others = cx.now;
+            self.last_non_neighbor_shuffle = cx.now;
         }
-        // No correct peer sends more hops than that.
+        // Clamp the TTL, because only a faulty peer sends a higher one.
         let hops = shuffle.hops.min(self.config.active_walk).saturating_sub(1);
         let came_by = |node: &NodeId| shuffle.path.contains(node);
         let mut next = None;
         if hops > 0 && !shuffle.path.is_full() {
-            // To a neighbor that is not on the path; if there is none, to any but the sender and
-            // the origin.
+            // Prefer a neighbor that the walk has not visited. Otherwise use any neighbor except
+            // the sender and the origin.
             next = self.next_hop_of_walk(|hop| hop != from && !came_by(&hop));
             if next.is_none() && self.peers.active().count() > 1 {
                 let origin = shuffle.path.first().copied().unwrap_or(me);
@@ -125,23 +126,23 @@ impl HyParView {
         }
         if let Some(next) = next.filter(|_| !came_by(&me)) {
             shuffle.hops = hops;
-            // The path has room: that was checked above.
+            // This cannot fail, because `is_full` was checked above.
             let _ = shuffle.path.push(me);
             let message = HyParViewMessage::Shuffle(shuffle);
             cx.send(next, ControlMessage::HyParView(message));
             return;
         }
         if shuffle.path.first() != Some(&me) {
-            self.exchange(cx, from, *shuffle);
+            self.reply_to_shuffle(cx, from, *shuffle);
         }
     }
 
-    /// A shuffle ends here: sends back a sample.
-    fn exchange(&mut self, cx: &mut Context<'_>, from: NodeId, shuffle: Shuffle) {
+    /// Ends a shuffle's walk: replies with a sample, and merges the received one.
+    fn reply_to_shuffle(&mut self, cx: &mut Context<'_>, from: NodeId, shuffle: Shuffle) {
         let Shuffle { number, path, nodes, .. } = shuffle;
         let origin = path.first().copied().unwrap_or(from);
         let count = nodes.len().max(1 + self.config.shuffle_active + self.config.shuffle_passive);
-        let mut reply = self.sample_reserve(count);
+        let mut reply = self.sample_passive(count);
         let mut active: Vec<&Peer> = self.peers.active().collect();
         let short = count.saturating_sub(reply.len());
         self.random.shuffle_front(&mut active, short);
@@ -155,95 +156,98 @@ impl HyParView {
 
     /// Sends a reply to the neighbor that is nearest to the origin on the reply's path.
     fn send_back(&self, cx: &mut Context<'_>, mut reply: Box<ShuffleReply>) {
-        let Some(place) = reply.path.iter().position(|node| self.peers.is_active(*node)) else {
+        let Some(index) = reply.path.iter().position(|node| self.peers.is_active(*node)) else {
             return;
         };
-        let next = reply.path[place];
-        reply.path.truncate(place);
+        let next = reply.path[index];
+        reply.path.truncate(index);
         let message = HyParViewMessage::ShuffleReply(reply);
         cx.send(next, ControlMessage::HyParView(message));
     }
 
-    /// The reply to a shuffle arrives: passes it on along its path, or takes in the nodes.
+    /// Handles a shuffle reply: forwards it along its path, or merges it if this is the origin.
     pub(super) fn on_shuffle_reply(&mut self, cx: &mut Context<'_>, reply: Box<ShuffleReply>) {
         if !reply.path.is_empty() {
             return self.send_back(cx, reply);
         }
-        let sent = match reply.number == self.shuffled.0 {
-            true => core::mem::take(&mut self.shuffled.1),
+        let sent = match reply.number == self.last_shuffle.0 {
+            true => core::mem::take(&mut self.last_shuffle.1),
             false => Vec::new(),
         };
         self.integrate(cx, reply.nodes.into(), sent);
     }
 
-    /// Takes nodes into the passive view. To make room, those in `sent` go first.
+    /// Merges a shuffle sample into the passive view, preferring to evict the nodes in `sent`.
     fn integrate(&mut self, cx: &mut Context<'_>, nodes: Vec<Introduction>, sent: Vec<NodeId>) {
         let sent = sent.into();
         for node in nodes {
-            if self.is_believed(cx, node.spec.id()) {
-                self.reserve_for(node.into(), &sent);
+            if self.can_add_advertised(cx, node.spec.id()) {
+                self.add_to_passive_evicting(node.into(), &sent);
             }
         }
     }
 
-    /// Takes in the nodes that a peer names.
+    /// Adds the nodes that a peer advertises to the passive view, except for removed ones.
     pub(super) fn learn(&mut self, cx: &mut Context<'_>, from: NodeId, nodes: Introductions) {
         for node in nodes {
-            let known = Known::from(node);
-            if !self.report_if_removed(cx, from, &known) && self.is_believed(cx, known.node) {
-                self.reserve(known);
+            let known = KnownNode::from(node);
+            if !self.report_if_removed(cx, from, &known) && self.can_add_advertised(cx, known.node)
+            {
+                self.add_to_passive(known);
             }
         }
     }
 
-    /// Takes in the nodes that a former neighbor names. The first of them is asked first.
+    /// Like [`HyParView::learn`], for the hints in a `Disconnect`. The search tries the first next.
     pub(super) fn learn_hints(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
         nodes: Vec<Introduction>,
     ) {
-        for (place, node) in nodes.into_iter().enumerate() {
-            let known = Known::from(node);
-            if self.report_if_removed(cx, from, &known) || !self.is_believed(cx, known.node) {
+        for (index, node) in nodes.into_iter().enumerate() {
+            let known = KnownNode::from(node);
+            if self.report_if_removed(cx, from, &known) || !self.can_add_advertised(cx, known.node)
+            {
                 continue;
             }
-            match place {
+            match index {
                 0 => self.prefer(known),
-                _ => self.reserve(known),
+                _ => self.add_to_passive(known),
             }
         }
     }
 
-    /// Whether a node that another one names may go into the passive view. Shortly after a removal,
-    /// messages that name the removed node are still on their way.
-    fn is_believed(&self, cx: &Context<'_>, node: NodeId) -> bool {
+    /// Whether a node advertised by a peer may enter the passive view. A recently removed node may
+    /// not, because messages that were sent before the removal can still be in flight.
+    fn can_add_advertised(&self, cx: &Context<'_>, node: NodeId) -> bool {
         node != self.me && !self.removals.is_recent(node, cx.now)
     }
 
-    /// Takes a node into the passive view, unless it is a neighbor or was removed. The address book
-    /// may remember the node that has to make room.
-    pub(super) fn reserve(&mut self, known: Known) {
-        self.reserve_for(known, &Sent::default());
+    /// Adds a node to the passive view, unless it is a neighbor or was removed. If that evicts
+    /// another node, the address book may keep it.
+    pub(super) fn add_to_passive(&mut self, known: KnownNode) {
+        self.add_to_passive_evicting(known, &Sent::default());
     }
 
-    /// Like [`HyParView::reserve`]. To make room, the nodes in `sent` go first.
-    fn reserve_for(&mut self, known: Known, sent: &Sent) {
+    /// Like [`HyParView::add_to_passive`], but prefers to evict the nodes in `sent`.
+    fn add_to_passive_evicting(&mut self, known: KnownNode, sent: &Sent) {
         let node = known.node;
         if self.peers.is_active(node) || node == self.me || self.removals.covers(known.instance()) {
             return;
         }
-        if self.book.lost() > 0 {
-            self.book.heard_of(node, known.incarnation);
+        if self.address_book.unreachable_count() > 0 {
+            self.address_book.on_advertised(node, known.incarnation);
         }
         if let Some(evicted) = self.passive.insert(known, sent, &mut self.random) {
-            // While the book is small it takes every node, and then one of several, so that it
-            // reaches further back in time.
+            // Once the address book has some entries, it keeps only a fraction of the evicted
+            // nodes, so that its contents span a longer time.
             if evicted.suspect {
-                self.book.lose(evicted.known);
-            } else if self.book.len() < BOOK_TAKES_ALL || self.random.below(BOOK_TAKES_ONE_OF) == 0
+                self.address_book.mark_unreachable(evicted.known);
+            } else if self.address_book.len() < ADDRESS_BOOK_KEEP_ALL_BELOW
+                || self.random.below(ADDRESS_BOOK_KEEP_ONE_IN) == 0
             {
-                self.book.remember(evicted.known);
+                self.address_book.insert(evicted.known);
             }
         }
     }
@@ -254,7 +258,7 @@ pub(super) fn introduction_of_self(cx: &Context<'_>) -> Introduction {
     Introduction { incarnation: cx.me.instance.incarnation, spec: cx.me.spec.clone() }
 }
 
-/// As many introductions as surely fit into a message.
+/// Takes as many introductions as are guaranteed to fit in one message.
 pub(super) fn introductions(nodes: impl IntoIterator<Item = Introduction>) -> Introductions {
     let mut bytes = 0;
     let fits = |node: &Introduction| {

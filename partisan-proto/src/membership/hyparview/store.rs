@@ -1,14 +1,14 @@
-//! Storing the views, so that a restarted node finds its cluster without a contact.
+//! Persists the views, so that a restarted node can find its cluster without a contact.
 //!
-//! The contacts of earlier joins are stored too: when all nodes have moved, a host name may be the
-//! only address that still leads to one of them. The format has no place for addresses without a
-//! node. So a contact is stored as an entry of this node itself, with incarnation `NONE` and the
-//! contact's addresses. Earlier releases skip entries of the node itself.
+//! The contacts of earlier joins are persisted too, because if all nodes have changed address, a
+//! host name may be the only way to reach one of them. The snapshot format has no field for an
+//! address without a node. A contact is therefore encoded as an entry for this node itself, with
+//! incarnation `NONE` and the contact's addresses. Older releases skip entries for the node itself.
 
 use alloc::vec::Vec;
 
 use super::HyParView;
-use super::passive::Known;
+use super::passive::KnownNode;
 use super::peers::Peer;
 use crate::interface::{Action, Contact, Context, Me, Snapshot, Timer};
 use crate::membership::former::Former;
@@ -16,8 +16,8 @@ use crate::types::{Channels, ConfigError, Incarnation, NodeSpec, SnapshotError};
 use crate::wire::{Entry, Presence};
 
 impl HyParView {
-    /// Restores the stored state: former neighbors first, then the passive view, then the address
-    /// book.
+    /// Restores a snapshot. It lists the former neighbors first, then the passive view, then the
+    /// address book. These nodes fill the passive view, and the rest go to the address book.
     pub(super) fn restore(&mut self, me: &Me, mut snapshot: Snapshot) -> Result<(), ConfigError> {
         if snapshot.name != *me.spec.name() {
             let found = snapshot.name.as_str().into();
@@ -35,27 +35,27 @@ impl HyParView {
                 continue;
             }
             if removed != Incarnation::NONE {
-                self.removals.note(node, removed, Default::default());
+                self.removals.record(node, removed, Default::default());
             }
             let Some(Presence { incarnation, spec, .. }) = presence else {
                 continue;
             };
-            let known = Known { node, incarnation, spec };
+            let known = KnownNode { node, incarnation, spec };
             if known.spec.id() != node {
                 continue;
             }
             self.stored_alone = false;
             if self.passive.len() < self.config.passive_size {
-                self.reserve(known);
+                self.add_to_passive(known);
             } else if !self.removals.covers(known.instance()) {
-                self.book.remember(known);
+                self.address_book.insert(known);
             }
         }
         Ok(())
     }
 
-    /// Stores changes, at most once per `store_interval`. The first neighbor is stored at once;
-    /// otherwise a newcomer that crashes soon would restart without knowing any node.
+    /// Persists changes at most once per `store_interval`. The first neighbor is persisted
+    /// immediately, because a new node that crashed would otherwise restart knowing no other node.
     pub(super) fn save_later(&mut self, cx: &mut Context<'_>) {
         let first = self.stored_alone && self.peers.active().next().is_some();
         if self.unsaved && (first || cx.timers.due(Timer::Store).is_none()) {
@@ -63,7 +63,7 @@ impl HyParView {
         }
     }
 
-    /// Stores the state if it has changed.
+    /// Persists the state if it has changed, unless `store_interval` is zero.
     pub(super) fn save(&mut self, cx: &mut Context<'_>) {
         let never = self.config.store_interval.is_zero();
         if !core::mem::take(&mut self.unsaved) || never {
@@ -71,10 +71,10 @@ impl HyParView {
         }
         let removals = self.removals.iter().filter(|(_, upto)| *upto != Incarnation::NONE);
         let removals = removals.map(|(node, removed)| Entry { node, removed, presence: None });
-        let active = self.peers.active().map(|peer: &Peer| Known::from(peer.introduction()));
-        let others = self.passive.iter().chain(self.book.iter()).cloned();
-        let present = |known: Known| {
-            let Known { node, incarnation, spec } = known;
+        let active = self.peers.active().map(|peer: &Peer| KnownNode::from(peer.introduction()));
+        let others = self.passive.iter().chain(self.address_book.iter()).cloned();
+        let present = |known: KnownNode| {
+            let KnownNode { node, incarnation, spec } = known;
             let presence = Presence { incarnation, joined: incarnation, spec };
             Entry { node, removed: Incarnation::NONE, presence: Some(presence) }
         };
@@ -96,7 +96,7 @@ impl HyParView {
     }
 }
 
-/// The entry that stores a contact.
+/// Encodes a contact as a snapshot entry.
 fn contact_entry(cx: &Context<'_>, contact: &Contact) -> Option<Entry> {
     let name = cx.me.spec.name().clone();
     let addresses = contact.addresses.clone();
@@ -107,7 +107,7 @@ fn contact_entry(cx: &Context<'_>, contact: &Contact) -> Option<Entry> {
     Some(Entry { node: cx.me.instance.node, removed: Incarnation::NONE, presence: Some(presence) })
 }
 
-/// The contact that an entry stores, if it does.
+/// Decodes the contact in a snapshot entry, if the entry holds one.
 fn contact_from(presence: Presence) -> Option<Contact> {
     let addresses = presence.spec.addresses();
     let is_contact = presence.incarnation == Incarnation::NONE && !addresses.is_empty();

@@ -1,4 +1,4 @@
-//! Joins under way, and the commands that wait for them.
+//! Bookkeeping for pending joins and the commands that wait for them.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -8,7 +8,7 @@ use crate::membership::JoinInfo;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, CommandError, Instant, JoinError, NodeId, Ticket};
 
-/// A join under way: from the first dial until the manager reports success.
+/// A pending join, from the first dial until the manager reports success.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Join {
     pub(super) target: Contact,
@@ -16,8 +16,8 @@ pub(super) struct Join {
     pub(super) reached: Option<NodeId>,
     /// The `SyncJoin` and `TryJoin` commands that wait for this join.
     pub(super) waiters: Vec<Ticket>,
-    /// Whether the join goes on when no command waits for it any longer.
-    pub(super) lasting: bool,
+    /// Whether the join keeps retrying when no command is waiting for it.
+    pub(super) outlives_deadline: bool,
     /// Why the last attempt failed.
     pub(super) last: Option<JoinError>,
     began: Instant,
@@ -40,7 +40,7 @@ impl Join {
 pub(super) struct Joins {
     limit: usize,
     next: u32,
-    under_way: OrderedMap<ContactId, Join>,
+    pending: OrderedMap<ContactId, Join>,
     finishing: OrderedMap<Ticket, AwaitingLanes>,
 }
 
@@ -50,8 +50,8 @@ struct AwaitingLanes {
     node: NodeId,
     /// The contact that the application named.
     target: Contact,
-    /// Whether the join goes on after the command, if it has to begin again.
-    lasting: bool,
+    /// Whether the join, if it has to be restarted, keeps retrying after the command's deadline.
+    outlives_deadline: bool,
     /// Why the last session with the node ended, if one has ended since.
     last: Option<JoinError>,
 }
@@ -59,34 +59,34 @@ struct AwaitingLanes {
 impl Joins {
     /// Allows at most `limit` joins, and as many waiting commands.
     pub(super) const fn new(limit: usize) -> Self {
-        Self { limit, next: 0, under_way: OrderedMap::new(), finishing: OrderedMap::new() }
+        Self { limit, next: 0, pending: OrderedMap::new(), finishing: OrderedMap::new() }
     }
 
-    /// The join under way to the same target. Two targets with names are the same if the names are
-    /// equal.
+    /// Finds a pending join to the same target. Targets that both have a name are compared by name.
     pub(super) fn find(&self, target: &Contact) -> Option<ContactId> {
         let same = |join: &Join| match (&join.target.name, &target.name) {
             (Some(one), Some(other)) => one == other,
             _ => join.target == *target,
         };
-        let mut joins = self.under_way.iter();
+        let mut joins = self.pending.iter();
         joins.find(|(_, join)| same(join)).map(|(id, _)| *id)
     }
 
-    /// Begins a join that ends with the last command that waits for it: see [`Joins::keep`].
+    /// Adds a join. It ends when its last command times out, unless [`Joins::keep`] is called.
     pub(super) fn begin(
         &mut self,
         target: Contact,
         began: Instant,
     ) -> Result<ContactId, CommandError> {
-        if self.under_way.len() >= self.limit {
+        if self.pending.len() >= self.limit {
             return Err(CommandError::TooManyJoins { limit: self.limit });
         }
         let reached = None;
         let waiters = Vec::new();
-        let lasting = false;
+        let outlives_deadline = false;
         let last = None;
-        let join = Join { target, reached, waiters, lasting, last, began, failed: 0, lost: 0 };
+        let join =
+            Join { target, reached, waiters, outlives_deadline, last, began, failed: 0, lost: 0 };
         Ok(self.insert(join))
     }
 
@@ -98,52 +98,52 @@ impl Joins {
             attempts: join.failed.saturating_add(1),
             last_failure: join.last.clone(),
         };
-        let mut list: Vec<JoinInfo> = self.under_way.values().map(info).collect();
-        // The map is in the order of the numbers, and a join gets a new number when its contact is
-        // lost.
+        let mut list: Vec<JoinInfo> = self.pending.values().map(info).collect();
+        // The map is ordered by ID, which is not the start order, because a join gets a new ID each
+        // time it loses its contact.
         list.sort_by_key(|join| join.began);
         list
     }
 
     /// Makes the joins that wait for `old` wait for `new`.
-    pub(super) fn pass_on(&mut self, old: NodeId, new: NodeId) {
-        for join in self.under_way.values_mut().filter(|join| join.reached == Some(old)) {
+    pub(super) fn redirect(&mut self, old: NodeId, new: NodeId) {
+        for join in self.pending.values_mut().filter(|join| join.reached == Some(old)) {
             join.reached = Some(new);
         }
     }
 
-    /// Whether a join has reached this node and waits for its answer.
+    /// Whether a join has connected to `node` and is waiting to be admitted.
     pub(super) fn is_through(&self, node: NodeId) -> bool {
-        self.under_way.values().any(|join| join.reached == Some(node))
+        self.pending.values().any(|join| join.reached == Some(node))
     }
 
     fn insert(&mut self, join: Join) -> ContactId {
         let id = ContactId(self.next);
         self.next = self.next.wrapping_add(1);
-        self.under_way.insert(id, join);
+        self.pending.insert(id, join);
         id
     }
 
-    /// Fails if no further command may wait.
+    /// Returns an error if the limit on waiting commands has been reached.
     pub(super) fn check_waiters(&self) -> Result<(), CommandError> {
-        let waiting = self.under_way.values().map(|join| join.waiters.len());
+        let waiting = self.pending.values().map(|join| join.waiters.len());
         match waiting.sum::<usize>() + self.finishing.len() < self.limit {
             true => Ok(()),
             false => Err(CommandError::TooManyJoins { limit: self.limit }),
         }
     }
 
-    /// Makes the join go on when no command waits for it any longer.
+    /// Makes the join keep retrying even when no command is waiting for it.
     pub(super) fn keep(&mut self, contact: ContactId) {
-        if let Some(join) = self.under_way.get_mut(&contact) {
-            join.lasting = true;
+        if let Some(join) = self.pending.get_mut(&contact) {
+            join.outlives_deadline = true;
         }
     }
 
-    /// Takes out the joins that no command waits for and that were only tried.
+    /// Removes the joins that only `TryJoin` commands wanted, once all of these have timed out.
     pub(super) fn take_abandoned(&mut self) -> Vec<ContactId> {
-        let abandoned = |join: &Join| !join.lasting && join.waiters.is_empty();
-        let ids = self.under_way.iter().filter(|(_, join)| abandoned(join));
+        let abandoned = |join: &Join| !join.outlives_deadline && join.waiters.is_empty();
+        let ids = self.pending.iter().filter(|(_, join)| abandoned(join));
         let ids: Vec<ContactId> = ids.map(|(id, _)| *id).collect();
         for id in &ids {
             self.remove(*id);
@@ -152,49 +152,56 @@ impl Joins {
     }
 
     pub(super) fn wait(&mut self, contact: ContactId, ticket: Ticket) {
-        if let Some(join) = self.under_way.get_mut(&contact) {
+        if let Some(join) = self.pending.get_mut(&contact) {
             join.waiters.push(ticket);
         }
     }
 
     /// Makes the command wait until `node` is fully connected.
-    pub(super) fn finish(&mut self, node: NodeId, target: Contact, lasting: bool, ticket: Ticket) {
-        self.finishing.insert(ticket, AwaitingLanes { node, target, lasting, last: None });
+    pub(super) fn finish(
+        &mut self,
+        node: NodeId,
+        target: Contact,
+        outlives_deadline: bool,
+        ticket: Ticket,
+    ) {
+        self.finishing
+            .insert(ticket, AwaitingLanes { node, target, outlives_deadline, last: None });
     }
 
-    /// A dial failed.
+    /// Records a failed dial.
     pub(super) fn failed(&mut self, contact: ContactId, error: DialError) {
-        if let Some(join) = self.under_way.get_mut(&contact) {
+        if let Some(join) = self.pending.get_mut(&contact) {
             join.fail(join_error(error));
         }
     }
 
-    /// Takes a join out. Frees the map's memory with the last join: it would be a good part of the
-    /// memory of a quiet node.
+    /// Removes a join. Frees the map's allocation with the last one, because it would be a
+    /// significant share of an idle node's memory.
     fn remove(&mut self, contact: ContactId) -> Option<Join> {
-        let join = self.under_way.remove(&contact);
-        if self.under_way.is_empty() {
-            self.under_way = OrderedMap::new();
+        let join = self.pending.remove(&contact);
+        if self.pending.is_empty() {
+            self.pending = OrderedMap::new();
         }
         join
     }
 
-    /// A session with the contact began.
+    /// Records that the contact is `node`, with which there is now a session.
     pub(super) fn reached(&mut self, contact: ContactId, node: NodeId) {
-        if let Some(join) = self.under_way.get_mut(&contact) {
+        if let Some(join) = self.pending.get_mut(&contact) {
             join.reached = Some(node);
         }
     }
 
-    /// Takes out the joins through `node`, which have succeeded or have been given up.
+    /// Removes and returns the joins through `node`, on success or cancellation.
     pub(super) fn through(&mut self, node: NodeId) -> Vec<Join> {
         self.take(|join| join.reached == Some(node))
     }
 
-    /// An attempt that had reached `node` failed: the session ended, or `node` declined.
+    /// Records that an attempt failed after reaching `node`: the session closed or it declined.
     pub(super) fn interrupted(&mut self, node: NodeId, error: &JoinError) {
         let through = |join: &&mut Join| join.reached == Some(node);
-        for join in self.under_way.values_mut().filter(through) {
+        for join in self.pending.values_mut().filter(through) {
             join.fail(error.clone());
         }
         for waiter in self.finishing.values_mut().filter(|waiter| waiter.node == node) {
@@ -202,12 +209,12 @@ impl Joins {
         }
     }
 
-    /// Renumbers the joins through `node`, to dial them again. Returns each new number and target,
-    /// and how many attempts had reached the contact and failed before.
+    /// Assigns new IDs to the joins through `node`, so that they can be redialed. Returns each new
+    /// ID and target, and how many earlier attempts failed after reaching the contact.
     pub(super) fn lost(&mut self, node: NodeId) -> Vec<(ContactId, Contact, u32)> {
         let renewed = self.renew(|join| join.reached == Some(node)).into_iter();
         let again = renewed.filter_map(|(_, new, target)| {
-            let join = self.under_way.get_mut(&new)?;
+            let join = self.pending.get_mut(&new)?;
             let failures = join.lost;
             join.lost = failures.saturating_add(1);
             Some((new, target, failures))
@@ -215,12 +222,12 @@ impl Joins {
         again.collect()
     }
 
-    /// Gives the matching joins new numbers. Returns the old number, the new number and the target.
+    /// Assigns new IDs to the matching joins. Returns the old ID, new ID and target of each.
     pub(super) fn renew(
         &mut self,
         matching: impl Fn(&Join) -> bool,
     ) -> Vec<(ContactId, ContactId, Contact)> {
-        let matches = self.under_way.iter().filter(|(_, join)| matching(join));
+        let matches = self.pending.iter().filter(|(_, join)| matching(join));
         let old: Vec<ContactId> = matches.map(|(id, _)| *id).collect();
         let mut renewed = Vec::new();
         for old in old {
@@ -233,27 +240,35 @@ impl Joins {
         renewed
     }
 
-    /// Turns the commands that wait for lanes into joins again: the membership that their join
-    /// brought has ended.
+    /// Turns the commands that wait for lanes back into pending joins, because the membership that
+    /// they had obtained has ended.
     pub(super) fn resume(&mut self, now: Instant) {
         for (ticket, waiter) in mem::take(&mut self.finishing) {
-            let AwaitingLanes { target, lasting, last, .. } = waiter;
+            let AwaitingLanes { target, outlives_deadline, last, .. } = waiter;
             let contact = self.find(&target).unwrap_or_else(|| {
                 let reached = None;
                 let waiters = Vec::new();
                 let began = now;
-                let join =
-                    Join { target, reached, waiters, lasting, last, began, failed: 0, lost: 0 };
+                let join = Join {
+                    target,
+                    reached,
+                    waiters,
+                    outlives_deadline,
+                    last,
+                    began,
+                    failed: 0,
+                    lost: 0,
+                };
                 self.insert(join)
             });
-            if lasting {
+            if outlives_deadline {
                 self.keep(contact);
             }
             self.wait(contact, ticket);
         }
     }
 
-    /// Takes out the commands that waited only for the full connection to `node`.
+    /// Removes and returns the commands that were waiting only for the lanes to `node`.
     pub(super) fn finished(&mut self, node: NodeId) -> Vec<Ticket> {
         let waiting = self.finishing.iter().filter(|(_, waiter)| waiter.node == node);
         let done: Vec<Ticket> = waiting.map(|(ticket, _)| *ticket).collect();
@@ -261,32 +276,32 @@ impl Joins {
         done
     }
 
-    /// Takes out the joins whose target has the name of `node` or turned out to be `node`.
+    /// Removes and returns the joins whose target has the name of `node` or turned out to be it.
     pub(super) fn cancel(&mut self, node: NodeId) -> Vec<(ContactId, Join)> {
         let named = |join: &Join| join.target.name.as_ref().is_some_and(|name| name.id() == node);
         let of = |join: &Join| named(join) || join.reached == Some(node);
-        let ids = self.under_way.iter().filter(|(_, join)| of(join));
+        let ids = self.pending.iter().filter(|(_, join)| of(join));
         let ids: Vec<ContactId> = ids.map(|(id, _)| *id).collect();
         let joins = ids.into_iter();
         joins.filter_map(|id| Some((id, self.remove(id)?))).collect()
     }
 
-    /// Takes out all joins, and all commands that wait for lanes.
+    /// Removes and returns all joins, and all commands that wait for lanes.
     pub(super) fn cancel_all(&mut self) -> (Vec<(ContactId, Join)>, Vec<Ticket>) {
-        let joins = mem::take(&mut self.under_way).into_iter().collect();
+        let joins = mem::take(&mut self.pending).into_iter().collect();
         let finishing = mem::take(&mut self.finishing).into_keys().collect();
         (joins, finishing)
     }
 
-    /// The deadline of a command has passed: stops its wait and returns why the last attempt
-    /// failed. Returns `None` if the command does not wait.
+    /// Removes a waiting command whose deadline has passed, and returns the last failure of its
+    /// join, if any. The outer `None` means that the command was not waiting.
     pub(super) fn expire(&mut self, ticket: Ticket) -> Option<Option<JoinError>> {
         if let Some(waiter) = self.finishing.remove(&ticket) {
             return Some(waiter.last);
         }
-        for join in self.under_way.values_mut() {
-            if let Some(place) = join.waiters.iter().position(|waiter| *waiter == ticket) {
-                join.waiters.remove(place);
+        for join in self.pending.values_mut() {
+            if let Some(index) = join.waiters.iter().position(|waiter| *waiter == ticket) {
+                join.waiters.remove(index);
                 return Some(join.last.clone());
             }
         }
@@ -294,16 +309,16 @@ impl Joins {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.under_way.len()
+        self.pending.len()
     }
 
     pub(super) fn waiting(&self) -> usize {
-        let waiters = self.under_way.values().map(|join| join.waiters.len());
+        let waiters = self.pending.values().map(|join| join.waiters.len());
         waiters.sum::<usize>() + self.finishing.len()
     }
 
     fn take(&mut self, matching: impl Fn(&Join) -> bool) -> Vec<Join> {
-        let ids = self.under_way.iter().filter(|(_, join)| matching(join));
+        let ids = self.pending.iter().filter(|(_, join)| matching(join));
         let ids: Vec<ContactId> = ids.map(|(id, _)| *id).collect();
         let joins = ids.into_iter();
         joins.filter_map(|id| self.remove(id)).collect()

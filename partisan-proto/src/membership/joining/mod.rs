@@ -1,17 +1,18 @@
-//! Joins, which work the same way for every manager: dial the contact, wait until the manager
-//! reports that the cluster has admitted this node, then answer the commands that wait for the
-//! join.
+//! The join procedure that all managers share: dial the contact, wait until the manager reports
+//! that the cluster has admitted this node, and then reply to the commands that wait for the join.
 //!
-//! A join ends when it succeeds or when the application ends it: by leaving, by removing the
-//! contact, or by stopping. No answer of a peer ends a join, because answers become outdated:
-//! settings are corrected, addresses move to other nodes, a name resolves to another address. If the
-//! name resolves to the node itself, the join succeeds as soon as the node is in a cluster. After
-//! each failure the contact is dialed again, with back-off up to `connections.retry_most`. Only
-//! [`Command::TryJoin`](crate::Command::TryJoin) gives up, at its deadline.
+//! A join retries until it succeeds, or until the application cancels it by leaving, removing the
+//! contact or stopping the node. Only [`Command::TryJoin`](crate::Command::TryJoin) gives up, at
+//! its deadline. After each failure the contact is redialed, with backoff of up to
+//! `connections.retry_most`.
 //!
-//! A manager owns a [`Joining`]. It passes on the commands [`Command::Join`],
-//! [`Command::SyncJoin`](crate::Command::SyncJoin) and `TryJoin`, and the changes that concern
-//! contacts. When a contact has admitted this node, the manager reports that with [`Joining::through`].
+//! No rejection is final, because its cause may go away: settings get corrected, addresses move to
+//! other nodes, and host names resolve differently. If a host name resolves to this node itself,
+//! the join succeeds as soon as this node is in a cluster.
+//!
+//! A manager owns a [`Joining`]. It forwards the commands [`Command::Join`],
+//! [`Command::SyncJoin`](crate::Command::SyncJoin) and `TryJoin` to it, as well as the changes that
+//! concern contacts. It calls [`Joining::through`] when a contact has admitted this node.
 //!
 //! [`Command::Join`]: crate::Command::Join
 
@@ -29,11 +30,11 @@ use joins::{Join, Joins, join_error};
 
 use super::JoinInfo;
 
-/// All joins of a node that are under way, and the commands that wait for them.
+/// A node's pending joins, and the commands that wait for them.
 #[derive(Clone, Debug)]
 pub struct Joining {
     joins: Joins,
-    /// Whether a contact gets every lane at once.
+    /// Whether to open all lanes to a contact immediately.
     lanes: bool,
 }
 
@@ -48,8 +49,8 @@ enum JoinStart {
 impl Joining {
     /// Allows at most `limit` joins at a time, and as many waiting commands.
     ///
-    /// With `lanes`, a contact gets every lane at once. Otherwise it gets the membership channel
-    /// alone until the manager keeps the peer ([`Change::Keep`]).
+    /// If `lanes` is true, all lanes to a contact are opened immediately. Otherwise only the
+    /// membership connection is, until the manager issues [`Change::Keep`] for the peer.
     #[must_use]
     pub const fn new(limit: usize, lanes: bool) -> Self {
         Self { joins: Joins::new(limit), lanes }
@@ -76,7 +77,7 @@ impl Joining {
         Ok(())
     }
 
-    /// Handles [`Command::SyncJoin`](crate::Command::SyncJoin): answers the ticket, now or later.
+    /// Handles [`Command::SyncJoin`](crate::Command::SyncJoin). Replies to the ticket now or later.
     pub fn sync_join(
         &mut self,
         cx: &mut Context<'_>,
@@ -84,10 +85,11 @@ impl Joining {
         target: (Contact, Duration),
         is_member: impl Fn(NodeId) -> bool,
     ) {
-        self.join_and_wait(cx, ticket, target, true, is_member);
+        let outlives_deadline = true;
+        self.join_and_wait(cx, ticket, target, outlives_deadline, is_member);
     }
 
-    /// Handles [`Command::TryJoin`](crate::Command::TryJoin): answers the ticket, now or later.
+    /// Handles [`Command::TryJoin`](crate::Command::TryJoin). Replies to the ticket now or later.
     pub fn try_join(
         &mut self,
         cx: &mut Context<'_>,
@@ -95,17 +97,18 @@ impl Joining {
         target: (Contact, Duration),
         is_member: impl Fn(NodeId) -> bool,
     ) {
-        self.join_and_wait(cx, ticket, target, false, is_member);
+        let outlives_deadline = false;
+        self.join_and_wait(cx, ticket, target, outlives_deadline, is_member);
     }
 
-    /// Begins a join, and makes the command wait for it. With `lasting` the join goes on after the
-    /// deadline.
+    /// Starts a join and makes the command wait for it. If `outlives_deadline` is true, the join
+    /// keeps retrying after the command's deadline.
     fn join_and_wait(
         &mut self,
         cx: &mut Context<'_>,
         ticket: Ticket,
         (contact, deadline): (Contact, Duration),
-        lasting: bool,
+        outlives_deadline: bool,
         is_member: impl Fn(NodeId) -> bool,
     ) {
         let room = self.joins.check_waiters();
@@ -118,10 +121,10 @@ impl Joining {
             JoinStart::Member(node) => {
                 let result = Ok(node);
                 cx.notify(Notification::JoinEnded { result });
-                self.await_lanes(cx, (node, target, lasting), ticket, Some(deadline));
+                self.await_lanes(cx, (node, target, outlives_deadline), ticket, Some(deadline));
             }
             JoinStart::Dialed(contact) => {
-                if lasting {
+                if outlives_deadline {
                     self.joins.keep(contact);
                 }
                 self.joins.wait(contact, ticket);
@@ -130,7 +133,7 @@ impl Joining {
         }
     }
 
-    /// Begins a join, or finds that it is not needed.
+    /// Starts a join, unless the target is already a member or is already being joined.
     fn start_join(
         &mut self,
         cx: &mut Context<'_>,
@@ -139,8 +142,8 @@ impl Joining {
     ) -> Result<JoinStart, CommandError> {
         let target = without_own_addresses(cx, contact)?;
         let named = target.name.as_ref().map(|name| name.id());
-        // A member that is not connected may have left. Only a dial can tell, if there is an
-        // address.
+        // A member that is not connected may have left in the meantime. Dial it to find out, unless
+        // the contact has no address.
         let joined = |node: &NodeId| {
             is_member(*node) && (cx.is_connected(*node) || target.addresses.is_empty())
         };
@@ -163,11 +166,11 @@ impl Joining {
         cx.change(Change::DialContact { contact, target, lanes, failures });
     }
 
-    /// Answers a waiting command once every lane to `node` is open: now, or later.
+    /// Replies to a waiting command as soon as all lanes to `node` are open.
     fn await_lanes(
         &mut self,
         cx: &mut Context<'_>,
-        (node, target, lasting): (NodeId, Contact, bool),
+        (node, target, outlives_deadline): (NodeId, Contact, bool),
         ticket: Ticket,
         deadline: Option<Duration>,
     ) {
@@ -175,57 +178,63 @@ impl Joining {
             cx.timers.cancel(Timer::EndJoin(ticket));
             return cx.reply(ticket, Ok(Answer::Joined(node)));
         }
-        self.joins.finish(node, target, lasting, ticket);
+        self.joins.finish(node, target, outlives_deadline, ticket);
         if let Some(deadline) = deadline {
             cx.set_timer(Timer::EndJoin(ticket), deadline);
         }
     }
 
-    /// A session with a contact began ([`Change::PeerUp`] with a contact,
-    /// [`Change::ContactReached`]).
+    /// Records that a contact turned out to be `node`. Call this on [`Change::ContactReached`], and
+    /// on [`Change::PeerUp`] with a contact.
     pub fn reached(&mut self, contact: ContactId, node: NodeId) {
         self.joins.reached(contact, node);
     }
 
-    /// Whether a join is under way whose contact turned out to be `node`.
+    /// Whether there is a pending join whose contact turned out to be `node`.
     #[must_use]
     pub fn is_through(&self, node: NodeId) -> bool {
         self.joins.is_through(node)
     }
 
-    /// Joins through `node` have succeeded. Notifies the application at once, and answers each
-    /// waiting command when every lane is open. The caller first stores whatever must survive a
-    /// crash.
+    /// Completes the joins through `node` successfully. Notifies the application immediately, and
+    /// replies to each waiting command once all lanes are open. The caller must first persist any
+    /// state that has to survive a crash.
+    #[doc(alias = "complete")]
     pub fn through(&mut self, cx: &mut Context<'_>, node: NodeId) {
         for join in self.joins.through(node) {
             let result = Ok(node);
             cx.notify(Notification::JoinEnded { result });
             for ticket in join.waiters {
-                self.await_lanes(cx, (node, join.target.clone(), join.lasting), ticket, None);
+                self.await_lanes(
+                    cx,
+                    (node, join.target.clone(), join.outlives_deadline),
+                    ticket,
+                    None,
+                );
             }
         }
     }
 
-    /// Joins through `contact` have succeeded, since `node` admitted this node on its behalf.
+    /// Completes the joins through `contact`, on whose behalf `node` has admitted this node.
     pub fn through_other(&mut self, cx: &mut Context<'_>, contact: NodeId, node: NodeId) {
-        self.joins.pass_on(contact, node);
+        self.joins.redirect(contact, node);
         self.through(cx, node);
     }
 
-    /// `contact` cannot admit this node itself. Joins through it wait for another node, recorded as
-    /// `instead`, until [`Joining::through_other`].
+    /// Redirects the joins through `contact`, which cannot admit this node itself. They are tracked
+    /// under the node `instead` until [`Joining::through_other`] completes them.
+    #[doc(alias = "redirect")]
     pub fn refer(&mut self, contact: NodeId, instead: NodeId) {
-        self.joins.pass_on(contact, instead);
+        self.joins.redirect(contact, instead);
     }
 
-    /// A dial failed ([`Change::ContactFailed`]). The join records why; `connections` repeats the
-    /// dial.
+    /// Records why a dial failed ([`Change::ContactFailed`]). The connection layer retries it.
     pub fn failed(&mut self, _cx: &mut Context<'_>, contact: ContactId, error: DialError) {
         self.joins.failed(contact, error);
     }
 
-    /// The contact is this node: its name stands for several nodes, and this is one of them. The join
-    /// goes on through `node`, with which this node shares a cluster.
+    /// Handles a contact address that led to this node itself, as a host name for several nodes
+    /// can. The join continues through `node`, which is already in this node's cluster.
     pub(super) fn continue_through(
         &mut self,
         cx: &mut Context<'_>,
@@ -236,15 +245,15 @@ impl Joining {
         self.joins.reached(contact, node);
     }
 
-    /// The session with `node` ended ([`Change::PeerDown`]). A join through it that has not
-    /// succeeded dials again: at once the first time, then with back-off.
+    /// Handles a closed session with `node` ([`Change::PeerDown`]). Pending joins through it
+    /// redial: immediately the first time, and with backoff after that.
     pub fn lost(&mut self, cx: &mut Context<'_>, node: NodeId, reason: CloseReason) {
         self.joins.interrupted(node, &join_error(DialError::Closed(reason)));
         self.retry(cx, node);
     }
 
-    /// The manager of this node or of `node` refused the other node. Joins through `node` go on:
-    /// they dial again after a delay, even after the first refusal.
+    /// Handles a rejection by the manager of either node. The joins through `node` redial with
+    /// backoff, which applies even to the first retry.
     pub fn declined(&mut self, cx: &mut Context<'_>, node: NodeId, answer: &JoinError) {
         self.joins.interrupted(node, answer);
         for (contact, target, failures) in self.joins.lost(node) {
@@ -252,14 +261,14 @@ impl Joining {
         }
     }
 
-    /// A join reached `node` but did not succeed. Dials again, as after [`Joining::lost`].
+    /// Redials the joins that reached `node` but did not succeed, like [`Joining::lost`].
     pub fn retry(&mut self, cx: &mut Context<'_>, node: NodeId) {
         for (contact, target, failures) in self.joins.lost(node) {
             self.dial(cx, contact, target, failures);
         }
     }
 
-    /// Every lane to `node` is open ([`Change::FullyConnected`]).
+    /// Handles [`Change::FullyConnected`]: replies to the commands that wait for lanes to `node`.
     pub fn fully_connected(&mut self, cx: &mut Context<'_>, node: NodeId) {
         for ticket in self.joins.finished(node) {
             cx.timers.cancel(Timer::EndJoin(ticket));
@@ -267,8 +276,8 @@ impl Joining {
         }
     }
 
-    /// [`Timer::EndJoin`]: the deadline of a waiting command has passed. A join that was only tried
-    /// ends with its last command.
+    /// Handles [`Timer::EndJoin`]: fails a waiting command at its deadline. A join that only
+    /// `TryJoin` commands requested ends with the last of them.
     pub fn expire(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
         if let Some(last) = self.joins.expire(ticket) {
             cx.reply(ticket, Err(CommandError::JoinTimeout { last }));
@@ -278,8 +287,8 @@ impl Joining {
         }
     }
 
-    /// Dials every contact again as the node's new incarnation. The previous incarnation was
-    /// removed from its cluster, or is outdated.
+    /// Redials all contacts under the node's new incarnation. Call this when the previous one was
+    /// removed from its cluster or turned out to be stale.
     pub fn renew(&mut self, cx: &mut Context<'_>) {
         self.joins.resume(cx.now);
         for (old, contact, target) in self.joins.renew(|_| true) {
@@ -288,7 +297,7 @@ impl Joining {
         }
     }
 
-    /// Ends every join, and answers the waiting commands with `error`.
+    /// Cancels all joins, and fails the waiting commands with `error`.
     pub fn cancel_all(&mut self, cx: &mut Context<'_>, error: &CommandError) {
         let (joins, finishing) = self.joins.cancel_all();
         for (contact, join) in joins {
@@ -301,9 +310,9 @@ impl Joining {
         }
     }
 
-    /// Ends the joins through `node` because the application asked for it: `error` is
-    /// [`JoinError::Cancelled`]. Any other [`JoinError`] is an answer of `node` and ends no join:
-    /// see [`Joining::declined`].
+    /// Cancels the joins through `node` at the application's request, normally with
+    /// [`JoinError::Cancelled`]. Any other [`JoinError`] counts as a rejection by `node` and only
+    /// causes a retry: see [`Joining::declined`].
     pub fn cancel(&mut self, cx: &mut Context<'_>, node: NodeId, error: &CommandError) {
         if let CommandError::Join(answer) = error
             && *answer != JoinError::Cancelled
@@ -314,11 +323,11 @@ impl Joining {
             cx.change(Change::DropContact { contact });
             end_join(cx, join, error);
         }
-        self.give_up(cx, node, error);
+        self.fail_joins_through(cx, node, error);
     }
 
-    /// Ends the joins that have reached `node`, and the commands that wait for its lanes.
-    fn give_up(&mut self, cx: &mut Context<'_>, node: NodeId, error: &CommandError) {
+    /// Fails the joins that have reached `node`, and the commands that wait for its lanes.
+    fn fail_joins_through(&mut self, cx: &mut Context<'_>, node: NodeId, error: &CommandError) {
         for join in self.joins.through(node) {
             end_join(cx, join, error);
         }
@@ -328,13 +337,13 @@ impl Joining {
         }
     }
 
-    /// A joined node ended the relation before every lane to it was open. The join itself has
-    /// succeeded, so the commands that wait for the lanes are answered with success.
+    /// Stops waiting for the lanes to a joined node that is being disconnected. The waiting
+    /// commands get a successful reply, because the join itself has succeeded.
     pub fn settle(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.fully_connected(cx, node);
     }
 
-    /// The joins that are under way, the oldest first, for [`Manager::joins`].
+    /// Lists the pending joins, oldest first, for [`Manager::joins`].
     ///
     /// [`Manager::joins`]: super::Manager::joins
     #[must_use]
@@ -342,13 +351,13 @@ impl Joining {
         self.joins.list()
     }
 
-    /// How many joins are under way.
+    /// The number of pending joins.
     #[must_use]
     pub fn len(&self) -> usize {
         self.joins.len()
     }
 
-    /// Whether none is under way.
+    /// Whether no join is pending.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.joins.len() == 0
@@ -383,7 +392,7 @@ fn without_own_addresses(cx: &Context<'_>, mut target: Contact) -> Result<Contac
     Ok(target)
 }
 
-/// Answers the waiting commands with `error` and notifies the application that the join failed.
+/// Fails the waiting commands with `error`, and notifies the application that the join failed.
 fn end_join(cx: &mut Context<'_>, join: Join, error: &CommandError) {
     for ticket in join.waiters {
         cx.timers.cancel(Timer::EndJoin(ticket));

@@ -1,4 +1,4 @@
-//! The rules of joins, tested with a minimal manager. Each test sets the members of that manager.
+//! Tests for [`Joining`], using a minimal manager whose members each test sets directly.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -91,8 +91,8 @@ fn sync(spec: &NodeSpec) -> Command {
     Command::SyncJoin { contact: Contact::from(spec), deadline: DEADLINE }
 }
 
-/// The contacts that are dialed, and after how many failures.
-fn dialled(output: &Output) -> Vec<(ContactId, u32)> {
+/// The contacts dialed in a step, each with its number of earlier failures.
+fn dialed(output: &Output) -> Vec<(ContactId, u32)> {
     let dial = |change: &Change| match change {
         Change::DialContact { contact, failures, .. } => Some((*contact, *failures)),
         _ => None,
@@ -105,10 +105,10 @@ fn refused(refusal: Refusal) -> DialError {
 }
 
 #[test]
-fn a_join_survives_every_refusal_and_its_timeout_reports_the_last() {
+fn a_join_retries_after_any_rejection_and_its_timeout_reports_the_last_one() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
-    let contact = dialled(&machine.command(1, sync(&a)))[0].0;
+    let contact = dialed(&machine.command(1, sync(&a)))[0].0;
     let answers = [
         refused(Refusal::Version),
         refused(Refusal::Cluster),
@@ -141,11 +141,11 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
     let peer = instance(&a, 1);
-    let mut contact = dialled(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
+    let mut contact = dialed(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
     let began = machine.now;
     for failures in 0..3 {
         machine.up(&a, 1, ConnectionId::dialled(1), Some(contact));
-        let again = dialled(&machine.down_for(peer, CloseReason::OTHER_MANAGER));
+        let again = dialed(&machine.down_for(peer, CloseReason::OTHER_MANAGER));
         assert_eq!(again[0].1, failures, "at once the first time");
         contact = again[0].0;
         machine.now += Duration::from_secs(5);
@@ -155,7 +155,7 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
     let again = machine.run(|joiner, cx| {
         joiner.joining.cancel(cx, a.id(), &CommandError::Join(answer.clone()));
     });
-    assert_eq!(dialled(&again)[0].1, 3);
+    assert_eq!(dialed(&again)[0].1, 3);
     assert!(again.actions.is_empty());
     let [join] = &machine.manager.joining.list()[..] else { panic!("not one join") };
     assert_eq!((join.attempts, join.began), (5, began));
@@ -166,18 +166,18 @@ fn a_contact_that_closes_or_declines_is_dialed_with_backoff() {
 fn the_first_refusal_by_a_manager_delays_the_next_dial() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
-    let contact = dialled(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
+    let contact = dialed(&machine.command(1, Command::Join(Contact::from(&*a))))[0].0;
     machine.up(&a, 1, ConnectionId::dialled(1), Some(contact));
     let answer = JoinError::Refused(Refusal::NotWanted);
     let again = machine.run(|joiner, cx| joiner.joining.declined(cx, a.id(), &answer));
-    assert_eq!(dialled(&again)[0].1, 1);
+    assert_eq!(dialed(&again)[0].1, 1);
 }
 
 #[test]
-fn the_application_ends_a_join() {
+fn the_application_can_cancel_a_join() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
-    let contact = dialled(&machine.command(1, sync(&a)))[0].0;
+    let contact = dialed(&machine.command(1, sync(&a)))[0].0;
     let cancelled = CommandError::Join(JoinError::Cancelled);
     let output = machine.run(|joiner, cx| joiner.joining.cancel(cx, a.id(), &cancelled));
     assert_eq!(output.changes, [Change::DropContact { contact }]);
@@ -192,9 +192,9 @@ fn a_join_to_an_unconnected_member_dials_it() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
     machine.manager.members.push(a.id());
-    assert_eq!(dialled(&machine.command(1, sync(&a))).len(), 1);
-    // By its name alone the node cannot be dialed as a contact. The join succeeds at once, since
-    // the manager dials its members anyway.
+    assert_eq!(dialed(&machine.command(1, sync(&a))).len(), 1);
+    // A contact without an address cannot be dialed. The join succeeds immediately, because the
+    // manager dials its members anyway.
     let nowhere = Contact { addresses: vec![], ..Contact::from(&*a) };
     let output = machine.command(2, Command::Join(nowhere));
     let result = Ok(a.id());
@@ -205,7 +205,7 @@ fn a_join_to_an_unconnected_member_dials_it() {
 fn a_sync_join_that_waits_for_lanes_reports_why_the_session_ended() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
-    let contact = dialled(&machine.command(1, sync(&a)))[0].0;
+    let contact = dialed(&machine.command(1, sync(&a)))[0].0;
     let peer = instance(&a, 1);
     machine.route(peer, ConnectionId::dialled(1), false);
     machine.run(|joiner, cx| {
@@ -223,7 +223,7 @@ fn a_removal_during_a_join_restarts_the_join() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
     let b = spec_at("b", 3);
-    let first = dialled(&machine.command(1, sync(&a)))[0].0;
+    let first = dialed(&machine.command(1, sync(&a)))[0].0;
     machine.command(2, sync(&b));
     let peer = instance(&a, 1);
     machine.route(peer, ConnectionId::dialled(1), false);
@@ -234,7 +234,7 @@ fn a_removal_during_a_join_restarts_the_join() {
     });
     let output = machine.run(|joiner, cx| joiner.joining.renew(cx));
     assert!(output.replies().is_empty());
-    assert_eq!(dialled(&output).len(), 2);
+    assert_eq!(dialed(&output).len(), 2);
     let contacts: Vec<_> = machine.manager.joining.list();
     let contacts: Vec<_> = contacts.into_iter().map(|join| join.contact).collect();
     assert!([&a, &b].iter().all(|spec| contacts.contains(&Contact::from(&***spec))));
@@ -242,7 +242,7 @@ fn a_removal_during_a_join_restarts_the_join() {
 }
 
 #[test]
-fn a_tried_join_ends_at_its_deadline_unless_another_command_wants_it() {
+fn try_join_stops_at_its_deadline_unless_another_command_shares_the_join() {
     let mut machine = joiner();
     let a = spec_at("a", 2);
     let b = spec_at("b", 3);
@@ -250,7 +250,7 @@ fn a_tried_join_ends_at_its_deadline_unless_another_command_wants_it() {
         let contact = Contact::from(spec);
         Command::TryJoin { contact, deadline: DEADLINE }
     };
-    let contact = dialled(&machine.command(1, attempt(&a)))[0].0;
+    let contact = dialed(&machine.command(1, attempt(&a)))[0].0;
     let ended = machine.pass(DEADLINE);
     let timeout = Err(CommandError::JoinTimeout { last: None });
     assert_eq!(ended.replies(), [(Ticket(1), timeout)]);

@@ -1,4 +1,4 @@
-//! The counters of the changes of the views.
+//! The counters of active view changes.
 
 use super::*;
 use crate::membership::ViewCounters;
@@ -6,10 +6,10 @@ use crate::wire::Walk;
 
 /// Produces every event in turn and checks the counters after it.
 #[test]
-fn every_event_of_the_views_is_counted_once() {
+fn every_active_view_event_is_counted_once() {
     let mut machine = with_neighbors(config(), 5);
     let counters = |machine: &Machine<HyParView>| machine.manager.counters().views;
-    // The first neighbor was sent a sample at once.
+    // The first neighbor triggered an immediate shuffle.
     let formed = ViewCounters { gained: 5, shuffles: 1, ..ViewCounters::default() };
     assert_eq!(counters(&machine), formed);
 
@@ -40,7 +40,7 @@ fn every_event_of_the_views_is_counted_once() {
     assert_eq!((now.parted_by_peer, now.lost, now.gained, now.refills), (1, 1, 6, 0));
 
     machine.pass(Duration::from_secs(2));
-    befriend(&mut machine, 8);
+    add_neighbor(&mut machine, 8);
     let now = counters(&machine);
     let shuffles = now.shuffles;
     let declined_by_peer = now.declined_by_peer;
@@ -52,7 +52,7 @@ fn every_event_of_the_views_is_counted_once() {
 #[test]
 fn declined_requests_are_counted() {
     let mut machine = with_neighbors(config(), 1);
-    machine.run(|manager, _| manager.reserve(intro(10, INCARNATION).into()));
+    machine.run(|manager, _| manager.add_to_passive(intro(10, INCARNATION).into()));
     machine.down(instance(&spec(1), INCARNATION));
     connect(&mut machine, 10);
     receive(&mut machine, 10, decline(Declined::Full));

@@ -1,17 +1,17 @@
-//! The rules of the HyParView manager.
+//! Unit tests for the HyParView manager, and their shared helpers.
 
-mod checking;
+mod anonymous_dials;
 mod counting;
-mod exchanging;
 mod joining;
+mod link_exchanges;
+mod liveness_checks;
 mod neighbors;
 mod random;
 mod removing;
 mod repairing;
-mod reserving;
+mod reserved_slots;
 mod shuffling;
 mod storing;
-mod straying;
 mod views;
 
 use alloc::boxed::Box;
@@ -40,7 +40,7 @@ fn sized(active_size: usize) -> HyParViewConfig {
     HyParViewConfig { active_size, ..config() }
 }
 
-/// Node `number` of a test; it listens on the port after its number.
+/// The spec of node `number`, which listens on port `number + 1`.
 fn spec(number: usize) -> Arc<NodeSpec> {
     spec_at(&format!("n{number:03}"), number as u16 + 1)
 }
@@ -57,7 +57,7 @@ fn intros(numbers: impl IntoIterator<Item = usize>) -> Introductions {
     Bounded::from_first(numbers.into_iter().map(|number| intro(number, INCARNATION)))
 }
 
-fn newborn(number: usize, config: HyParViewConfig) -> Machine<HyParView> {
+fn new_node(number: usize, config: HyParViewConfig) -> Machine<HyParView> {
     let me = me(&spec(number), INCARNATION);
     let mut seed = [7; 32];
     seed[..2].copy_from_slice(&(number as u16).to_be_bytes());
@@ -66,12 +66,12 @@ fn newborn(number: usize, config: HyParViewConfig) -> Machine<HyParView> {
 
 /// Node 0, started, with the nodes 1 to `count` as neighbors.
 fn with_neighbors(config: HyParViewConfig, count: usize) -> Machine<HyParView> {
-    let mut machine = newborn(0, config);
+    let mut machine = new_node(0, config);
     machine.start();
-    (1..=count).for_each(|number| befriend(&mut machine, number));
+    (1..=count).for_each(|number| add_neighbor(&mut machine, number));
     assert_eq!(machine.manager.views().active.len(), count);
-    // The node is past the hurry of its first moments in the cluster.
-    machine.manager.search.hurry_ends = Instant::ZERO;
+    // Skip the fast search phase that follows a join.
+    machine.manager.search.fast_search_until = Instant::ZERO;
     machine
 }
 
@@ -79,14 +79,14 @@ fn connect(machine: &mut Machine<HyParView>, number: usize) -> Output {
     machine.up(&spec(number), INCARNATION, ConnectionId::accepted(number as u64), None)
 }
 
-/// Another node asks to become a neighbor, and is accepted.
-fn befriend(machine: &mut Machine<HyParView>, number: usize) {
+/// Connects node `number` and makes it a neighbor through a low-priority request.
+fn add_neighbor(machine: &mut Machine<HyParView>, number: usize) {
     connect(machine, number);
     let output = receive(machine, number, request(Priority::Low, 0));
-    assert!(matches!(told(&output, number)[..], [HyParViewMessage::Accept(_), ..]));
+    assert!(matches!(sent_to(&output, number)[..], [HyParViewMessage::Accept(_), ..]));
 }
 
-/// A message of another node arrives.
+/// Delivers a message from node `from`.
 fn receive(machine: &mut Machine<HyParView>, from: usize, message: HyParViewMessage) -> Output {
     machine.receive(instance(&spec(from), INCARNATION), ControlMessage::HyParView(message))
 }
@@ -109,7 +109,7 @@ fn disconnect(why: DisconnectReason, hints: Introductions) -> HyParViewMessage {
 }
 
 /// The messages that a step sent to one node.
-fn told(output: &Output, number: usize) -> Vec<&HyParViewMessage> {
+fn sent_to(output: &Output, number: usize) -> Vec<&HyParViewMessage> {
     let to_it = |(to, message): (usize, _)| (to == number).then_some(message);
     messages(output).into_iter().filter_map(to_it).collect()
 }
@@ -126,7 +126,7 @@ fn messages(output: &Output) -> Vec<(usize, &HyParViewMessage)> {
 }
 
 /// The nodes that a step dials.
-fn dialled(output: &Output) -> Vec<NodeId> {
+fn dialed(output: &Output) -> Vec<NodeId> {
     let probe = |change: &Change| match change {
         Change::Probe { instance, .. } => Some(instance.node),
         _ => None,
@@ -143,7 +143,7 @@ fn released(output: &Output) -> Vec<NodeId> {
     output.changes.iter().filter_map(release).collect()
 }
 
-fn knows(machine: &Machine<HyParView>, number: usize) -> bool {
+fn is_in_passive_view(machine: &Machine<HyParView>, number: usize) -> bool {
     machine.manager.views().passive.contains(&id(number))
 }
 
@@ -151,14 +151,14 @@ fn is_neighbor(machine: &Machine<HyParView>, number: usize) -> bool {
     machine.manager.views().active.contains(&id(number))
 }
 
-/// Several nodes that know no other node.
-fn strangers(count: usize, config: &HyParViewConfig) -> Mesh<HyParView> {
-    Mesh::new((0..count).map(|number| newborn(number, config.clone())).collect())
+/// Starts `count` nodes that do not know each other.
+fn isolated_nodes(count: usize, config: &HyParViewConfig) -> Mesh<HyParView> {
+    Mesh::new((0..count).map(|number| new_node(number, config.clone())).collect())
 }
 
 /// Several nodes, one minute after they joined node 0 one after the other.
 fn joined(count: usize, config: &HyParViewConfig) -> Mesh<HyParView> {
-    let mut mesh = strangers(count, config);
+    let mut mesh = isolated_nodes(count, config);
     for node in 1..count {
         mesh.join(node, 0);
         mesh.pass(Duration::from_millis(50));
@@ -173,16 +173,16 @@ fn neighbors_of(mesh: &Mesh<HyParView>, node: usize) -> Vec<usize> {
     (0..mesh.machines.len()).filter(|other| active.contains(&id(*other))).collect()
 }
 
-/// Checks what must hold for each node at each moment.
-fn assert_sound(mesh: &Mesh<HyParView>) {
+/// Checks the invariants that must hold on every node at all times.
+fn assert_invariants(mesh: &Mesh<HyParView>) {
     for machine in &mesh.machines {
         let views = machine.manager.views();
         let manager = &machine.manager;
         assert!(!views.active.contains(&manager.me) && !views.passive.contains(&manager.me));
         assert!(views.active.iter().all(|node| !views.passive.contains(node)));
-        assert!(views.active.len() + manager.places_for_candidate() <= manager.config.active_size);
+        assert!(views.active.len() + manager.slots_for_candidate() <= manager.config.active_size);
         assert!(views.passive.len() <= manager.config.passive_size);
-        assert!(manager.book.len() <= manager.config.remembered);
+        assert!(manager.address_book.len() <= manager.config.remembered);
         let followed: Vec<NodeId> = machine.neighbors.iter().map(|other| other.node).collect();
         assert_eq!(followed, views.active, "the overlay's neighbors are the active view");
         for peer in manager.peers.iter() {
@@ -192,13 +192,13 @@ fn assert_sound(mesh: &Mesh<HyParView>) {
             let ends = ends.iter().any(|timer| machine.timers.due(*timer).is_some());
             assert!(state == State::Active || ends, "{state:?} has no deadline");
             let connected = machine.routes.peer(node).is_some();
-            assert!(connected || matches!(state, State::Dialled(_)), "{state:?} has no session");
+            assert!(connected || matches!(state, State::Dialing(_)), "{state:?} has no session");
         }
     }
 }
 
-/// Checks what must also hold for each live node when nothing has happened for long.
-fn assert_at_rest(mesh: &Mesh<HyParView>) {
+/// Checks the additional invariants that must hold on every live node once the overlay is stable.
+fn assert_stable(mesh: &Mesh<HyParView>) {
     let live = |node: &usize| !mesh.cut.contains(node);
     for node in (0..mesh.machines.len()).filter(live) {
         let machine = &mesh.machines[node];
@@ -215,20 +215,20 @@ fn assert_at_rest(mesh: &Mesh<HyParView>) {
             neighbors.len(),
             "{node} is connected to nodes that are not neighbors"
         );
-        assert_eq!(machine.manager.places_for_candidate(), 0, "{node} keeps a place without need");
+        assert_eq!(machine.manager.slots_for_candidate(), 0, "{node} holds a slot for no exchange");
     }
 }
 
-/// The numbers of the nodes that a node reaches over the overlay.
+/// The connected component of the overlay that contains `from`, as sorted node numbers.
 fn component(mesh: &Mesh<HyParView>, from: usize) -> Vec<usize> {
     let mut reached = alloc::vec![from];
-    let mut place = 0;
-    while let Some(node) = reached.get(place).copied() {
+    let mut index = 0;
+    while let Some(node) = reached.get(index).copied() {
         let next = neighbors_of(mesh, node);
         reached.extend(
             next.iter().filter(|other| !reached.contains(other)).copied().collect::<Vec<_>>(),
         );
-        place += 1;
+        index += 1;
     }
     reached.sort_unstable();
     reached

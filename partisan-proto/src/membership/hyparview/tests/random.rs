@@ -1,4 +1,4 @@
-//! Random sequences of events among a few nodes.
+//! Property tests: random sequences of events among a few nodes.
 
 use proptest::prelude::*;
 
@@ -48,10 +48,10 @@ fn perform(mesh: &mut Mesh<HyParView>, event: &Event) {
 }
 
 /// The members according to a node's notifications. `None` if a node joined or left twice.
-fn told_members(mesh: &Mesh<HyParView>, node: usize) -> Option<Vec<NodeId>> {
+fn notified_members(mesh: &Mesh<HyParView>, node: usize) -> Option<Vec<NodeId>> {
     let mut members = Vec::new();
-    for (_, note) in mesh.notifications.iter().filter(|(teller, _)| *teller == node) {
-        match note {
+    for (_, notification) in mesh.notifications.iter().filter(|(source, _)| *source == node) {
+        match notification {
             Notification::MemberJoined { spec, .. } => {
                 if members.contains(&spec.id()) {
                     return None;
@@ -59,8 +59,8 @@ fn told_members(mesh: &Mesh<HyParView>, node: usize) -> Option<Vec<NodeId>> {
                 members.push(spec.id());
             }
             Notification::MemberLeft { node } => {
-                let place = members.iter().position(|member| member == node)?;
-                members.remove(place);
+                let index = members.iter().position(|member| member == node)?;
+                members.remove(index);
             }
             _ => {}
         }
@@ -70,21 +70,21 @@ fn told_members(mesh: &Mesh<HyParView>, node: usize) -> Option<Vec<NodeId>> {
 }
 
 fn check(mesh: &Mesh<HyParView>) {
-    assert_sound(mesh);
+    assert_invariants(mesh);
     for (node, machine) in mesh.machines.iter().enumerate() {
         let active = machine.manager.views().active;
         assert_eq!(
-            told_members(mesh, node),
+            notified_members(mesh, node),
             Some(active),
             "the notifications of node {node} match its view"
         );
     }
 }
 
-/// After any events, the nodes that have joined form one overlay that comes to rest. Active views
-/// have at least three places, since with two neighbors each the nodes would form rings.
+/// Checks that after any events, nodes that rejoin form a single stable overlay. Active views need
+/// at least three slots, because with two neighbors each the nodes would form separate rings.
 fn recovers(config: &HyParViewConfig, events: &[Event]) {
-    let mut mesh = strangers(NODES, config);
+    let mut mesh = isolated_nodes(NODES, config);
     for event in events {
         perform(&mut mesh, event);
         check(&mesh);
@@ -102,11 +102,11 @@ fn recovers(config: &HyParViewConfig, events: &[Event]) {
     }
     assert_eq!(component(&mesh, 0).len(), NODES);
     if config.xbot.is_none() {
-        assert_at_rest(&mesh);
+        assert_stable(&mesh);
     }
 }
 
-/// A configuration with which nodes exchange neighbors all the time.
+/// A configuration in which X-BOT swaps links as often as possible.
 fn exchanging(size: usize) -> HyParViewConfig {
     let xbot = XBotConfig {
         interval: Duration::from_secs(1),
@@ -118,7 +118,7 @@ fn exchanging(size: usize) -> HyParViewConfig {
 }
 
 #[test]
-fn the_news_of_a_removal_ends_even_if_the_node_joins_again_at_once() {
+fn a_removal_flood_terminates_even_if_the_node_rejoins_immediately() {
     use Event::{Join, Lose, Pass, Remove};
     let joins = [Join(0, 2), Join(2, 4), Lose(2), Join(0, 5), Join(4, 0), Join(5, 2)];
     // Node 5 does not know which incarnation of node 2 it removes.
@@ -127,9 +127,9 @@ fn the_news_of_a_removal_ends_even_if_the_node_joins_again_at_once() {
 }
 
 #[test]
-fn a_node_that_is_found_after_it_left_ends_its_sessions() {
+fn a_node_that_is_contacted_after_leaving_closes_its_sessions() {
     use Event::{Hop, Join, Leave, Pass, Remove};
-    // Node 4 takes node 0 for a member, which has left and is asking node 6.
+    // Node 4 still considers node 0 a member, although node 0 has left and is contacting node 6.
     let events =
         [Join(4, 3), Pass(1_947), Join(3, 0), Leave(0), Hop, Join(6, 3), Hop, Remove(3, 3)];
     recovers(&exchanging(3), &events);
@@ -140,7 +140,7 @@ proptest! {
 
     #[test]
     #[ignore = "long tier"]
-    fn views_are_sound_at_every_step_and_recover(
+    fn view_invariants_hold_at_every_step_and_the_overlay_recovers(
         events in prop::collection::vec(event(), 1..60),
         size in 3..6_usize,
     ) {
@@ -149,7 +149,7 @@ proptest! {
 
     #[test]
     #[ignore = "long tier"]
-    fn views_are_sound_and_recover_with_exchanges(
+    fn view_invariants_hold_and_the_overlay_recovers_with_xbot(
         events in prop::collection::vec(event(), 1..60),
         size in 3..5_usize,
     ) {

@@ -1,7 +1,7 @@
 //! Leaving, removals, later incarnations, and which peers a node admits.
 
 use super::*;
-use crate::membership::hyparview::removal::REPEAT_PAUSE;
+use crate::membership::hyparview::removal::WILDCARD_DEDUP_WINDOW;
 use crate::wire::Shuffle;
 
 fn removal(number: usize, upto: u64) -> HyParViewMessage {
@@ -24,18 +24,18 @@ fn knock(machine: &mut Machine<HyParView>, number: usize, incarnation: u64, know
     let answers =
         |change: &Change| matches!(change, Change::Admit { .. } | Change::TurnAway { .. });
     let changes = machine.change(knock).changes;
-    changes.into_iter().find(answers).expect("every knock is answered")
+    changes.into_iter().find(answers).expect("every handshake is admitted or rejected")
 }
 
-fn refusal(answer: &Change) -> Option<Refusal> {
-    match answer {
+fn refusal(response: &Change) -> Option<Refusal> {
+    match response {
         Change::TurnAway { refusal, .. } => Some(*refusal),
         _ => None,
     }
 }
 
 #[test]
-fn a_leaving_node_tells_its_neighbors_and_becomes_a_later_incarnation() {
+fn a_leaving_node_notifies_its_neighbors_and_becomes_a_later_incarnation() {
     let mut machine = with_neighbors(config(), 3);
     let output = machine.command(5, Command::Leave);
     let leaving = |(_, message): &(usize, &HyParViewMessage)| match message {
@@ -78,30 +78,30 @@ fn a_node_that_has_left_refuses_peers_that_count_it_as_a_member() {
     assert_eq!(refusal(&knock(&mut machine, 7, INCARNATION, again.0)), None);
 }
 
-/// Such a peer can have reached this node at the address of another one.
+/// This can happen when the peer dialed another node's address and reached this node instead.
 #[test]
-fn a_node_that_has_left_tells_a_peer_that_asks_it_to_be_a_neighbor() {
+fn a_node_that_has_left_replies_to_a_neighbor_request_with_another_leave() {
     let mut machine = with_neighbors(config(), 2);
     machine.command(5, Command::Leave);
     let output = machine.up(&spec(7), INCARNATION, ConnectionId::accepted(7), None);
-    assert_eq!(told(&output, 7), [] as [&HyParViewMessage; 0]);
+    assert_eq!(sent_to(&output, 7), [] as [&HyParViewMessage; 0]);
     let output = receive(&mut machine, 7, request(Priority::Merge, 0));
     let leaving = |message: &&HyParViewMessage| matches!(message, HyParViewMessage::Disconnect(end) if end.why == DisconnectReason::Leaving);
-    assert!(told(&output, 7).iter().all(leaving) && told(&output, 7).len() == 1);
+    assert!(sent_to(&output, 7).iter().all(leaving) && sent_to(&output, 7).len() == 1);
     assert_eq!(machine.me.instance.incarnation, Incarnation(INCARNATION + 2));
-    assert!(!knows(&machine, 7));
+    assert!(!is_in_passive_view(&machine, 7));
 }
 
 #[test]
-fn news_of_a_leave_is_passed_on_once_and_the_neighbor_replaced() {
+fn a_leave_is_forwarded_once_and_the_neighbor_is_replaced() {
     let mut machine = with_neighbors(config(), 4);
-    machine.run(|manager, _| manager.reserve(intro(9, INCARNATION).into()));
+    machine.run(|manager, _| manager.add_to_passive(intro(9, INCARNATION).into()));
     let output = receive(&mut machine, 2, disconnect(DisconnectReason::Leaving, intros([9])));
-    let mut told: Vec<usize> = removals(&output).into_iter().map(|(to, ..)| to).collect();
-    told.sort_unstable();
-    assert_eq!(told, [1, 3, 4], "all neighbors but the sender");
-    assert!(!is_neighbor(&machine, 2) && !knows(&machine, 2));
-    assert_eq!(dialled(&output), [id(9)]);
+    let mut notified: Vec<usize> = removals(&output).into_iter().map(|(to, ..)| to).collect();
+    notified.sort_unstable();
+    assert_eq!(notified, [1, 3, 4], "all neighbors but the sender");
+    assert!(!is_neighbor(&machine, 2) && !is_in_passive_view(&machine, 2));
+    assert_eq!(dialed(&output), [id(9)]);
     let output = receive(&mut machine, 3, removal(2, INCARNATION));
     assert!(output.actions.is_empty(), "the removal is known already");
 }
@@ -111,49 +111,52 @@ fn a_node_that_was_removed_before_any_node_knew_it_can_join() {
     let mut machine = with_neighbors(config(), 2);
     let output = machine.command(5, Command::Remove(id(7)));
     assert_eq!(removals(&output).len(), 2, "other nodes may know it");
-    machine.pass(REPEAT_PAUSE);
+    machine.pass(WILDCARD_DEDUP_WINDOW);
     connect(&mut machine, 7);
     let output = receive(&mut machine, 7, request(Priority::Join, 0));
     assert!(is_neighbor(&machine, 7));
-    assert_eq!(removals(&output), [], "the removal does not count for the stay that begins now");
+    assert_eq!(removals(&output), [], "the removal does not apply to the new membership period");
 }
 
 #[test]
-fn stale_news_does_not_bring_back_a_removed_node_but_a_later_incarnation_may_join() {
+fn stale_shuffles_cannot_reintroduce_a_removed_node_but_a_later_incarnation_is_accepted() {
     let mut machine = with_neighbors(config(), 2);
     receive(&mut machine, 1, removal(7, INCARNATION));
-    let tell = |machine: &mut Machine<HyParView>, incarnation| {
+    let receive_shuffle = |machine: &mut Machine<HyParView>, incarnation| {
         let path = Bounded::from_first([id(1)]);
         let nodes = Bounded::from_first([intro(7, incarnation)]);
         let shuffle = Shuffle { number: 1, hops: 1, path, nodes };
         receive(machine, 1, HyParViewMessage::Shuffle(Box::new(shuffle)));
     };
-    tell(&mut machine, INCARNATION + 1);
-    assert!(!knows(&machine, 7), "news that crossed the removal may be from an earlier clock");
-    machine.pass(REPEAT_PAUSE);
-    tell(&mut machine, INCARNATION);
-    assert!(!knows(&machine, 7));
-    tell(&mut machine, INCARNATION + 1);
-    assert!(knows(&machine, 7));
+    receive_shuffle(&mut machine, INCARNATION + 1);
+    assert!(
+        !is_in_passive_view(&machine, 7),
+        "a shuffle that crossed the removal may predate a clock reset"
+    );
+    machine.pass(WILDCARD_DEDUP_WINDOW);
+    receive_shuffle(&mut machine, INCARNATION);
+    assert!(!is_in_passive_view(&machine, 7));
+    receive_shuffle(&mut machine, INCARNATION + 1);
+    assert!(is_in_passive_view(&machine, 7));
     machine.pass(config().removal_memory + config().shuffle_interval);
     assert!(
         !machine.manager.removals.covers(instance(&spec(7), INCARNATION)),
-        "the removal is forgotten after a while"
+        "the tombstone expires"
     );
 }
 
 #[test]
-fn a_peer_that_names_a_removed_node_is_told_of_the_removal() {
+fn a_peer_that_advertises_a_removed_node_is_sent_the_removal() {
     let mut machine = with_neighbors(config(), 2);
     receive(&mut machine, 1, removal(7, INCARNATION));
     let walk = crate::wire::Walk { node: intro(7, INCARNATION), hops: 6, joins: true };
     let output = receive(&mut machine, 2, HyParViewMessage::Walk(Box::new(walk)));
     assert_eq!(removals(&output), [(2, id(7), INCARNATION)]);
-    assert!(dialled(&output).is_empty());
+    assert!(dialed(&output).is_empty());
 }
 
 #[test]
-fn a_new_neighbor_is_told_of_the_latest_removals() {
+fn a_new_neighbor_is_sent_the_recent_removals() {
     let mut machine = with_neighbors(config(), 1);
     receive(&mut machine, 1, removal(7, INCARNATION));
     connect(&mut machine, 2);
@@ -162,30 +165,31 @@ fn a_new_neighbor_is_told_of_the_latest_removals() {
 }
 
 #[test]
-fn a_removed_node_goes_on_alone_as_a_later_incarnation() {
+fn a_removed_node_continues_alone_as_a_later_incarnation() {
     let mut machine = with_neighbors(config(), 2);
     let output = receive(&mut machine, 1, removal(0, INCARNATION + 4));
     assert!(machine.me.instance.incarnation > Incarnation(INCARNATION + 4));
     assert_eq!(machine.names(), ["n000"]);
-    let told = |note: &&Notification| matches!(note, Notification::Removed { .. });
-    assert_eq!(output.notifications().into_iter().filter(told).count(), 1);
+    let is_removed =
+        |notification: &&Notification| matches!(notification, Notification::Removed { .. });
+    assert_eq!(output.notifications().into_iter().filter(is_removed).count(), 1);
     let mut machine = with_neighbors(config(), 2);
     receive(&mut machine, 1, removal(0, INCARNATION - 1));
     assert_eq!(
         machine.me.instance.incarnation,
         Incarnation(INCARNATION),
-        "the removal was of an earlier stay"
+        "the removal applied to an earlier membership period"
     );
     assert_eq!(machine.manager.views().active.len(), 2);
 }
 
 #[test]
-fn a_removed_neighbor_is_told_and_dropped() {
+fn a_removed_neighbor_is_notified_and_disconnected() {
     let mut machine = with_neighbors(config(), 2);
     let output = machine.command(3, Command::Remove(id(2)));
-    let mut told = removals(&output);
-    told.sort_unstable();
-    assert_eq!(told, [(1, id(2), INCARNATION), (2, id(2), INCARNATION)]);
+    let mut notified = removals(&output);
+    notified.sort_unstable();
+    assert_eq!(notified, [(1, id(2), INCARNATION), (2, id(2), INCARNATION)]);
     assert_eq!(machine.names(), ["n000", "n001"]);
     assert!(released(&output).contains(&id(2)));
     let again = machine.command(4, Command::Remove(id(2)));
@@ -197,19 +201,19 @@ fn a_removed_neighbor_is_told_and_dropped() {
 #[test]
 fn a_removal_reaches_the_current_incarnation_even_if_the_remover_does_not_know_it() {
     let mut machine = with_neighbors(config(), 2);
-    machine.run(|manager, _| manager.reserve(intro(5, INCARNATION).into()));
+    machine.run(|manager, _| manager.add_to_passive(intro(5, INCARNATION).into()));
     let output = machine.command(3, Command::Remove(id(5)));
-    let unnamed = |to| (to, id(5), 0);
+    let wildcard = |to| (to, id(5), 0);
     assert_eq!(
         removals(&output),
-        [unnamed(1), unnamed(2)],
+        [wildcard(1), wildcard(2)],
         "only its neighbors know the incarnation"
     );
     assert!(machine.manager.views().passive.is_empty());
     let output = receive(&mut machine, 1, removal(5, INCARNATION + 3));
     assert_eq!(removals(&output), [(2, id(5), INCARNATION + 3)]);
-    // The node joins again, and this node does not meet it.
-    machine.now += REPEAT_PAUSE;
+    // Suppose that node 5 has joined again without this node noticing.
+    machine.now += WILDCARD_DEDUP_WINDOW;
     assert_eq!(removals(&machine.command(4, Command::Remove(id(5)))).len(), 2);
     assert_eq!(
         removals(&receive(&mut machine, 1, removal(5, 0))),
@@ -221,26 +225,26 @@ fn a_removal_reaches_the_current_incarnation_even_if_the_remover_does_not_know_i
 }
 
 #[test]
-fn a_removal_is_passed_on_by_a_node_that_knows_only_an_incarnation_that_is_over() {
+fn a_wildcard_removal_is_forwarded_even_if_the_known_incarnation_is_already_removed() {
     for is_remover in [true, false] {
         let mut machine = with_neighbors(config(), 3);
         machine.run(|manager, cx| {
-            manager.reserve(intro(7, INCARNATION).into());
-            manager.removals.note(id(7), Incarnation(INCARNATION), cx.now);
+            manager.add_to_passive(intro(7, INCARNATION).into());
+            manager.removals.record(id(7), Incarnation(INCARNATION), cx.now);
         });
-        assert!(knows(&machine, 7));
-        let (output, told) = match is_remover {
+        assert!(is_in_passive_view(&machine, 7));
+        let (output, notified) = match is_remover {
             true => (machine.command(5, Command::Remove(id(7))), 3),
             false => (receive(&mut machine, 1, removal(7, 0)), 2),
         };
-        let unnamed = removals(&output).into_iter().filter(|(_, _, upto)| *upto == 0);
-        assert_eq!(unnamed.count(), told, "node 7 may have joined again");
-        assert!(!knows(&machine, 7));
+        let wildcard = removals(&output).into_iter().filter(|(_, _, upto)| *upto == 0);
+        assert_eq!(wildcard.count(), notified, "node 7 may have joined again");
+        assert!(!is_in_passive_view(&machine, 7));
     }
 }
 
 #[test]
-fn a_second_removal_within_the_pause_names_the_later_incarnation() {
+fn a_quickly_repeated_removal_carries_the_later_incarnation_instead_of_a_wildcard() {
     let mut machine = with_neighbors(config(), 2);
     receive(&mut machine, 1, removal(7, 0));
     assert_eq!(removals(&machine.command(5, Command::Remove(id(7)))), [], "the same removal");
@@ -250,7 +254,7 @@ fn a_second_removal_within_the_pause_names_the_later_incarnation() {
 }
 
 #[test]
-fn the_number_of_remembered_removals_is_limited() {
+fn the_number_of_tombstones_is_bounded() {
     let mut machine = with_neighbors(HyParViewConfig { max_removals: 3, ..config() }, 1);
     for number in 20..26 {
         receive(&mut machine, 1, removal(number, INCARNATION));
@@ -259,12 +263,12 @@ fn the_number_of_remembered_removals_is_limited() {
     let covered =
         |number: &usize| machine.manager.removals.covers(instance(&spec(*number), INCARNATION));
     let remembered: Vec<usize> = (20..26).filter(covered).collect();
-    assert_eq!(remembered, [23, 24, 25], "the oldest goes first");
+    assert_eq!(remembered, [23, 24, 25], "the oldest tombstone is evicted first");
     assert_eq!(machine.manager.counters().crowded_out, 3);
 }
 
 #[test]
-fn every_knock_is_admitted_or_refused_with_a_reason() {
+fn every_handshake_is_admitted_or_refused_with_a_reason() {
     let config = HyParViewConfig { max_strangers: 2, ..config() };
     let mut machine = with_neighbors(config, 1);
     assert!(matches!(knock(&mut machine, 5, INCARNATION, 0), Change::Admit { .. }));
@@ -308,7 +312,7 @@ fn a_restarted_node_joins_as_its_new_incarnation() {
         mesh.run(3, |manager, cx| manager.start(cx));
         mesh.join(3, 0);
         mesh.pass(Duration::from_secs(60));
-        assert_at_rest(&mesh);
+        assert_stable(&mesh);
         assert_eq!(component(&mesh, 3).len(), 8);
         let incarnation = |machine: &Machine<HyParView>| {
             machine.manager.member(id(3)).map(|member| member.incarnation.0)
@@ -321,12 +325,15 @@ fn a_restarted_node_joins_as_its_new_incarnation() {
 #[test]
 fn an_update_of_the_members_adds_nodes_and_removes_none() {
     let mut machine = with_neighbors(config(), 2);
-    machine.run(|manager, _| manager.reserve(intro(7, INCARNATION).into()));
+    machine.run(|manager, _| manager.add_to_passive(intro(7, INCARNATION).into()));
     let list = [1, 8, 9].map(|number| NodeSpec::clone(&spec(number))).to_vec();
     let output = machine.command(1, Command::UpdateMembers(list));
-    assert!(is_neighbor(&machine, 1) && is_neighbor(&machine, 2) && knows(&machine, 7));
+    assert!(
+        is_neighbor(&machine, 1) && is_neighbor(&machine, 2) && is_in_passive_view(&machine, 7)
+    );
     assert_eq!(removals(&output), []);
-    let known = |number| knows(&machine, number) || dialled(&output).contains(&id(number));
+    let known =
+        |number| is_in_passive_view(&machine, number) || dialed(&output).contains(&id(number));
     assert!(known(8) && known(9));
     let output = machine.command(2, Command::UpdateMembers(Vec::new()));
     assert!(
@@ -338,7 +345,7 @@ fn an_update_of_the_members_adds_nodes_and_removes_none() {
 /// The peer remembers an earlier incarnation of this node. The node itself has no stored state.
 #[test]
 fn a_node_without_stored_state_admits_peers_that_know_its_earlier_incarnation() {
-    let mut machine = newborn(0, config());
+    let mut machine = new_node(0, config());
     machine.start();
     assert!(matches!(knock(&mut machine, 5, INCARNATION, INCARNATION - 1), Change::Admit { .. }));
 }
@@ -354,7 +361,7 @@ fn all_nodes_forget_a_node_that_left() {
         assert!(!views.active.contains(&id(7)) && !views.passive.contains(&id(7)), "{number}");
     }
     mesh.pass(Duration::from_secs(100));
-    assert_at_rest(&mesh);
+    assert_stable(&mesh);
     assert_eq!(component(&mesh, 0).len(), 19);
     mesh.join(7, 0);
     mesh.pass(Duration::from_secs(60));

@@ -1,4 +1,4 @@
-//! Exchanges of samples of the views.
+//! Shuffles, which exchange samples of the views.
 
 use super::*;
 use crate::wire::{Shuffle, ShuffleReply};
@@ -25,9 +25,9 @@ fn replies(output: &Output) -> Vec<(usize, ShuffleReply)> {
     messages(output).into_iter().filter_map(of).collect()
 }
 
-fn reserve(machine: &mut Machine<HyParView>, numbers: impl IntoIterator<Item = usize>) {
+fn add_to_passive(machine: &mut Machine<HyParView>, numbers: impl IntoIterator<Item = usize>) {
     for number in numbers {
-        machine.run(|manager, _| manager.reserve(intro(number, INCARNATION).into()));
+        machine.run(|manager, _| manager.add_to_passive(intro(number, INCARNATION).into()));
     }
 }
 
@@ -36,9 +36,9 @@ fn ids(nodes: &[Introduction]) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_shuffle_names_its_origin_three_neighbors_and_four_of_the_passive_view() {
+fn a_shuffle_carries_its_origin_three_neighbors_and_four_passive_nodes() {
     let mut machine = with_neighbors(config(), 5);
-    reserve(&mut machine, 10..30);
+    add_to_passive(&mut machine, 10..30);
     let output = machine.fire(Timer::Shuffle);
     let [(to, shuffle)] = &shuffles(&output)[..] else { panic!() };
     let named = ids(&shuffle.nodes);
@@ -52,22 +52,23 @@ fn a_shuffle_names_its_origin_three_neighbors_and_four_of_the_passive_view() {
 }
 
 #[test]
-fn a_node_without_neighbors_sends_none() {
-    let mut machine = newborn(0, config());
+fn an_isolated_node_sends_no_shuffle() {
+    let mut machine = new_node(0, config());
     machine.start();
     let output = machine.fire(Timer::Shuffle);
     assert!(messages(&output).is_empty() && machine.timers.due(Timer::Shuffle).is_some());
 }
 
 #[test]
-fn a_node_shuffles_at_once_with_its_first_neighbor_only() {
-    let mut machine = newborn(0, config());
+fn only_the_first_neighbor_triggers_an_immediate_shuffle() {
+    let mut machine = new_node(0, config());
     machine.start();
     let regular = machine.timers.due(Timer::Shuffle);
     for _ in 0..2 {
         connect(&mut machine, 1);
         let output = receive(&mut machine, 1, request(Priority::Low, 0));
-        let [HyParViewMessage::Accept(_), HyParViewMessage::Shuffle(sent)] = &told(&output, 1)[..]
+        let [HyParViewMessage::Accept(_), HyParViewMessage::Shuffle(sent)] =
+            &sent_to(&output, 1)[..]
         else {
             panic!("the peer must know of the link before the shuffle arrives")
         };
@@ -82,29 +83,29 @@ fn a_node_shuffles_at_once_with_its_first_neighbor_only() {
 }
 
 #[test]
-fn a_shuffle_goes_on_to_a_neighbor_it_has_not_visited() {
+fn a_shuffle_is_forwarded_to_a_neighbor_it_has_not_visited() {
     let mut machine = with_neighbors(config(), 4);
     for _ in 0..20 {
         let output = receive(&mut machine, 1, shuffle(5, &[9, 2, 1], intros([9, 8])));
-        let [(to, onward)] = &shuffles(&output)[..] else { panic!() };
+        let [(to, forwarded)] = &shuffles(&output)[..] else { panic!() };
         assert!([3, 4].contains(to), "{to}");
-        assert_eq!((onward.hops, onward.number), (4, 7));
-        assert_eq!(onward.path[..], [9, 2, 1, 0].map(id));
-        assert_eq!(ids(&onward.nodes), [9, 8].map(id), "the sample is unchanged");
+        assert_eq!((forwarded.hops, forwarded.number), (4, 7));
+        assert_eq!(forwarded.path[..], [9, 2, 1, 0].map(id));
+        assert_eq!(ids(&forwarded.nodes), [9, 8].map(id), "the sample is unchanged");
     }
-    assert!(!knows(&machine, 8), "nodes on the way keep nothing");
+    assert!(!is_in_passive_view(&machine, 8), "forwarding nodes do not merge the sample");
     // A shuffle that has been at every neighbor goes to any of them but the sender and the origin.
     let output = receive(&mut machine, 1, shuffle(5, &[2, 3, 4, 1], intros([9])));
     assert!(matches!(shuffles(&output)[..], [(3 | 4, _)]));
 }
 
 #[test]
-fn a_shuffle_ends_after_its_hops_or_where_it_cannot_go_on() {
+fn a_shuffle_ends_when_its_ttl_expires_or_there_is_no_next_hop() {
     for (neighbors, hops) in [(3, 1), (3, 0), (1, 6)] {
         let mut machine = with_neighbors(config(), neighbors);
         let output = receive(&mut machine, 1, shuffle(hops, &[9, 1], intros([9, 8])));
         assert!(shuffles(&output).is_empty());
-        assert!(knows(&machine, 8) && knows(&machine, 9));
+        assert!(is_in_passive_view(&machine, 8) && is_in_passive_view(&machine, 9));
     }
     let mut machine = with_neighbors(config(), 3);
     let output = receive(&mut machine, 1, shuffle(u8::MAX, &[9, 1], intros([9])));
@@ -115,13 +116,13 @@ fn a_shuffle_ends_after_its_hops_or_where_it_cannot_go_on() {
 fn a_shuffle_that_returns_to_its_origin_is_dropped() {
     let mut machine = with_neighbors(config(), 3);
     let output = receive(&mut machine, 1, shuffle(3, &[0, 2, 1], intros([0, 8])));
-    assert!(messages(&output).is_empty() && !knows(&machine, 8));
+    assert!(messages(&output).is_empty() && !is_in_passive_view(&machine, 8));
 }
 
 #[test]
 fn a_reply_brings_a_full_sample_and_returns_along_the_path() {
     let mut machine = with_neighbors(config(), 4);
-    reserve(&mut machine, [20, 21]);
+    add_to_passive(&mut machine, [20, 21]);
     // The origin knows few nodes.
     let output = receive(&mut machine, 1, shuffle(1, &[9, 8, 1], intros([9, 30, 31, 32, 33])));
     let [(to, reply)] = &replies(&output)[..] else { panic!() };
@@ -129,7 +130,7 @@ fn a_reply_brings_a_full_sample_and_returns_along_the_path() {
     let named = ids(&reply.nodes);
     assert_eq!(named.len(), 2 + 4, "nodes of the passive view first, then neighbors");
     assert!(named.contains(&id(20)) && named.contains(&id(21)) && !named.contains(&id(9)));
-    assert!([9, 30, 31, 32, 33].into_iter().all(|number| knows(&machine, number)));
+    assert!([9, 30, 31, 32, 33].into_iter().all(|number| is_in_passive_view(&machine, number)));
 }
 
 #[test]
@@ -141,20 +142,20 @@ fn a_reply_takes_the_shortest_remaining_path() {
         HyParViewMessage::ShuffleReply(Box::new(reply))
     };
     let output = receive(&mut machine, 1, reply(&[9, 3, 2]));
-    let [(to, onward)] = &replies(&output)[..] else { panic!() };
-    assert_eq!((*to, &onward.path[..]), (3, &[id(9)][..]), "node 2 is skipped");
+    let [(to, forwarded)] = &replies(&output)[..] else { panic!() };
+    assert_eq!((*to, &forwarded.path[..]), (3, &[id(9)][..]), "node 2 is skipped");
     let output = receive(&mut machine, 1, reply(&[9, 8]));
     assert!(messages(&output).is_empty(), "no node on the path is a neighbor");
-    assert!(!knows(&machine, 30), "nodes on the way keep nothing");
+    assert!(!is_in_passive_view(&machine, 30), "forwarding nodes do not merge the sample");
     receive(&mut machine, 1, reply(&[]));
-    assert!(knows(&machine, 30));
+    assert!(is_in_passive_view(&machine, 30));
 }
 
 #[test]
-fn nodes_sent_in_a_shuffle_make_room_for_those_in_the_reply() {
+fn nodes_sent_in_a_shuffle_are_evicted_for_those_in_the_reply() {
     let config = HyParViewConfig { passive_size: 6, ..config() };
     let mut machine = with_neighbors(config, 2);
-    reserve(&mut machine, 10..16);
+    add_to_passive(&mut machine, 10..16);
     let output = machine.fire(Timer::Shuffle);
     let [(_, sent)] = &shuffles(&output)[..] else { panic!() };
     let named = ids(&sent.nodes);
@@ -164,17 +165,17 @@ fn nodes_sent_in_a_shuffle_make_room_for_those_in_the_reply() {
     receive(&mut machine, 1, HyParViewMessage::ShuffleReply(Box::new(reply)));
     let expected: Vec<usize> = kept.into_iter().chain(40..44).collect();
     assert_eq!(expected.len(), 6);
-    assert!(expected.into_iter().all(|number| knows(&machine, number)));
+    assert!(expected.into_iter().all(|number| is_in_passive_view(&machine, number)));
 }
 
 #[test]
-fn a_new_neighbor_is_told_of_no_neighbors_and_a_declined_peer_is() {
+fn the_sample_includes_neighbors_in_a_decline_but_not_in_an_accept() {
     let mut machine = with_neighbors(sized(4), 4);
-    reserve(&mut machine, [10]);
+    add_to_passive(&mut machine, [10]);
     let named = |machine: &mut Machine<HyParView>, number, wish| {
         connect(machine, number);
         let output = receive(machine, number, request(wish, 0));
-        match told(&output, number)[0] {
+        match sent_to(&output, number)[0] {
             HyParViewMessage::Accept(accept) => ids(&accept.exchange),
             HyParViewMessage::Decline(decline) => ids(&decline.exchange),
             other => panic!("{other:?}"),
@@ -200,7 +201,7 @@ fn twenty_nodes_all_know_each_other_after_a_while() {
         let views = machine.manager.views();
         assert_eq!(views.active.len() + views.passive.len(), 19, "node {number}");
     }
-    assert_at_rest(&mesh);
+    assert_stable(&mesh);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The stored state, and how a node restores it.
+//! Persisting and restoring the views.
 
 use super::*;
 use crate::types::SnapshotError;
@@ -16,33 +16,34 @@ fn restart(snapshot: Snapshot) -> (Machine<HyParView>, Output) {
 }
 
 #[test]
-fn a_restarted_node_asks_the_nodes_it_stored() {
+fn a_restarted_node_dials_the_nodes_it_persisted() {
     let mut machine = with_neighbors(config(), 2);
     machine.run(|manager, _| {
-        (10..14).for_each(|number| manager.reserve(intro(number, INCARNATION).into()));
-        manager.book.remember(intro(20, INCARNATION).into());
+        (10..14).for_each(|number| manager.add_to_passive(intro(number, INCARNATION).into()));
+        manager.address_book.insert(intro(20, INCARNATION).into());
         manager.unsaved = true;
     });
     let stored = snapshot(&machine.fire(Timer::Store)).unwrap();
     let (machine, output) = restart(stored);
     for number in [1, 2, 10, 11, 12, 13, 20] {
-        let known = knows(&machine, number) || machine.manager.book.get(id(number)).is_some();
+        let known = is_in_passive_view(&machine, number)
+            || machine.manager.address_book.get(id(number)).is_some();
         assert!(known, "node {number}");
     }
-    assert_eq!(dialled(&output).len(), config().parallel_requests, "without a contact");
+    assert_eq!(dialed(&output).len(), config().parallel_requests, "without a contact");
     assert!(machine.manager.views().active.is_empty(), "a stored neighbor must accept again");
 }
 
-/// No other node may know the address of a newcomer, so the newcomer itself must remember one.
+/// Possibly no other node knows a new node's address, so the new node must persist a neighbor's.
 #[test]
-fn a_newcomer_that_crashes_soon_finds_its_first_neighbor_again() {
-    let mut machine = newborn(0, config());
+fn a_new_node_that_crashes_soon_finds_its_first_neighbor_again() {
+    let mut machine = new_node(0, config());
     assert_eq!(snapshot(&machine.start()).unwrap().entries, []);
     connect(&mut machine, 1);
     let stored =
         snapshot(&receive(&mut machine, 1, request(Priority::High, 0))).expect("stored at once");
     let (_, output) = restart(stored);
-    assert_eq!(dialled(&output), [id(1)]);
+    assert_eq!(dialed(&output), [id(1)]);
 }
 
 #[test]
@@ -56,7 +57,7 @@ fn removals_are_restored_after_a_restart() {
 }
 
 #[test]
-fn a_stay_continues_after_a_restart_even_if_the_clock_went_back() {
+fn membership_continues_after_a_restart_even_if_the_clock_went_back() {
     let machine = &mut with_neighbors(config(), 1);
     machine.manager.unsaved = true;
     let mut stored = snapshot(&machine.fire(Timer::Store)).unwrap();
@@ -78,14 +79,14 @@ fn a_node_that_left_is_not_brought_back_after_a_restart() {
 
 #[test]
 fn contacts_of_joins_are_dialed_again_after_a_restart_when_all_others_have_moved() {
-    let mut machine = newborn(0, config());
+    let mut machine = new_node(0, config());
     machine.start();
     let contact = Contact::at("seed.example:9000".parse().unwrap());
     machine.command(1, Command::Join(contact.clone()));
     machine.up(&spec(50), INCARNATION, ConnectionId::accepted(50), Some(ContactId(0)));
     let stored = snapshot(&receive(&mut machine, 50, accept(0))).expect("stored at once");
     let (mut machine, output) = restart(stored);
-    assert_eq!(dialled(&output), [id(50)]);
+    assert_eq!(dialed(&output), [id(50)]);
     let error = crate::interface::DialError::Open(crate::types::OpenError::Unreachable);
     machine.change(Change::ProbeFailed { node: id(50), error });
     let mut targets = Vec::new();
@@ -95,7 +96,7 @@ fn contacts_of_joins_are_dialed_again_after_a_restart_when_all_others_have_moved
             Change::DialContact { target, .. } => Some(target.clone()),
             _ => None,
         }));
-        for node in dialled(&output) {
+        for node in dialed(&output) {
             machine.change(Change::ProbeFailed { node, error });
         }
     }
@@ -115,20 +116,20 @@ fn a_snapshot_of_another_node_is_refused() {
 #[test]
 fn views_are_stored_at_most_once_per_interval_and_never_if_it_is_zero() {
     let count = |config: HyParViewConfig| {
-        let mut machine = newborn(0, config);
+        let mut machine = new_node(0, config);
         let mut stored = machine.start().persisted().len();
         for number in 1..=5 {
             connect(&mut machine, number);
             stored += receive(&mut machine, number, request(Priority::Low, 0)).persisted().len();
             stored += machine.pass(Duration::from_millis(100)).persisted().len();
         }
-        stored += machine.pass(config_pause()).persisted().len();
+        stored += machine.pass(store_interval()).persisted().len();
         stored
     };
     assert_eq!(count(config()), 3, "at the start, for the first neighbor, and once for all others");
     assert_eq!(count(HyParViewConfig { store_interval: Duration::ZERO, ..config() }), 0);
 }
 
-fn config_pause() -> Duration {
+fn store_interval() -> Duration {
     config().store_interval
 }

@@ -1,9 +1,10 @@
-//! X-BOT: nodes exchange neighbors for cheaper ones, four nodes at a time.
+//! X-BOT: overlay optimization that swaps expensive links for cheaper ones.
 //!
-//! The *initiator* wants a *candidate* from its passive view in the place of its *old* neighbor.
-//! The candidate's active view is full. It would drop a neighbor of its own, the *fourth*, and the
-//! fourth would take the old neighbor instead. Before: initiator – old, candidate – fourth. After:
-//! initiator – candidate, fourth – old. No node gains or loses a neighbor.
+//! An *exchange* involves four nodes. The *initiator* wants to replace its *old* neighbor with a
+//! *candidate* from its passive view. If the candidate's active view is full, it gives up one of
+//! its own neighbors, the *fourth* node, which links to the old neighbor instead. The links
+//! initiator–old and candidate–fourth become initiator–candidate and fourth–old, so no node's
+//! degree changes.
 //!
 //! ```text
 //! initiator         candidate         fourth            old
@@ -16,21 +17,20 @@
 //! | <----- Optimized |                 |                 |  drops old, adds candidate
 //! ```
 //!
-//! A node takes part in one exchange at a time and refuses others at once, so no node waits for a
-//! node that is itself waiting. Each of the four nodes changes its view in a single step.
+//! A node takes part in one exchange at a time and rejects others immediately, so exchanges cannot
+//! deadlock. Each of the four nodes updates its view atomically.
 //!
-//! An exchange that fails can leave free places, which are filled like any others. The initiator
-//! keeps its free place for the candidate until the exchange is over or its deadline has passed.
-//! The later a node was asked, the earlier its own deadline is. The agreement of two nodes is void
-//! when one of them has withdrawn; [`super::neighbor`] says how the other one notices that.
+//! A failed exchange can leave free slots, which the normal repair fills. The initiator holds its
+//! free slot for the candidate until the exchange completes or times out. Nodes further down the
+//! chain of requests have shorter timeouts. An acceptance is ignored if it crossed the requester's
+//! withdrawal; [`super::neighbor`] explains how that race is detected.
 //!
-//! There is no mode that exchanges neighbors at random, to mix an overlay that formed badly.
-//! Overlays do not form badly here, since newcomers in a crowd are told of a sample of each other
-//! (`join`). An application that wants such a mode answers [`Question::Cost`] with random numbers
-//! ([`Oracle::Application`]).
+//! A node never swaps its `protected` most expensive links, because they keep the overlay a random
+//! graph. A link whose cost is unknown or has expired is never considered cheaper.
 //!
-//! A node does not exchange its `protected` most expensive neighbors: they keep the overlay a
-//! random graph. A cost that is unknown or too old never wins.
+//! There is no mode that swaps links at random to mix a poorly formed overlay, because the handling
+//! of join bursts prevents such overlays (see `join`). An application can get that behavior by
+//! responding to [`Question::Cost`] with random numbers ([`Oracle::Application`]).
 
 mod costs;
 mod rounds;
@@ -39,7 +39,7 @@ use alloc::vec::Vec;
 use core::hash::Hash;
 
 use super::HyParView;
-use super::passive::Known;
+use super::passive::KnownNode;
 use super::peers::{Purpose, State};
 use crate::config::{Criterion, Oracle, XBotConfig};
 use crate::interface::{Change, Context, Question, QuestionId, Response, Timer};
@@ -54,12 +54,12 @@ pub(super) struct Exchanges {
     costs: Costs,
     /// The exchange that this node takes part in.
     current: Option<Exchange>,
-    /// The number of the last exchange that this node began.
+    /// The sequence number of the last exchange that this node initiated.
     number: u32,
-    /// Connected nodes whose round trip is being measured, and the purpose.
-    awaited: Vec<(NodeId, Purpose)>,
-    /// The open questions to the application about costs: the question, the node and the purpose.
-    questions: Vec<(QuestionId, NodeId, Option<Purpose>)>,
+    /// The peers whose round-trip time is being measured, and for which purpose.
+    measuring: Vec<(NodeId, Purpose)>,
+    /// The pending cost queries to the application. Queries about neighbors have no purpose.
+    cost_queries: Vec<(QuestionId, NodeId, Option<Purpose>)>,
 }
 
 impl HyParView {
@@ -68,18 +68,18 @@ impl HyParView {
     }
 
     fn bounds(&self) -> Bounds {
-        let memory = self.xbot().map_or(Duration::ZERO, |xbot| xbot.cost_memory);
-        // Twice the size of the views, since nodes that leave them come back.
-        Bounds { memory, max_len: 2 * (self.config.active_size + self.config.passive_size) }
+        let ttl = self.xbot().map_or(Duration::ZERO, |xbot| xbot.cost_memory);
+        // Twice the size of the views, because evicted nodes tend to return to them.
+        Bounds { ttl, max_len: 2 * (self.config.active_size + self.config.passive_size) }
     }
 
     /// The cost of the link to a node, if it is known.
     fn cost(&self, cx: &Context<'_>, node: NodeId) -> Option<u32> {
-        self.exchanges.costs.get(node, cx.now, self.bounds().memory)
+        self.exchanges.costs.get(node, cx.now, self.bounds().ttl)
     }
 
-    /// Whether the step from cost `old` to cost `new` is worth an exchange.
-    fn is_worth(&self, old: u64, new: u64) -> bool {
+    /// Whether reducing a cost from `old` to `new` meets both configured thresholds.
+    fn is_worth_exchange(&self, old: u64, new: u64) -> bool {
         let gain = old.saturating_sub(new);
         self.xbot().is_some_and(|xbot| {
             let relative = u128::from(gain) * 100 >= u128::from(old) * u128::from(xbot.least_gain);
@@ -90,8 +90,8 @@ impl HyParView {
     /// Whether this node would replace a link of cost `old` with one of cost `new`.
     fn would_gain(&self, old: u32, new: u32) -> bool {
         match self.xbot().map(|xbot| xbot.criterion) {
-            Some(Criterion::Each) => self.is_worth(old.into(), new.into()),
-            // The sum is compared when the other two costs are known.
+            Some(Criterion::Each) => self.is_worth_exchange(old.into(), new.into()),
+            // The fourth node applies the thresholds later, when all four costs are known.
             Some(Criterion::Sum) => new < old,
             None => false,
         }
@@ -104,17 +104,17 @@ impl HyParView {
         }
     }
 
-    /// [`Timer::Optimize`]: looks for cheaper neighbors.
+    /// Handles [`Timer::Optimize`]: evaluates a few passive nodes as cheaper neighbors.
     pub(super) fn optimize(&mut self, cx: &mut Context<'_>) {
         self.start_exchanges(cx);
         let Some(count) = self.xbot().map(|xbot| xbot.candidates) else {
             return;
         };
-        let memory = self.bounds().memory;
-        self.exchanges.costs.expire(cx.now, memory);
-        self.exchanges.awaited.clear();
-        self.exchanges.questions.clear();
-        self.look_at_neighbors(cx);
+        let ttl = self.bounds().ttl;
+        self.exchanges.costs.expire(cx.now, ttl);
+        self.exchanges.measuring.clear();
+        self.exchanges.cost_queries.clear();
+        self.refresh_neighbor_costs(cx);
         if self.exchanges.current.is_some() {
             return;
         }
@@ -122,17 +122,16 @@ impl HyParView {
         else {
             return;
         };
-        // Skips nodes that are known to be no better.
-        let hopeful = |known: &&Known| {
-            let free = matches!(
-                self.peers.state(known.node),
-                None | Some(State::Stranger | State::Draining)
-            );
+        // Skip nodes that are busy, fit without an exchange, or are known not to be cheaper.
+        let is_promising = |known: &&KnownNode| {
+            let free =
+                matches!(self.peers.state(known.node), None | Some(State::Idle | State::Draining));
             let cost = self.cost(cx, known.node);
-            free && !self.has_room(&known.spec)
+            free && !self.has_free_slot(&known.spec)
                 && cost.is_none_or(|cost| self.would_gain(highest, cost))
         };
-        let mut candidates: Vec<Known> = self.passive.iter().filter(hopeful).cloned().collect();
+        let mut candidates: Vec<KnownNode> =
+            self.passive.iter().filter(is_promising).cloned().collect();
         self.random.shuffle_front(&mut candidates, count);
         candidates.truncate(count);
         for known in candidates {
@@ -140,10 +139,10 @@ impl HyParView {
         }
     }
 
-    /// Finds out the costs of the links to neighbors again, where they are getting too old.
-    fn look_at_neighbors(&mut self, cx: &mut Context<'_>) {
-        let memory = self.bounds().memory;
-        let stale = |node: &NodeId| self.exchanges.costs.is_stale(*node, cx.now, memory);
+    /// Refreshes the stale costs of the links to neighbors.
+    fn refresh_neighbor_costs(&mut self, cx: &mut Context<'_>) {
+        let ttl = self.bounds().ttl;
+        let stale = |node: &NodeId| self.exchanges.costs.is_stale(*node, cx.now, ttl);
         let active: Vec<(NodeId, Arc<NodeSpec>)> = self
             .peers
             .active()
@@ -158,7 +157,7 @@ impl HyParView {
         }
     }
 
-    /// Asks the application for the cost of the link to a node.
+    /// Queries the application for the cost of the link to a node.
     fn ask_cost(
         &mut self,
         cx: &mut Context<'_>,
@@ -166,60 +165,61 @@ impl HyParView {
         purpose: Option<Purpose>,
     ) {
         let id = cx.ask(Question::Cost { node, spec });
-        self.exchanges.questions.push((id, node, purpose));
+        self.exchanges.cost_queries.push((id, node, purpose));
     }
 
-    /// Finds out the cost of a link to a node, and connects to the node if that may pay.
-    fn evaluate(&mut self, cx: &mut Context<'_>, known: Known, purpose: Purpose) {
+    /// Starts to evaluate the link to a node. If the application is the oracle and the cost is
+    /// unknown, queries it first. Otherwise connects to the node.
+    fn evaluate(&mut self, cx: &mut Context<'_>, known: KnownNode, purpose: Purpose) {
         let by_application =
             self.xbot().is_some_and(|xbot| matches!(xbot.oracle, Oracle::Application));
         if by_application && self.cost(cx, known.node).is_none() {
             return self.ask_cost(cx, (known.node, known.spec), Some(purpose));
         }
-        self.seek(cx, known, purpose);
+        self.connect_for(cx, known, purpose);
     }
 
-    /// There is a session with a node whose cost is wanted.
+    /// Measures the round-trip time to a connected node, unless the link's cost is cached.
     pub(super) fn measure(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose) {
         if self.cost(cx, node).is_some() {
             return self.on_evaluated(cx, node, purpose);
         }
-        self.exchanges.awaited.push((node, purpose));
+        self.exchanges.measuring.push((node, purpose));
         cx.change(Change::Measure { node });
     }
 
-    /// A round trip was measured.
+    /// Records a measured round-trip time, and resumes the exchange step that waited for it.
     pub(super) fn on_measured(&mut self, cx: &mut Context<'_>, node: NodeId, span: Duration) {
         if !self.xbot().is_some_and(|xbot| matches!(xbot.oracle, Oracle::RoundTrip)) {
             return;
         }
         let bounds = self.bounds();
         self.exchanges.costs.add(node, span, cx.now, bounds);
-        let awaited = |(other, _): &(NodeId, Purpose)| *other == node;
-        if let Some(place) = self.exchanges.awaited.iter().position(awaited) {
-            let (_, purpose) = self.exchanges.awaited.swap_remove(place);
+        let measuring = |(other, _): &(NodeId, Purpose)| *other == node;
+        if let Some(index) = self.exchanges.measuring.iter().position(measuring) {
+            let (_, purpose) = self.exchanges.measuring.swap_remove(index);
             self.on_evaluated(cx, node, purpose);
         }
     }
 
-    /// The application answers with the cost of a link.
+    /// Handles the application's response to a cost query.
     pub(super) fn on_cost_answered(
         &mut self,
         cx: &mut Context<'_>,
         id: QuestionId,
         response: &Response,
     ) {
-        let asked = self.exchanges.questions.iter().position(|(other, ..)| *other == id);
-        let (Some(place), Response::Cost(cost)) = (asked, response) else {
+        let asked = self.exchanges.cost_queries.iter().position(|(other, ..)| *other == id);
+        let (Some(index), Response::Cost(cost)) = (asked, response) else {
             return;
         };
-        let (_, node, purpose) = self.exchanges.questions.swap_remove(place);
+        let (_, node, purpose) = self.exchanges.cost_queries.swap_remove(index);
         match cost {
             Some(cost) => {
                 let max_len = self.bounds().max_len;
                 self.exchanges.costs.set(node, *cost, cx.now, max_len);
             }
-            None => self.exchanges.costs.forget(node),
+            None => self.exchanges.costs.remove(node),
         }
         match purpose {
             Some(Purpose::Candidate) => self.connect_candidate(cx, node),
@@ -228,7 +228,7 @@ impl HyParView {
         }
     }
 
-    /// The cost of a candidate is known: connects to it if it is cheap enough.
+    /// Connects to a candidate if the cost that the application reported is low enough.
     fn connect_candidate(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let highest = self.most_expensive(cx, &[]).and_then(|node| self.cost(cx, node));
         let cost = self.cost(cx, node);
@@ -236,11 +236,11 @@ impl HyParView {
             && self.would_gain(highest, cost)
             && let Some(known) = self.passive.get(node).cloned()
         {
-            self.seek(cx, known, Purpose::Candidate);
+            self.connect_for(cx, known, Purpose::Candidate);
         }
     }
 
-    /// There is a session with a node, and the cost of the link to it is known.
+    /// Continues the exchange, now that the node is connected and the link's cost is known.
     fn on_evaluated(&mut self, cx: &mut Context<'_>, node: NodeId, purpose: Purpose) {
         match purpose {
             Purpose::Candidate => self.propose(cx, node),
@@ -248,9 +248,8 @@ impl HyParView {
         }
     }
 
-    /// The most expensive neighbor that may be exchanged. It is not one of the protected, has no
-    /// place reserved for its tag, and its cost is known: an unknown cost might be higher than all
-    /// others.
+    /// The most expensive neighbor that may be swapped: one with a known cost that is neither
+    /// protected nor in a reserved slot. Unknown costs rank highest, as they might be the highest.
     fn most_expensive(&self, cx: &Context<'_>, except: &[NodeId]) -> Option<NodeId> {
         let protected = self.xbot()?.protected;
         let mut ranked: Vec<(Option<u32>, NodeId)> =

@@ -1,4 +1,4 @@
-//! One exchange of four nodes, as each of them sees it.
+//! The state machine of one X-BOT exchange, for each of the four roles.
 
 use alloc::vec::Vec;
 use core::hash::Hash;
@@ -6,7 +6,7 @@ use core::hash::Hash;
 use crate::config::Criterion;
 use crate::interface::{Change, Context, Timer};
 use crate::membership::hyparview::HyParView;
-use crate::membership::hyparview::passive::Known;
+use crate::membership::hyparview::passive::KnownNode;
 use crate::membership::hyparview::peers::{Peer, Purpose, State};
 use crate::types::{Bounded, CloseReason, NodeId};
 use crate::wire::{
@@ -21,29 +21,39 @@ pub(super) struct Exchange {
     role: Role,
 }
 
-/// The role of this node in an exchange. The old neighbor needs none, since it does its part in one
-/// step.
+/// This node's role in an exchange. The old neighbor has no variant, because it completes its part
+/// in a single step and keeps no state.
 #[derive(Clone, Debug, Hash)]
 enum Role {
     Initiator { old: NodeId, candidate: NodeId, phase: Phase },
     Candidate { initiator: NodeId, fourth: NodeId },
-    Fourth { candidate: NodeId, old: Known, costs: (Costs, u32), asked: bool },
+    Fourth { candidate: NodeId, old: KnownNode, costs: (Costs, u32), switch_sent: bool },
 }
 
 /// The progress of the initiator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Phase {
-    /// The candidate was asked.
-    Asked,
-    /// The old neighbor has replaced this node with another one. Here it stays a neighbor until the
+    /// `Optimize` has been sent to the candidate.
+    Requested,
+    /// The old neighbor has replaced this node. It stays in this node's active view until the
     /// candidate accepts.
     Released,
-    /// The session with the old neighbor ended before the candidate accepted. The place is kept.
+    /// The old neighbor's session closed before the candidate accepted. Its slot is being held.
     Vacant,
 }
 
+/// The candidate's reply to an `Optimize` request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OptimizeReply {
+    Rejected,
+    /// The candidate had a free slot, so no fourth node was involved.
+    AcceptedIntoFreeSlot,
+    /// The initiator takes the slot of the fourth node.
+    AcceptedBySwap,
+}
+
 impl HyParView {
-    /// Whether a neighbor takes part in the current exchange, and must not be dropped.
+    /// Whether a neighbor is part of the current exchange, and therefore must not be evicted.
     pub(in crate::membership::hyparview) fn is_committed(&self, node: NodeId) -> bool {
         self.exchanges.current.as_ref().is_some_and(|exchange| match exchange.role {
             Role::Initiator { old, .. } => old == node,
@@ -52,8 +62,8 @@ impl HyParView {
         })
     }
 
-    /// How many places in the active view are kept for the candidate of an exchange.
-    pub(in crate::membership::hyparview) fn places_for_candidate(&self) -> usize {
+    /// How many slots of the active view are held for the candidate of an exchange: 0 or 1.
+    pub(in crate::membership::hyparview) fn slots_for_candidate(&self) -> usize {
         let role = self.exchanges.current.as_ref().map(|exchange| &exchange.role);
         usize::from(matches!(role, Some(Role::Initiator { phase: Phase::Vacant, .. })))
     }
@@ -64,16 +74,16 @@ impl HyParView {
         matches!(role, Some(Role::Initiator { old, phase: Phase::Released, .. }) if *old == node)
     }
 
-    /// Forgets the current exchange, because this node becomes another incarnation or stops.
-    pub(in crate::membership::hyparview) fn forget_rounds(&mut self, cx: &mut Context<'_>) {
-        self.conclude(cx);
-        self.exchanges.awaited.clear();
-        self.exchanges.questions.clear();
+    /// Discards all pending exchange state, because this node is changing incarnation or stopping.
+    pub(in crate::membership::hyparview) fn reset_exchanges(&mut self, cx: &mut Context<'_>) {
+        self.take_exchange(cx);
+        self.exchanges.measuring.clear();
+        self.exchanges.cost_queries.clear();
     }
 
-    fn begin(&mut self, cx: &mut Context<'_>, round: Round, role: Role) {
+    fn begin_exchange(&mut self, cx: &mut Context<'_>, round: Round, role: Role) {
         let timeout = self.config.xbot.as_ref().map_or(self.config.answer_timeout, |xbot| {
-            // The later a node was asked, the earlier it gives up.
+            // Nodes further down the chain of requests time out earlier.
             match role {
                 Role::Initiator { .. } => xbot.round_timeout,
                 Role::Candidate { .. } => xbot.round_timeout / 4 * 3,
@@ -84,19 +94,19 @@ impl HyParView {
         self.exchanges.current = Some(Exchange { round, role });
     }
 
-    fn conclude(&mut self, cx: &mut Context<'_>) -> Option<Exchange> {
+    fn take_exchange(&mut self, cx: &mut Context<'_>) -> Option<Exchange> {
         cx.timers.cancel(Timer::EndRound);
         self.exchanges.current.take()
     }
 
     /// Whether this node can take part in an exchange now.
-    fn is_open(&self, cx: &Context<'_>) -> bool {
+    fn can_start_exchange(&self, cx: &Context<'_>) -> bool {
         self.config.xbot.is_some() && self.exchanges.current.is_none() && !cx.me.stopping
     }
 
-    /// Whether a peer is connected, is no neighbor, and has no open request.
+    /// Whether a peer is connected, is not a neighbor, and has no pending request.
     fn is_idle(&self, node: NodeId) -> bool {
-        matches!(self.peers.state(node), Some(State::Stranger | State::Draining))
+        matches!(self.peers.state(node), Some(State::Idle | State::Draining))
     }
 
     pub(in crate::membership::hyparview) fn on_exchange(
@@ -117,13 +127,13 @@ impl HyParView {
         }
     }
 
-    /// The initiator: the cost of the link to a connected candidate is known.
+    /// As the initiator, sends `Optimize` to a connected candidate if its link is cheap enough.
     pub(super) fn propose(&mut self, cx: &mut Context<'_>, candidate: NodeId) {
         if !self.is_idle(candidate) {
             return;
         }
-        let full = self.peers.get(candidate).is_some_and(|peer| !self.has_room(&peer.spec));
-        let old = self.most_expensive(cx, &[]).filter(|_| full && self.is_open(cx));
+        let full = self.peers.get(candidate).is_some_and(|peer| !self.has_free_slot(&peer.spec));
+        let old = self.most_expensive(cx, &[]).filter(|_| full && self.can_start_exchange(cx));
         let introduction = old.and_then(|old| self.peers.get(old)).map(Peer::introduction);
         let costs = old.and_then(|old| self.cost(cx, old)).zip(self.cost(cx, candidate));
         let gain = costs.filter(|(old, new)| self.would_gain(*old, *new));
@@ -132,47 +142,48 @@ impl HyParView {
         else {
             return self.drain(cx, candidate);
         };
-        peer.state = State::Asked(Purpose::Candidate);
+        peer.state = State::Requested(Purpose::Candidate);
         let seen = peer.seen;
         self.exchanges.number = self.exchanges.number.wrapping_add(1);
         let round = Round { initiator: cx.me.instance, number: self.exchanges.number };
-        let role = Role::Initiator { old: old.spec.id(), candidate, phase: Phase::Asked };
+        let role = Role::Initiator { old: old.spec.id(), candidate, phase: Phase::Requested };
         let costs = Some(Costs { old: old_cost, new: new_cost });
         let optimize = Optimize { round, seen, old, costs };
         send(cx, candidate, HyParViewMessage::Optimize(optimize.into()));
-        self.begin(cx, round, role);
-        // The deadline of the exchange also limits the wait for the answer.
+        self.begin_exchange(cx, round, role);
+        // The exchange's timeout replaces the per-peer timeout.
         cx.timers.cancel(Timer::Peer(candidate));
     }
 
-    /// The candidate: the initiator asks for an exchange.
+    /// As the candidate, handles the initiator's `Optimize` request.
     fn on_optimize(&mut self, cx: &mut Context<'_>, initiator: NodeId, optimize: Optimize) {
         let Optimize { round, seen, old, costs } = optimize;
-        let old = Known::from(old);
-        let fits = self
+        let old = KnownNode::from(old);
+        let is_current = self
             .peers
             .get(initiator)
             .is_some_and(|peer| peer.sent == seen && peer.instance() == round.initiator);
-        let named =
+        let is_invalid_request =
             [self.me, initiator].contains(&old.node) || self.report_if_removed(cx, initiator, &old);
-        let costs = costs.filter(|_| fits && !named && self.is_open(cx));
+        let costs =
+            costs.filter(|_| is_current && !is_invalid_request && self.can_start_exchange(cx));
         let costs = costs.filter(|_| self.is_idle(initiator));
         let Some(costs) = costs else {
-            return self.answer_initiator(cx, initiator, round, (false, false));
+            return self.answer_initiator(cx, initiator, round, OptimizeReply::Rejected);
         };
-        if self.peers.get(initiator).is_some_and(|peer| self.has_room(&peer.spec)) {
-            self.answer_initiator(cx, initiator, round, (true, true));
+        if self.peers.get(initiator).is_some_and(|peer| self.has_free_slot(&peer.spec)) {
+            self.answer_initiator(cx, initiator, round, OptimizeReply::AcceptedIntoFreeSlot);
             return self.activate(cx, initiator);
         }
         let fourth = self.most_expensive(cx, &[old.node]);
         let Some((fourth, cost)) = fourth.and_then(|node| Some((node, self.cost(cx, node)?)))
         else {
-            return self.answer_initiator(cx, initiator, round, (false, false));
+            return self.answer_initiator(cx, initiator, round, OptimizeReply::Rejected);
         };
         let replace = Replace { round, old: old.introduction(), costs: Some((costs, cost)) };
         send(cx, fourth, HyParViewMessage::Replace(replace.into()));
-        self.begin(cx, round, Role::Candidate { initiator, fourth });
-        // The session lasts as long as the exchange.
+        self.begin_exchange(cx, round, Role::Candidate { initiator, fourth });
+        // Keep the session with the initiator open until the exchange ends.
         cx.timers.cancel(Timer::Peer(initiator));
     }
 
@@ -181,33 +192,34 @@ impl HyParView {
         cx: &mut Context<'_>,
         initiator: NodeId,
         round: Round,
-        (accepted, had_room): (bool, bool),
+        reply: OptimizeReply,
     ) {
+        let accepted = reply != OptimizeReply::Rejected;
+        let had_room = reply == OptimizeReply::AcceptedIntoFreeSlot;
         let seen = self.peers.get(initiator).map_or(0, |peer| peer.seen);
         let verdict = Verdict { round, seen, accepted, had_room };
         send(cx, initiator, HyParViewMessage::Optimized(verdict.into()));
     }
 
-    /// The candidate refuses, after it has asked the fourth.
+    /// As the candidate, rejects the initiator after `Replace` has been sent to the fourth node.
     fn refuse_initiator(&mut self, cx: &mut Context<'_>, initiator: NodeId, round: Round) {
-        self.answer_initiator(cx, initiator, round, (false, false));
+        self.answer_initiator(cx, initiator, round, OptimizeReply::Rejected);
         if self.is_idle(initiator) {
             cx.set_timer(Timer::Peer(initiator), self.config.answer_timeout);
         }
     }
 
-    /// The fourth: the candidate asks it to take the old neighbor instead.
+    /// As the fourth node, handles the candidate's request to link to the old neighbor instead.
     fn on_replace(&mut self, cx: &mut Context<'_>, candidate: NodeId, replace: Replace) {
         let Replace { round, old, costs } = replace;
-        let old = Known::from(old);
+        let old = KnownNode::from(old);
         let own = [self.me, candidate];
-        let named = own.contains(&old.node)
+        let is_invalid_request = own.contains(&old.node)
             || own.contains(&round.initiator.node)
             || round.initiator.node == old.node
             || self.report_if_removed(cx, candidate, &old);
-        let free =
-            matches!(self.peers.state(old.node), None | Some(State::Stranger | State::Draining));
-        let costs = costs.filter(|_| free && !named && self.is_open(cx));
+        let free = matches!(self.peers.state(old.node), None | Some(State::Idle | State::Draining));
+        let costs = costs.filter(|_| free && !is_invalid_request && self.can_start_exchange(cx));
         let costs = costs.filter(|_| {
             let active = |peer: &Peer| peer.state == State::Active && !self.is_reserved(peer);
             self.peers.get(candidate).is_some_and(active)
@@ -216,22 +228,22 @@ impl HyParView {
             return send(cx, candidate, HyParViewMessage::NotReplaced { round });
         };
         let known = self.cost(cx, old.node).is_some();
-        if known && !self.agrees(cx, candidate, old.node, costs) {
+        if known && !self.is_saving_sufficient(cx, candidate, old.node, costs) {
             return send(cx, candidate, HyParViewMessage::NotReplaced { round });
         }
-        let sought = old.clone();
-        self.begin(cx, round, Role::Fourth { candidate, old, costs, asked: false });
-        self.evaluate(cx, sought, Purpose::Exchange);
+        let target = old.clone();
+        self.begin_exchange(cx, round, Role::Fourth { candidate, old, costs, switch_sent: false });
+        self.evaluate(cx, target, Purpose::Exchange);
     }
 
-    /// Whether the exchange saves enough at the fourth: for its own link, or for both links
-    /// together, as configured.
-    fn agrees(
+    /// As the fourth node, decides whether the exchange saves enough: on its own link or on both
+    /// links together, depending on the [`Criterion`].
+    fn is_saving_sufficient(
         &self,
         cx: &Context<'_>,
         candidate: NodeId,
         old: NodeId,
-        (costs, told): (Costs, u32),
+        (costs, reported_cost): (Costs, u32),
     ) -> bool {
         let own = self.cost(cx, candidate);
         let new = self.cost(cx, old);
@@ -239,16 +251,18 @@ impl HyParView {
             return false;
         };
         match self.config.xbot.as_ref().map(|xbot| xbot.criterion) {
-            Some(Criterion::Each) => own.is_some_and(|own| self.is_worth(own.into(), new.into())),
+            Some(Criterion::Each) => {
+                own.is_some_and(|own| self.is_worth_exchange(own.into(), new.into()))
+            }
             Some(Criterion::Sum) => {
-                let before = u64::from(costs.old) + u64::from(own.unwrap_or(told));
-                self.is_worth(before, u64::from(costs.new) + u64::from(new))
+                let before = u64::from(costs.old) + u64::from(own.unwrap_or(reported_cost));
+                self.is_worth_exchange(before, u64::from(costs.new) + u64::from(new))
             }
             None => false,
         }
     }
 
-    /// The application told the fourth the cost of the link to the old neighbor.
+    /// As the fourth node, dials the old neighbor or aborts, based on the application's cost.
     pub(super) fn connect_old(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(Exchange { role: Role::Fourth { candidate, old, costs, .. }, .. }) =
             &self.exchanges.current
@@ -259,55 +273,56 @@ impl HyParView {
         let old = old.clone();
         let costs = *costs;
         if old.node == node {
-            match self.agrees(cx, candidate, node, costs) {
-                true => self.seek(cx, old, Purpose::Exchange),
-                false => self.give_up(cx),
+            match self.is_saving_sufficient(cx, candidate, node, costs) {
+                true => self.connect_for(cx, old, Purpose::Exchange),
+                false => self.abort_exchange(cx),
             }
         }
     }
 
-    /// The fourth: there is a session with the old neighbor, and the cost of that link is known.
+    /// As the fourth node, sends `Switch` to the connected old neighbor if the saving suffices.
     pub(super) fn switch(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let leisure = self.is_idle(node);
+        let is_idle = self.is_idle(node);
         let (candidate, round, costs) = match &self.exchanges.current {
             Some(Exchange {
                 round,
-                role: Role::Fourth { candidate, old, costs, asked: false },
+                role: Role::Fourth { candidate, old, costs, switch_sent: false },
             }) if old.node == node => (*candidate, *round, *costs),
-            _ if leisure => return self.drain(cx, node),
+            _ if is_idle => return self.drain(cx, node),
             _ => return,
         };
         let introduction = self.peers.get(candidate).map(Peer::introduction);
-        let agreed = leisure && self.agrees(cx, candidate, node, costs);
+        let agreed = is_idle && self.is_saving_sufficient(cx, candidate, node, costs);
         let (Some(introduction), Some(peer)) =
             (introduction.filter(|_| agreed), self.peers.get_mut(node))
         else {
-            return self.give_up(cx);
+            return self.abort_exchange(cx);
         };
-        peer.state = State::Asked(Purpose::Exchange);
+        peer.state = State::Requested(Purpose::Exchange);
         let switch = Switch { round, seen: peer.seen, candidate: introduction };
         send(cx, node, HyParViewMessage::Switch(switch.into()));
         cx.timers.cancel(Timer::Peer(node));
-        if let Some(Exchange { role: Role::Fourth { asked, .. }, .. }) = &mut self.exchanges.current
+        if let Some(Exchange { role: Role::Fourth { switch_sent, .. }, .. }) =
+            &mut self.exchanges.current
         {
-            *asked = true;
+            *switch_sent = true;
         }
     }
 
-    /// The old neighbor: the fourth asks it to replace the initiator.
+    /// As the old neighbor, handles the fourth node's request to replace the initiator with it.
     fn on_switch(&mut self, cx: &mut Context<'_>, fourth: NodeId, switch: Switch) {
         let Switch { round, seen, .. } = switch;
         let initiator = round.initiator.node;
         let own = self.peers.get(initiator);
-        let asker = self.peers.get(fourth);
-        let accepted = self.is_open(cx)
+        let requester = self.peers.get(fourth);
+        let accepted = self.can_start_exchange(cx)
             && self.is_idle(fourth)
-            && asker.is_some_and(|peer| peer.sent == seen)
+            && requester.is_some_and(|peer| peer.sent == seen)
             && own.is_some_and(|peer| {
                 let active = peer.state == State::Active && !self.is_reserved(peer);
                 active && peer.instance() == round.initiator
             });
-        let seen = asker.map_or(0, |peer| peer.seen);
+        let seen = requester.map_or(0, |peer| peer.seen);
         let verdict = Verdict { round, seen, accepted, had_room: false };
         if accepted {
             self.send_exchanged(cx, initiator, round);
@@ -318,64 +333,66 @@ impl HyParView {
         }
     }
 
-    /// The fourth: the old neighbor answers.
+    /// As the fourth node, handles the old neighbor's reply to `Switch`.
     fn on_switched(&mut self, cx: &mut Context<'_>, node: NodeId, verdict: Verdict) {
         let candidate = match &self.exchanges.current {
-            Some(Exchange { round, role: Role::Fourth { candidate, old, asked: true, .. } })
-                if *round == verdict.round && old.node == node =>
-            {
-                *candidate
-            }
+            Some(Exchange {
+                round,
+                role: Role::Fourth { candidate, old, switch_sent: true, .. },
+            }) if *round == verdict.round && old.node == node => *candidate,
             _ => return,
         };
-        if self.is_agreed(cx, node, verdict, Purpose::Exchange) {
+        if self.on_verdict(cx, node, verdict, Purpose::Exchange) {
             self.send_exchanged(cx, candidate, verdict.round);
             self.swap(cx, candidate, node, self.config.draining);
         }
     }
 
-    /// Whether a node that was asked for `purpose` accepts, which completes this node's part. A
-    /// refusal ends the exchange. An answer that crossed a disconnect does not count.
-    fn is_agreed(
+    /// Applies the reply to a request sent for `purpose`, and returns whether it is an acceptance.
+    /// An acceptance completes this node's part, and a rejection aborts the exchange. A reply that
+    /// crossed a `Disconnect` from this node is ignored.
+    fn on_verdict(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
         verdict: Verdict,
         purpose: Purpose,
     ) -> bool {
-        let valid = |peer: &Peer| peer.sent == verdict.seen && peer.state == State::Asked(purpose);
+        let valid =
+            |peer: &Peer| peer.sent == verdict.seen && peer.state == State::Requested(purpose);
         if !self.peers.get(node).is_some_and(valid) {
             return false;
         }
         if verdict.accepted {
-            self.conclude(cx);
+            self.take_exchange(cx);
         } else {
             self.drain(cx, node);
-            self.give_up(cx);
+            self.abort_exchange(cx);
         }
         verdict.accepted
     }
 
-    /// The candidate: the fourth refuses.
-    fn on_not_replaced(&mut self, cx: &mut Context<'_>, node: NodeId, said: Round) {
+    /// As the candidate, handles the fourth node's rejection of `Replace`.
+    fn on_not_replaced(&mut self, cx: &mut Context<'_>, node: NodeId, received_round: Round) {
         if let Some(Exchange { round, role: Role::Candidate { fourth, .. } }) =
             self.exchanges.current
-            && round == said
+            && round == received_round
             && fourth == node
         {
-            self.give_up(cx);
+            self.abort_exchange(cx);
         }
     }
 
-    /// A neighbor disconnects because of an exchange. Returns whether this node takes part in that
-    /// exchange.
+    /// Handles a `Disconnect` that a neighbor sent as a step of an exchange. Returns whether it
+    /// advanced the current exchange; if not, the caller treats it as an ordinary disconnect.
     pub(in crate::membership::hyparview) fn on_exchanged(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,
-        said: Round,
+        received_round: Round,
     ) -> bool {
-        let Some(exchange) = self.exchanges.current.as_mut().filter(|known| known.round == said)
+        let Some(exchange) =
+            self.exchanges.current.as_mut().filter(|known| known.round == received_round)
         else {
             return false;
         };
@@ -389,8 +406,8 @@ impl HyParView {
                 if !self.is_idle(initiator) {
                     return false;
                 }
-                self.conclude(cx);
-                self.answer_initiator(cx, initiator, said, (true, false));
+                self.take_exchange(cx);
+                self.answer_initiator(cx, initiator, received_round, OptimizeReply::AcceptedBySwap);
                 self.swap(cx, from, initiator, self.config.draining.saturating_mul(2));
                 true
             }
@@ -398,7 +415,7 @@ impl HyParView {
         }
     }
 
-    /// The initiator: the candidate answers.
+    /// As the initiator, handles the candidate's reply to `Optimize`.
     fn on_optimized(&mut self, cx: &mut Context<'_>, node: NodeId, verdict: Verdict) {
         let old = match self.exchanges.current {
             Some(Exchange { round, role: Role::Initiator { old, candidate, .. } })
@@ -408,7 +425,7 @@ impl HyParView {
             }
             _ => return,
         };
-        if !self.is_agreed(cx, node, verdict, Purpose::Candidate) {
+        if !self.on_verdict(cx, node, verdict, Purpose::Candidate) {
             return;
         }
         if !self.peers.is_active(old) {
@@ -417,19 +434,19 @@ impl HyParView {
         if verdict.had_room {
             self.send_disconnect(cx, old, DisconnectReason::Evicted, Vec::new());
         }
-        // The old neighbor has disconnected too, or its message is still in flight.
+        // A `Disconnect` has been sent by one side or the other, but may still be in flight.
         self.swap(cx, old, node, self.config.draining.saturating_mul(2));
     }
 
-    /// [`Timer::EndRound`]: the exchange has taken too long.
-    pub(in crate::membership::hyparview) fn end_round(&mut self, cx: &mut Context<'_>) {
-        self.give_up(cx);
+    /// Handles [`Timer::EndRound`]: the exchange has timed out.
+    pub(in crate::membership::hyparview) fn on_exchange_timeout(&mut self, cx: &mut Context<'_>) {
+        self.abort_exchange(cx);
     }
 
-    /// Ends the current exchange. Tells the nodes that wait for this one, and withdraws what it
-    /// asked for. A place that becomes free is filled like any other.
-    fn give_up(&mut self, cx: &mut Context<'_>) {
-        let Some(Exchange { round, role }) = self.conclude(cx) else {
+    /// Aborts the current exchange: rejects the request that this node received, and withdraws the
+    /// one that it sent. The normal repair fills any slot that becomes free.
+    fn abort_exchange(&mut self, cx: &mut Context<'_>) {
+        let Some(Exchange { round, role }) = self.take_exchange(cx) else {
             return;
         };
         match role {
@@ -439,7 +456,7 @@ impl HyParView {
                     self.deactivate(cx, old);
                     cx.set_timer(Timer::Peer(old), self.config.draining.saturating_mul(2));
                 }
-                if phase != Phase::Asked {
+                if phase != Phase::Requested {
                     self.restart_search(cx);
                 }
             }
@@ -451,25 +468,25 @@ impl HyParView {
         }
     }
 
-    /// Withdraws from a node that was dialed or asked for an exchange.
+    /// Cancels the dial or request to `node` that belongs to an exchange.
     fn withdraw_from(&mut self, cx: &mut Context<'_>, node: NodeId) {
         match self.peers.state(node) {
-            Some(State::Asked(Purpose::Candidate | Purpose::Exchange)) => {
+            Some(State::Requested(Purpose::Candidate | Purpose::Exchange)) => {
                 self.drop_neighbor(cx, node, DisconnectReason::Withdrawn, Vec::new());
             }
-            Some(State::Dialled(Purpose::Candidate | Purpose::Exchange)) => {
+            Some(State::Dialing(Purpose::Candidate | Purpose::Exchange)) => {
                 self.peers.remove(node);
                 cx.timers.cancel(Timer::Peer(node));
                 cx.change(Change::Release { node, reason: CloseReason::NotWanted });
             }
-            Some(State::Stranger) => self.drain(cx, node),
+            Some(State::Idle) => self.drain(cx, node),
             _ => {}
         }
     }
 
-    /// A node was lost, or withdrew. That ends the exchange if the node takes part in it, unless it
-    /// is the old neighbor and has done its part.
-    pub(in crate::membership::hyparview) fn on_lost_in_round(
+    /// Handles a node that failed or withdrew. Aborts the current exchange if the node is part of
+    /// it, unless it is the old neighbor and has already switched.
+    pub(in crate::membership::hyparview) fn on_exchange_peer_lost(
         &mut self,
         cx: &mut Context<'_>,
         node: NodeId,
@@ -477,23 +494,23 @@ impl HyParView {
         let Some(exchange) = &mut self.exchanges.current else {
             return;
         };
-        let over = match &mut exchange.role {
+        let must_abort = match &mut exchange.role {
             Role::Initiator { old, phase: phase @ Phase::Released, .. } if *old == node => {
                 *phase = Phase::Vacant;
                 false
             }
             Role::Initiator { old, candidate, phase } => {
-                *candidate == node || (*old == node && *phase == Phase::Asked)
+                *candidate == node || (*old == node && *phase == Phase::Requested)
             }
             Role::Candidate { initiator, fourth } => *initiator == node || *fourth == node,
             Role::Fourth { candidate, old, .. } => *candidate == node || old.node == node,
         };
-        if over {
-            self.give_up(cx);
+        if must_abort {
+            self.abort_exchange(cx);
         }
     }
 
-    /// Tells a neighbor that another node takes its place in an exchange.
+    /// Sends `Disconnect` to the neighbor that is being replaced in this exchange.
     fn send_exchanged(&mut self, cx: &mut Context<'_>, node: NodeId, round: Round) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.sent = peer.sent.wrapping_add(1);

@@ -1,4 +1,4 @@
-//! Checks of the nodes in reserve.
+//! Liveness checks of the passive view.
 
 use super::*;
 use alloc::collections::BTreeSet;
@@ -6,30 +6,34 @@ use alloc::collections::BTreeSet;
 use crate::interface::DialError;
 use crate::types::OpenError;
 
-/// The numbers of the nodes in reserve in these tests.
-const RESERVE: core::ops::Range<usize> = 10..40;
+/// The numbers of the nodes in the passive view in these tests.
+const PASSIVE_NODES: core::ops::Range<usize> = 10..40;
 
 /// A configuration with one check at a time.
 fn checking(checks: usize) -> HyParViewConfig {
     HyParViewConfig { checks, parallel_requests: 1, ..config() }
 }
 
-/// A node that lost neighbor 1 and found another one at once. Thirty nodes are in its reserve.
+/// A node that lost neighbor 1 and replaced it immediately. Its passive view has thirty nodes.
 fn after_loss(config: HyParViewConfig) -> Machine<HyParView> {
     let mut machine = with_neighbors(config, 5);
     let output = machine.down(instance(&spec(1), INCARNATION));
-    assert_eq!(dialled(&output), [id(1)], "it may be back");
+    assert_eq!(
+        dialed(&output),
+        [id(1)],
+        "the lost neighbor is redialed, because it may have restarted"
+    );
     fail(&mut machine, id(1), OpenError::Refused.into());
-    befriend(&mut machine, 6);
-    for number in RESERVE {
-        machine.run(|manager, _| manager.reserve(intro(number, INCARNATION).into()));
+    add_neighbor(&mut machine, 6);
+    for number in PASSIVE_NODES {
+        machine.run(|manager, _| manager.add_to_passive(intro(number, INCARNATION).into()));
     }
     machine
 }
 
 /// Fires the shuffle timer, and returns the nodes that are dialed.
 fn shuffle(machine: &mut Machine<HyParView>) -> Vec<NodeId> {
-    dialled(&machine.fire(Timer::Shuffle))
+    dialed(&machine.fire(Timer::Shuffle))
 }
 
 fn fail(machine: &mut Machine<HyParView>, node: NodeId, error: DialError) -> Output {
@@ -37,33 +41,33 @@ fn fail(machine: &mut Machine<HyParView>, node: NodeId, error: DialError) -> Out
 }
 
 fn number_of(node: NodeId) -> usize {
-    (0..RESERVE.end).find(|number| id(*number) == node).unwrap()
+    (0..PASSIVE_NODES.end).find(|number| id(*number) == node).unwrap()
 }
 
-/// A dialed node answers. Returns what the manager does then.
-fn answer(machine: &mut Machine<HyParView>, node: NodeId) -> Output {
+/// Completes the dial of a node, and returns the manager's output.
+fn complete_dial(machine: &mut Machine<HyParView>, node: NodeId) -> Output {
     connect(machine, number_of(node))
 }
 
-/// A dialed node answers, and its session ends again.
-fn visit(machine: &mut Machine<HyParView>, node: NodeId) {
-    answer(machine, node);
+/// Completes the dial of a node, and closes the session after it has drained.
+fn connect_and_drain(machine: &mut Machine<HyParView>, node: NodeId) {
+    complete_dial(machine, node);
     machine.pass(config().draining);
     machine.down(instance(&spec(number_of(node)), INCARNATION));
 }
 
 #[test]
-fn a_node_without_losses_makes_no_checks() {
+fn no_liveness_checks_run_unless_a_neighbor_fails() {
     let mut machine = with_neighbors(config(), 5);
-    for number in RESERVE {
-        machine.run(|manager, _| manager.reserve(intro(number, INCARNATION).into()));
+    for number in PASSIVE_NODES {
+        machine.run(|manager, _| manager.add_to_passive(intro(number, INCARNATION).into()));
     }
     for _ in 0..10 {
         assert!(shuffle(&mut machine).is_empty());
     }
     let removed = HyParViewMessage::Removal { node: id(5), upto: Incarnation(INCARNATION) };
     receive(&mut machine, 5, removed);
-    befriend(&mut machine, 7);
+    add_neighbor(&mut machine, 7);
     assert!(shuffle(&mut machine).is_empty(), "a node that leaves is no reason for checks");
 }
 
@@ -74,13 +78,17 @@ fn each_shuffle_checks_two_nodes_until_enough_in_a_row_were_alive() {
     for _ in 0..2 {
         let [one, other] = shuffle(&mut machine)[..] else { panic!() };
         for node in [one, other] {
-            let output = answer(&mut machine, node);
+            let output = complete_dial(&mut machine, node);
             assert!(
-                messages(&output).is_empty() && dialled(&output).is_empty(),
+                messages(&output).is_empty() && dialed(&output).is_empty(),
                 "no request follows"
             );
             assert!(machine.manager.views().passive.contains(&node));
-            assert_eq!(released(&machine.pass(config().draining)), [node], "it soon ends");
+            assert_eq!(
+                released(&machine.pass(config().draining)),
+                [node],
+                "the session closes after draining"
+            );
             checked.push(node);
         }
     }
@@ -94,19 +102,19 @@ fn each_shuffle_checks_two_nodes_until_enough_in_a_row_were_alive() {
 fn after_an_unreachable_node_the_next_is_checked_at_once() {
     let mut machine = after_loss(checking(2));
     let [first] = shuffle(&mut machine)[..] else { panic!() };
-    visit(&mut machine, first);
+    connect_and_drain(&mut machine, first);
     let [mut node] = shuffle(&mut machine)[..] else { panic!() };
     for _ in 0..5 {
         let output = fail(&mut machine, node, OpenError::TimedOut.into());
         assert!(!machine.manager.views().passive.contains(&node));
-        assert!(machine.manager.book.get(node).is_some(), "a partition may be the cause");
-        let [next] = dialled(&output)[..] else { panic!() };
+        assert!(machine.manager.address_book.get(node).is_some(), "a partition may be the cause");
+        let [next] = dialed(&output)[..] else { panic!() };
         node = next;
     }
-    visit(&mut machine, node);
+    connect_and_drain(&mut machine, node);
     assert!(machine.manager.checks.is_some(), "the count starts again");
     let [last] = shuffle(&mut machine)[..] else { panic!() };
-    visit(&mut machine, last);
+    connect_and_drain(&mut machine, last);
     assert!(machine.manager.checks.is_none());
 }
 
@@ -115,7 +123,7 @@ fn suspects_are_checked_first_and_cleared_if_alive() {
     let mut machine = after_loss(checking(16));
     machine.manager.passive.suspect(id(33));
     assert_eq!(shuffle(&mut machine), [id(33)]);
-    visit(&mut machine, id(33));
+    connect_and_drain(&mut machine, id(33));
     assert_eq!(machine.manager.passive.suspects().count(), 0);
 }
 
@@ -145,11 +153,7 @@ fn a_refusal_by_the_checked_node_shows_that_it_is_alive() {
         let [node] = shuffle(&mut machine)[..] else { panic!() };
         let output = fail(&mut machine, node, error);
         assert_eq!(machine.manager.views().passive.contains(&node), kept, "{error}");
-        assert_eq!(
-            dialled(&output).is_empty(),
-            kept,
-            "{error}: the next check waits for a shuffle"
-        );
+        assert_eq!(dialed(&output).is_empty(), kept, "{error}: the next check waits for a shuffle");
         assert!(machine.manager.checks.is_some(), "{error}: checks are still due");
     }
 }
@@ -160,9 +164,9 @@ fn parallel_requests_also_limits_checks() {
     let most = config().parallel_requests;
     assert_eq!([(); 4].map(|()| shuffle(&mut machine).len()), [2, most - 2, 0, 0]);
     let output = machine.pass(4 * config().answer_timeout);
-    let next = dialled(&output).len();
+    let next = dialed(&output).len();
     assert!(next >= most, "after the timeout other nodes are checked: {next}");
-    assert_eq!(machine.manager.peers.in_pursuit(Purpose::Check), most);
+    assert_eq!(machine.manager.peers.count_pending(Purpose::Check), most);
 }
 
 #[test]
@@ -171,51 +175,55 @@ fn checks_end_when_every_node_was_checked() {
     let mut machine = after_loss(few);
     for _ in 0..3 {
         let [node] = shuffle(&mut machine)[..] else { panic!() };
-        visit(&mut machine, node);
+        connect_and_drain(&mut machine, node);
     }
     assert!(machine.manager.checks.is_some());
     assert!(shuffle(&mut machine).is_empty() && machine.manager.checks.is_none());
 }
 
 #[test]
-fn during_checks_samples_name_only_nodes_found_alive() {
+fn during_checks_samples_contain_only_nodes_found_alive() {
     let mut machine = after_loss(checking(3));
-    let told = |machine: &mut Machine<HyParView>| -> BTreeSet<NodeId> {
+    let sampled = |machine: &mut Machine<HyParView>| -> BTreeSet<NodeId> {
         let samples = (0..40).flat_map(|_| machine.manager.sample(id(2)));
         samples.map(|node| node.spec.id()).collect()
     };
-    assert!(told(&mut machine).is_empty());
+    assert!(sampled(&mut machine).is_empty());
     let mut alive = BTreeSet::new();
     for _ in 0..2 {
         let [node] = shuffle(&mut machine)[..] else { panic!() };
-        visit(&mut machine, node);
+        connect_and_drain(&mut machine, node);
         alive.insert(node);
-        assert_eq!(told(&mut machine), alive);
+        assert_eq!(sampled(&mut machine), alive);
     }
     let [last] = shuffle(&mut machine)[..] else { panic!() };
-    visit(&mut machine, last);
-    assert!(told(&mut machine).len() > 20, "all nodes in reserve are named again");
+    connect_and_drain(&mut machine, last);
+    assert!(sampled(&mut machine).len() > 20, "samples cover the whole passive view again");
 }
 
 #[test]
-fn an_isolated_node_asks_a_peer_that_visited_it() {
+fn a_node_with_free_slots_dials_a_peer_that_connected_briefly() {
     let mut machine = with_neighbors(config(), 1);
     connect(&mut machine, 9);
-    assert!(!knows(&machine, 9), "it may still send a request");
+    assert!(!is_in_passive_view(&machine, 9), "it may still send a request");
     machine.down(instance(&spec(9), INCARNATION));
-    assert!(knows(&machine, 9));
-    assert!(dialled(&machine.pass(Duration::from_secs(10))).contains(&id(9)));
+    assert!(is_in_passive_view(&machine, 9));
+    assert!(dialed(&machine.pass(Duration::from_secs(10))).contains(&id(9)));
 }
 
 #[test]
-fn a_visitor_does_not_enter_a_full_passive_view() {
+fn a_peer_that_connected_briefly_does_not_enter_a_full_passive_view() {
     let mut machine = with_neighbors(HyParViewConfig { passive_size: 2, ..config() }, 1);
     for number in [10, 11] {
-        machine.run(|manager, _| manager.reserve(intro(number, INCARNATION).into()));
+        machine.run(|manager, _| manager.add_to_passive(intro(number, INCARNATION).into()));
     }
     connect(&mut machine, 9);
     machine.down(instance(&spec(9), INCARNATION));
-    assert!(!knows(&machine, 9) && knows(&machine, 10) && knows(&machine, 11));
+    assert!(
+        !is_in_passive_view(&machine, 9)
+            && is_in_passive_view(&machine, 10)
+            && is_in_passive_view(&machine, 11)
+    );
 }
 
 #[test]
@@ -225,14 +233,14 @@ fn zero_checks_disables_checks() {
 }
 
 #[test]
-fn a_node_wanted_during_its_check_is_asked() {
+fn a_search_reuses_the_dial_of_a_pending_liveness_check() {
     let mut machine = after_loss(checking(16));
     let [node] = shuffle(&mut machine)[..] else { panic!() };
     let hints = intros([number_of(node)]);
     let output = receive(&mut machine, 2, disconnect(DisconnectReason::Evicted, hints));
-    assert!(!dialled(&output).contains(&node), "the dial under way goes on");
-    let output = answer(&mut machine, node);
-    let [HyParViewMessage::Neighbor(request)] = told(&output, number_of(node))[..] else {
+    assert!(!dialed(&output).contains(&node), "the pending dial is reused");
+    let output = complete_dial(&mut machine, node);
+    let [HyParViewMessage::Neighbor(request)] = sent_to(&output, number_of(node))[..] else {
         panic!("{output:?}")
     };
     assert_eq!(request.wish, Priority::Low);
@@ -240,7 +248,7 @@ fn a_node_wanted_during_its_check_is_asked() {
 
 #[test]
 #[ignore = "long tier"]
-fn nearly_all_dead_nodes_are_forgotten_within_twenty_shuffles() {
+fn nearly_all_dead_nodes_leave_the_passive_views_within_twenty_shuffles() {
     let mut mesh = joined(80, &config());
     mesh.pass(Duration::from_secs(200));
     let is_live = |node: &usize| node.is_multiple_of(2);
@@ -250,7 +258,7 @@ fn nearly_all_dead_nodes_are_forgotten_within_twenty_shuffles() {
     let entries: Vec<NodeId> = views.flat_map(|views| views.passive).collect();
     let dead = entries.iter().filter(|node| !is_live(&number_among(**node, 80))).count();
     assert!(dead * 20 < entries.len(), "{dead} of {} entries", entries.len());
-    assert_sound(&mesh);
+    assert_invariants(&mesh);
 }
 
 fn number_among(node: NodeId, count: usize) -> usize {

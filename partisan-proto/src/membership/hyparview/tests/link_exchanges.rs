@@ -12,7 +12,7 @@ const OLD: usize = 1;
 const CANDIDATE: usize = 2;
 const FOURTH: usize = 3;
 /// Two further nodes, so that each of the four has a second neighbor.
-const BESIDE: [usize; 2] = [4, 5];
+const EXTRA_NODES: [usize; 2] = [4, 5];
 
 /// The cost of a link, in milliseconds, between the six nodes.
 fn cost(one: usize, other: usize) -> u64 {
@@ -29,7 +29,7 @@ fn round_trip(one: usize, other: usize) -> Duration {
     Duration::from_millis(cost(one, other))
 }
 
-/// A configuration in which a node begins an exchange only when the test says so.
+/// A configuration in which a node initiates an exchange only when the test triggers it.
 fn xbot() -> XBotConfig {
     XBotConfig { interval: Duration::from_secs(1 << 30), ..XBotConfig::default() }
 }
@@ -38,10 +38,10 @@ fn exchanging(active_size: usize, xbot: XBotConfig) -> HyParViewConfig {
     HyParViewConfig { xbot: Some(xbot), ..sized(active_size) }
 }
 
-/// Makes two nodes neighbors, and tells both the cost of their link.
+/// Makes two nodes neighbors, and reports the cost of their link to both.
 fn link(mesh: &mut Mesh<HyParView>, one: usize, other: usize) {
     let known = intro(other, INCARNATION).into();
-    mesh.run(one, |manager, cx| manager.seek(cx, known, Purpose::Fill));
+    mesh.run(one, |manager, cx| manager.connect_for(cx, known, Purpose::Fill));
     mesh.settle();
     for (node, peer) in [(one, other), (other, one)] {
         let (peer, span) = (id(peer), (mesh.round_trip)(node, peer));
@@ -50,25 +50,25 @@ fn link(mesh: &mut Mesh<HyParView>, one: usize, other: usize) {
     assert!(neighbors_of(mesh, one).contains(&other) && neighbors_of(mesh, other).contains(&one));
 }
 
-/// The four and the two further nodes in a ring with full active views. The initiator knows the
-/// candidate.
-fn four(xbot: XBotConfig) -> Mesh<HyParView> {
-    let mut mesh = strangers(6, &exchanging(2, xbot));
+/// A ring of the four roles and the two extra nodes, all with full active views. The candidate is
+/// in the initiator's passive view.
+fn exchange_ring(xbot: XBotConfig) -> Mesh<HyParView> {
+    let mut mesh = isolated_nodes(6, &exchanging(2, xbot));
     mesh.round_trip = round_trip;
-    let ring = [INITIATOR, OLD, BESIDE[1], CANDIDATE, FOURTH, BESIDE[0], INITIATOR];
+    let ring = [INITIATOR, OLD, EXTRA_NODES[1], CANDIDATE, FOURTH, EXTRA_NODES[0], INITIATOR];
     ring.windows(2).for_each(|pair| link(&mut mesh, pair[0], pair[1]));
     for node in 0..6 {
-        forget_others(&mut mesh, node);
+        clear_known_nodes(&mut mesh, node);
     }
-    mesh.run(INITIATOR, |manager, _| manager.reserve(intro(CANDIDATE, INCARNATION).into()));
+    mesh.run(INITIATOR, |manager, _| manager.add_to_passive(intro(CANDIDATE, INCARNATION).into()));
     mesh
 }
 
-/// Makes a node forget all nodes but its neighbors.
-fn forget_others(mesh: &mut Mesh<HyParView>, node: usize) {
+/// Clears a node's passive view and address book.
+fn clear_known_nodes(mesh: &mut Mesh<HyParView>, node: usize) {
     mesh.run(node, |manager, _| {
         manager.passive.clear();
-        manager.book.clear();
+        manager.address_book.clear();
     });
 }
 
@@ -96,23 +96,23 @@ fn has_swapped(mesh: &Mesh<HyParView>) -> bool {
 #[test]
 fn four_nodes_exchange_two_links_for_cheaper_ones_and_keep_their_degrees() {
     for criterion in [Criterion::Each, Criterion::Sum] {
-        let mut mesh = four(XBotConfig { criterion, ..xbot() });
+        let mut mesh = exchange_ring(XBotConfig { criterion, ..xbot() });
         let before = total(&mesh);
         optimize(&mut mesh, INITIATOR);
         mesh.settle();
         assert!(has_swapped(&mesh), "{criterion:?}: {:?}", links(&mesh));
         assert_eq!(total(&mesh), before - 60_000);
         assert!((0..6).all(|node| neighbors_of(&mesh, node).len() == 2));
-        assert_sound(&mesh);
+        assert_invariants(&mesh);
         mesh.pass(Duration::from_secs(20));
-        assert!(has_swapped(&mesh), "the exchange lasts");
-        assert_at_rest(&mesh);
+        assert!(has_swapped(&mesh), "the new links are stable");
+        assert_stable(&mesh);
     }
 }
 
 #[test]
 fn an_exchange_notifies_the_overlay_of_both_neighbors() {
-    let mut mesh = four(xbot());
+    let mut mesh = exchange_ring(xbot());
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
     for (node, gone, come) in [
@@ -121,21 +121,22 @@ fn an_exchange_notifies_the_overlay_of_both_neighbors() {
         (CANDIDATE, FOURTH, INITIATOR),
         (FOURTH, CANDIDATE, OLD),
     ] {
-        let told = mesh.notifications.iter().filter(|(teller, _)| *teller == node);
-        let overlay: Vec<_> = told.map(|(_, note)| note).rev().take(4).collect();
+        let notified = mesh.notifications.iter().filter(|(source, _)| *source == node);
+        let overlay: Vec<_> =
+            notified.map(|(_, notification)| notification).rev().take(4).collect();
         let down = overlay
             .iter()
-            .any(|note| matches!(note, Notification::NeighborDown { node } if *node == id(gone)));
+            .any(|notification| matches!(notification, Notification::NeighborDown { node } if *node == id(gone)));
         let up = overlay.iter().any(
-            |note| matches!(note, Notification::NeighborUp { instance } if instance.node == id(come)),
+            |notification| matches!(notification, Notification::NeighborUp { instance } if instance.node == id(come)),
         );
         assert!(down && up, "node {node}: {overlay:?}");
     }
 }
 
-/// The number of messages that the exchange takes, with those to find out costs.
+/// The number of messages in a complete exchange, including those that measure costs.
 fn steps() -> usize {
-    let mut mesh = four(xbot());
+    let mut mesh = exchange_ring(xbot());
     optimize(&mut mesh, INITIATOR);
     core::iter::from_fn(|| mesh.step().then_some(())).count()
 }
@@ -147,18 +148,18 @@ fn advance(mesh: &mut Mesh<HyParView>, messages: usize) {
     }
 }
 
-/// Disturbs the exchange after `after` messages. In the end nothing may be left of it.
-fn disturbed(after: usize, disturb: impl FnOnce(&mut Mesh<HyParView>)) {
-    let mut mesh = four(xbot());
+/// Injects a fault after `after` messages, and checks that the exchange leaves no state behind.
+fn run_with_fault(after: usize, disturb: impl FnOnce(&mut Mesh<HyParView>)) {
+    let mut mesh = exchange_ring(xbot());
     optimize(&mut mesh, INITIATOR);
     advance(&mut mesh, after);
     disturb(&mut mesh);
     while mesh.step() {
-        assert_sound(&mesh);
+        assert_invariants(&mesh);
     }
     mesh.pass(Duration::from_secs(200));
-    assert_sound(&mesh);
-    assert_at_rest(&mesh);
+    assert_invariants(&mesh);
+    assert_stable(&mesh);
     let live = |node: &usize| !mesh.cut.contains(node);
     for node in (0..6).filter(live) {
         let committed = (0..6).any(|other| mesh.machines[node].manager.is_committed(id(other)));
@@ -169,38 +170,38 @@ fn disturbed(after: usize, disturb: impl FnOnce(&mut Mesh<HyParView>)) {
 }
 
 #[test]
-fn any_of_the_four_may_fail_at_any_moment() {
+fn the_overlay_recovers_if_any_participant_fails_at_any_step() {
     assert!(steps() >= 6, "at least three requests and three answers");
     for after in 0..=steps() {
         for dead in [INITIATOR, OLD, CANDIDATE, FOURTH] {
-            disturbed(after, |mesh| mesh.lose(dead));
+            run_with_fault(after, |mesh| mesh.lose(dead));
         }
     }
 }
 
 #[test]
-fn any_session_may_break_at_any_moment() {
+fn the_overlay_recovers_if_any_session_breaks_at_any_step() {
     for after in 0..=steps() {
         for one in 0..4 {
             for other in one + 1..4 {
-                disturbed(after, |mesh| mesh.disconnect(one, other));
+                run_with_fault(after, |mesh| mesh.disconnect(one, other));
             }
         }
     }
 }
 
 #[test]
-fn any_of_the_four_may_leave_or_stop_at_any_moment() {
+fn the_overlay_recovers_if_any_participant_leaves_at_any_step() {
     for after in 0..=steps() {
         for gone in [INITIATOR, OLD, CANDIDATE, FOURTH] {
-            let mut mesh = four(xbot());
+            let mut mesh = exchange_ring(xbot());
             optimize(&mut mesh, INITIATOR);
             advance(&mut mesh, after);
             mesh.command(gone, Command::Leave);
             mesh.settle();
             mesh.pass(Duration::from_secs(200));
-            assert_sound(&mesh);
-            assert_at_rest(&mesh);
+            assert_invariants(&mesh);
+            assert_stable(&mesh);
             assert!(neighbors_of(&mesh, gone).is_empty());
         }
     }
@@ -208,17 +209,20 @@ fn any_of_the_four_may_leave_or_stop_at_any_moment() {
 
 #[test]
 fn the_most_expensive_neighbors_are_protected() {
-    let mut mesh = four(XBotConfig { protected: 2, ..xbot() });
+    let mut mesh = exchange_ring(XBotConfig { protected: 2, ..xbot() });
     let before = links(&mesh);
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
     mesh.pass(Duration::from_secs(20));
     assert_eq!(links(&mesh), before);
     for protected in [1, 2] {
-        let mut mesh = four(XBotConfig { protected, ..xbot() });
+        let mut mesh = exchange_ring(XBotConfig { protected, ..xbot() });
         optimize(&mut mesh, INITIATOR);
         mesh.settle();
-        assert!(links(&mesh).contains(&(INITIATOR, BESIDE[0])), "the most expensive link stays");
+        assert!(
+            links(&mesh).contains(&(INITIATOR, EXTRA_NODES[0])),
+            "the most expensive link stays"
+        );
     }
 }
 
@@ -235,7 +239,7 @@ fn small_gains_cause_no_exchange() {
         (Sum, 76, 0, false),
         (Sum, 0, 60_001, false),
     ] {
-        let mut mesh = four(XBotConfig { criterion, least_gain, least_saving, ..xbot() });
+        let mut mesh = exchange_ring(XBotConfig { criterion, least_gain, least_saving, ..xbot() });
         optimize(&mut mesh, INITIATOR);
         mesh.settle();
         let text = format!("{criterion:?}, {least_gain} % and {least_saving}");
@@ -244,12 +248,12 @@ fn small_gains_cause_no_exchange() {
 }
 
 #[test]
-fn an_unknown_or_old_cost_never_wins() {
-    let mut mesh = four(XBotConfig { cost_memory: Duration::from_secs(5), ..xbot() });
+fn an_unknown_or_expired_cost_causes_no_exchange() {
+    let mut mesh = exchange_ring(XBotConfig { cost_memory: Duration::from_secs(5), ..xbot() });
     mesh.pass(Duration::from_secs(6));
-    mesh.run(INITIATOR, |manager, _| manager.reserve(intro(CANDIDATE, INCARNATION).into()));
+    mesh.run(INITIATOR, |manager, _| manager.add_to_passive(intro(CANDIDATE, INCARNATION).into()));
     let before = links(&mesh);
-    // The node finds out the costs of its own links again, but not those of the other nodes.
+    // The initiator refreshes the costs of its own links, but the other nodes' costs stay expired.
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
     optimize(&mut mesh, INITIATOR);
@@ -258,17 +262,17 @@ fn an_unknown_or_old_cost_never_wins() {
 }
 
 #[test]
-fn a_candidate_with_room_accepts_the_initiator_at_once() {
-    let mut mesh = four(xbot());
+fn a_candidate_with_a_free_slot_accepts_the_initiator_directly() {
+    let mut mesh = exchange_ring(xbot());
     let old = mesh.machines[INITIATOR].manager.peers.is_active(id(OLD));
     assert!(old);
     mesh.lose(FOURTH);
-    forget_others(&mut mesh, CANDIDATE);
+    clear_known_nodes(&mut mesh, CANDIDATE);
     optimize(&mut mesh, INITIATOR);
     mesh.settle();
     assert!(links(&mesh).contains(&(INITIATOR, CANDIDATE)));
     mesh.pass(Duration::from_secs(100));
-    assert_at_rest(&mesh);
+    assert_stable(&mesh);
 }
 
 fn proposal(round: u32) -> HyParViewMessage {
@@ -293,7 +297,7 @@ fn a_node_in_an_exchange_refuses_others_at_once() {
     connect(&mut machine, 9);
     let output = receive(&mut machine, 9, proposal(1));
     assert!(
-        matches!(told(&output, 2)[..], [HyParViewMessage::Replace(_)]),
+        matches!(sent_to(&output, 2)[..], [HyParViewMessage::Replace(_)]),
         "the most expensive neighbor that is not protected"
     );
     connect(&mut machine, 10);
@@ -301,13 +305,13 @@ fn a_node_in_an_exchange_refuses_others_at_once() {
     let costs = Some(Costs { old: 40_000, new: 10_000 });
     let other = Optimize { round, seen: 0, old: intro(8, INCARNATION), costs };
     let output = receive(&mut machine, 10, HyParViewMessage::Optimize(Box::new(other)));
-    let [HyParViewMessage::Optimized(verdict)] = told(&output, 10)[..] else { panic!() };
+    let [HyParViewMessage::Optimized(verdict)] = sent_to(&output, 10)[..] else { panic!() };
     assert!(!verdict.accepted);
     let output = machine.pass(xbot().round_timeout);
-    let denied = told(&output, 9).into_iter().any(
+    let denied = sent_to(&output, 9).into_iter().any(
         |message| matches!(message, HyParViewMessage::Optimized(verdict) if !verdict.accepted),
     );
-    assert!(denied, "the initiator gets an answer: {output:?}");
+    assert!(denied, "the initiator gets a reply: {output:?}");
     assert!(machine.timers.due(Timer::EndRound).is_none());
 }
 
@@ -315,8 +319,8 @@ fn a_node_in_an_exchange_refuses_others_at_once() {
 fn the_application_is_asked_for_costs_if_it_is_the_oracle() {
     let config = exchanging(2, XBotConfig { oracle: Oracle::Application, ..xbot() });
     let mut machine = with_neighbors(config, 2);
-    machine.run(|manager, _| manager.reserve(intro(9, INCARNATION).into()));
-    let answer = |machine: &mut Machine<HyParView>, output: &Output| {
+    machine.run(|manager, _| manager.add_to_passive(intro(9, INCARNATION).into()));
+    let respond = |machine: &mut Machine<HyParView>, output: &Output| {
         let mut after = Vec::new();
         for action in &output.actions {
             if let Action::Ask { id: question, question: Question::Cost { node, .. } } = action {
@@ -329,15 +333,15 @@ fn the_application_is_asked_for_costs_if_it_is_the_oracle() {
         after
     };
     let output = machine.run(|manager, cx| manager.optimize(cx));
-    assert_eq!(answer(&mut machine, &output).len(), 2, "the costs of its own links");
+    assert_eq!(respond(&mut machine, &output).len(), 2, "the costs of its own links");
     let output = machine.run(|manager, cx| manager.optimize(cx));
-    let [(9, asked)] = &answer(&mut machine, &output)[..] else { panic!() };
-    assert_eq!(dialled(asked), [id(9)]);
+    let [(9, asked)] = &respond(&mut machine, &output)[..] else { panic!() };
+    assert_eq!(dialed(asked), [id(9)]);
     let output = connect(&mut machine, 9);
-    assert!(matches!(told(&output, 9)[..], [HyParViewMessage::Optimize(_)]));
-    // An answer without a question changes nothing.
-    let stray = Response::Cost(Some(1));
-    let output = machine.run(|manager, cx| manager.answered(cx, QuestionId(999), &stray));
+    assert!(matches!(sent_to(&output, 9)[..], [HyParViewMessage::Optimize(_)]));
+    // A response that matches no query is ignored.
+    let unsolicited = Response::Cost(Some(1));
+    let output = machine.run(|manager, cx| manager.answered(cx, QuestionId(999), &unsolicited));
     assert!(output.actions.is_empty());
 }
 
@@ -355,7 +359,7 @@ fn about_apart(one: usize, other: usize) -> Duration {
 
 /// Nodes on a line, some time after they have joined.
 fn line(xbot: XBotConfig, round_trip: fn(usize, usize) -> Duration) -> Mesh<HyParView> {
-    let mut mesh = strangers(24, &exchanging(4, xbot));
+    let mut mesh = isolated_nodes(24, &exchanging(4, xbot));
     mesh.round_trip = round_trip;
     for node in 1..24 {
         mesh.join(node, 0);
@@ -392,8 +396,8 @@ fn exchanges_never_raise_the_cost_or_lose_a_neighbor() {
     }
 }
 
-/// Once all exchanges that pay are done, there is less than one exchange per hundred nodes and
-/// minute.
+/// Once all worthwhile exchanges are done, the rate is below one exchange per minute per hundred
+/// nodes.
 #[test]
 #[ignore = "long tier"]
 fn noise_in_round_trips_causes_hardly_any_exchange() {

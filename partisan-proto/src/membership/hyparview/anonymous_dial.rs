@@ -1,0 +1,120 @@
+//! Recovery when a dial reaches a different node of this cluster than expected.
+//!
+//! Nodes may restart at each other's addresses, a seed node may come back under a new name, and a
+//! node whose clock was set back restarts with a lower incarnation than its peers know. A dial for
+//! the expected node is then rejected, and retrying does not help. However, the rejection shows
+//! that some node of this cluster listens at that address.
+//!
+//! This node therefore makes one *anonymous dial* to the address, which accepts any node. It sends
+//! the node that responds a merge request, as it would after a network partition.
+//!
+//! This causes no traffic in a healthy cluster, where no dial fails.
+
+use alloc::vec::Vec;
+
+use super::HyParView;
+use super::passive::KnownNode;
+use super::peers::{Purpose, State};
+use crate::interface::{Change, Contact, ContactId, Context, DialError};
+use crate::types::{Address, CloseReason, NodeId, Refusal};
+
+/// The pending anonymous dials: the ID of each, and the node that was expected at its address.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct AnonymousDials(Vec<(ContactId, NodeId)>);
+
+impl AnonymousDials {
+    /// The maximum number of concurrent dials. Other addresses wait until their nodes are retried.
+    const MAX: u32 = 4;
+    /// The first ID of the range reserved for anonymous dials, which extends to `u32::MAX`.
+    pub(super) const FIRST: u32 = u32::MAX - Self::MAX + 1;
+
+    /// Whether this ID belongs to an anonymous dial.
+    pub(super) const fn is_anonymous(contact: ContactId) -> bool {
+        contact.0 >= Self::FIRST
+    }
+
+    /// Allocates an ID for a new dial. Returns `None` if a dial for `expected` is already pending,
+    /// or if all IDs are in use.
+    fn begin(&mut self, expected: NodeId) -> Option<ContactId> {
+        if self.0.iter().any(|(_, other)| *other == expected) {
+            return None;
+        }
+        let mut numbers = (Self::FIRST..=u32::MAX).map(ContactId);
+        let free = numbers.find(|number| self.0.iter().all(|(taken, _)| taken != number))?;
+        self.0.push((free, expected));
+        Some(free)
+    }
+
+    /// Ends a dial, and returns the node that was expected.
+    fn end(&mut self, contact: ContactId) -> Option<NodeId> {
+        let index = self.0.iter().position(|(number, _)| *number == contact)?;
+        Some(self.0.swap_remove(index).1)
+    }
+}
+
+impl HyParView {
+    /// Follows up a failed dial with an anonymous one, if the rejection shows that another node of
+    /// the cluster or another incarnation listens at the address.
+    pub(super) fn redial_anonymously(
+        &mut self,
+        cx: &mut Context<'_>,
+        known: &KnownNode,
+        error: DialError,
+    ) {
+        let DialError::Closed(CloseReason::Refused(refusal)) = error else {
+            return;
+        };
+        let answered = match refusal {
+            Refusal::UnexpectedPeer => true,
+            // Match only a rejection of the incarnation that this node expected of the peer. A
+            // rejection of this node's own incarnation says nothing about who listens there.
+            Refusal::StaleIncarnation(latest) => latest == known.incarnation,
+            _ => false,
+        };
+        if answered {
+            self.dial_any_node(cx, known.node, known.spec.addresses().to_vec());
+        }
+    }
+
+    /// Dials this node's previous address anonymously, if it has moved and has no neighbor yet.
+    pub(super) fn dial_former_address(&mut self, cx: &mut Context<'_>) {
+        if let Some(addresses) = self.former.addresses() {
+            self.dial_any_node(cx, self.me, addresses.to_vec());
+        }
+    }
+
+    fn dial_any_node(&mut self, cx: &mut Context<'_>, expected: NodeId, addresses: Vec<Address>) {
+        if !cx.me.stopping
+            && let Some(contact) = self.anonymous_dials.begin(expected)
+        {
+            let target = Contact { name: None, addresses };
+            let lanes = false;
+            let failures = 0;
+            cx.change(Change::DialContact { contact, target, lanes, failures });
+        }
+    }
+
+    /// Handles an anonymous dial that has established a session with `node`.
+    pub(super) fn on_anonymous_dial_connected(
+        &mut self,
+        cx: &mut Context<'_>,
+        contact: ContactId,
+        node: NodeId,
+    ) {
+        let expected = self.anonymous_dials.end(contact);
+        if let Some(expected) = expected.filter(|expected| *expected != node) {
+            // The expected node's address is stale, because another node listens there.
+            self.address_book.remove(expected);
+        }
+        if let Some(State::Idle | State::Draining) = self.peers.state(node) {
+            self.on_session_ready(cx, node, Purpose::Merge);
+        }
+    }
+
+    /// Handles a failed anonymous dial, which is not retried.
+    pub(super) fn on_anonymous_dial_failed(&mut self, cx: &mut Context<'_>, contact: ContactId) {
+        if self.anonymous_dials.end(contact).is_some() {
+            cx.change(Change::DropContact { contact });
+        }
+    }
+}
