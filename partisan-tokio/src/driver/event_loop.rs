@@ -1,5 +1,17 @@
 //! The event loop of a node. It owns the protocol core, passes events to it and performs its
 //! actions.
+//!
+//! Each iteration is a *turn*. The loop waits for work, drains its queues in batches, and handles
+//! the work in a fixed order:
+//!
+//! 1. Flow control events from mailboxes.
+//! 2. Operations of processes, then the pending burst of broadcasts and requests for sessions.
+//! 3. Events from connections and other tasks.
+//! 4. Acknowledged messages to send, then requests from handles.
+//! 5. Expired timers.
+//!
+//! It then performs the core's remaining actions and releases the capacity that the work held. A
+//! turn never awaits: backpressure is applied to producers before they enqueue.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -23,11 +35,11 @@ use crate::driver::Driver;
 use crate::driver::calls::{Ended, is_call_event};
 use crate::driver::connections::Connection;
 use crate::driver::lag::LagMonitor;
-use crate::driver::loop_events::Handled;
+use crate::driver::loop_events::HandledFrames;
 use crate::driver::message_tickets::{MessageTickets, ReplySink};
-use crate::driver::on_demand::Observed;
+use crate::driver::on_demand::DriverView;
 use crate::driver::processes::{Processes, QueuedOperation, Reservation};
-use crate::driver::reliable::Begun;
+use crate::driver::reliable::QueuedSend;
 use crate::driver::status::Status;
 use crate::io::files::store::Store;
 use crate::io::network::stream::Stream;
@@ -35,28 +47,28 @@ use crate::io::priority::sleep_until;
 use crate::io::tls::secret::NewSecrets;
 use crate::types::entrance::Guarded;
 use crate::types::id_hasher::BuildIdHasher;
-use crate::types::scheduling::pass;
+use crate::types::scheduling::yield_once;
 
-/// How many events are handled in one turn at most.
-const EVENTS_A_TURN: usize = 256;
-/// How many actions of processes one wait returns at most. Each turn then handles all that are
-/// there.
-const OPERATIONS_A_TURN: usize = 256;
-/// How many requests are handled in one turn at most.
-const REQUESTS_A_TURN: usize = 128;
+/// The maximum number of events handled in one turn.
+const MAX_EVENTS_PER_TURN: usize = 256;
+/// The maximum number of process operations received by one `recv_many`. The turn then drains the
+/// rest of that queue without a limit.
+const MAX_OPERATIONS_PER_RECV: usize = 256;
+/// The maximum number of requests handled in one turn.
+const MAX_REQUESTS_PER_TURN: usize = 128;
 
 /// The events that the tasks of a node send to its event loop.
 #[derive(Debug)]
 pub(crate) enum LoopEvent {
     Accepted {
         stream: Stream,
-        place: OwnedSemaphorePermit,
+        backlog_permit: OwnedSemaphorePermit,
     },
     Dialed {
         connection: ConnectionId,
         result: Result<Stream, OpenError>,
     },
-    /// A connection has turned to TLS.
+    /// A connection has been upgraded to TLS.
     Secured {
         connection: ConnectionId,
         binding: TlsBinding,
@@ -64,20 +76,20 @@ pub(crate) enum LoopEvent {
     Frame {
         connection: Arc<Connection>,
         frame: Frame,
-        /// Its number in the order of the connection; 0 if an interposer has delayed it.
+        /// The frame's sequence number on its connection; 0 if an interposer has delayed it.
         number: u64,
-        /// Reserved room for the payload, held until the core has handled the frame and all its
-        /// actions are performed.
+        /// Event loop capacity reserved for the payload. It is held until the core has handled the
+        /// frame and all its actions are performed.
         room: Option<OwnedSemaphorePermit>,
     },
-    /// Acknowledged messages, and their room as for a frame.
+    /// A run of acknowledged messages, with capacity reserved as for a frame.
     Reliable {
         connection: Arc<Connection>,
         run: Box<ReliableRun>,
         number: u64,
         room: [OwnedSemaphorePermit; 2],
     },
-    /// Broadcasts, and their room. They have no order with other frames, and so no number.
+    /// A run of broadcasts. It has no sequence number, because broadcasts are not ordered.
     Broadcasts {
         connection: ConnectionId,
         run: Box<BroadcastRun>,
@@ -93,7 +105,7 @@ pub(crate) enum LoopEvent {
     },
     /// Bytes arrived that the core does not see. They show that the peer is alive.
     Heard(ConnectionId),
-    /// A share of the connection's queue has filled, or got room.
+    /// A share of the connection's send queue has become full or has regained capacity.
     Room(ConnectionId),
 }
 
@@ -103,7 +115,7 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, CommandError>>;
 #[derive(Debug)]
 pub(crate) enum LoopRequest {
     Command(Command, Reply),
-    /// Stop, and leave the cluster right before the goodbye.
+    /// Shut down gracefully, and leave the cluster just before the goodbye message.
     Retire(Reply),
     Peer(NodeId, oneshot::Sender<Option<PeerInfo>>),
     Views(oneshot::Sender<Views>),
@@ -111,7 +123,7 @@ pub(crate) enum LoopRequest {
     Tree(NodeId, oneshot::Sender<BroadcastTree>),
     Exchanges(oneshot::Sender<Vec<ExchangeInfo>>),
     Calls(oneshot::Sender<(usize, usize)>),
-    /// What only the core knows about itself and these peers.
+    /// Returns the core's status, including details of these peers.
     Status(Vec<NodeId>, oneshot::Sender<Status>),
     Secrets(NewSecrets, oneshot::Sender<Result<(), ConfigError>>),
     /// Drop everything at once, as a crash would.
@@ -131,7 +143,7 @@ struct Work {
     flow: Vec<Event>,
     operations: Vec<QueuedOperation>,
     events: Vec<LoopEvent>,
-    messages: Vec<Begun>,
+    messages: Vec<QueuedSend>,
     requests: Vec<LoopRequest>,
 }
 
@@ -139,8 +151,8 @@ struct Work {
 pub(crate) struct EventLoop {
     pub(crate) core: partisan_proto::Node,
     pub(crate) out: Outbox,
-    /// The time for everything that happens in one turn. Reading the clock for each event would take a
-    /// noticeable part of its time.
+    /// The timestamp for the whole turn, because reading the clock for each event would add
+    /// noticeable overhead.
     pub(crate) now: Instant,
     pub(crate) driver: Arc<Driver>,
     pub(crate) connections: OrderedMap<ConnectionId, Arc<Connection>>,
@@ -148,9 +160,9 @@ pub(crate) struct EventLoop {
     pub(crate) handshaking: OrderedSet<ConnectionId>,
     pub(crate) dials: HashMap<ConnectionId, AbortHandle>,
     pub(crate) accepted: u64,
-    /// The open commands that send a message. They do not change the members.
+    /// The pending commands that send a message. These never change the membership.
     pub(crate) message_tickets: MessageTickets<ReplySink>,
-    /// The other open commands of handles.
+    /// All other pending commands from handles.
     pub(crate) tickets: HashMap<Ticket, Reply, BuildIdHasher>,
     pub(crate) next_ticket: u64,
     /// The tasks of connections. Stopping waits for them.
@@ -158,25 +170,25 @@ pub(crate) struct EventLoop {
     /// The tasks of listeners and dials. Stopping aborts them.
     pub(crate) helpers: JoinSet<()>,
     pub(crate) processes: Processes,
-    /// Flow control messages of mailboxes to peers.
+    /// Flow control events from mailboxes, which pause and resume peers.
     flow: mpsc::UnboundedReceiver<Event>,
     pub(crate) store: Option<Store>,
     /// The incarnation and the version of the routes that were last published.
     pub(crate) instance: Instance,
     pub(crate) routes_version: u64,
-    /// The routes have changed, so connections may have become lanes.
-    pub(crate) gates_moved: bool,
-    /// Senders of broadcasts were given a burst, or told to wait.
+    /// Whether the routes have changed, so that new lanes may need their gates opened.
+    pub(crate) has_gates_to_open: bool,
+    /// Whether the last published pace was a burst or a wait, as opposed to [`Pace::Single`].
     pub(crate) is_paced: bool,
-    /// The burst of this turn, until the core has it.
+    /// This turn's burst of broadcasts, until it is passed to the core.
     burst: Option<Burst>,
-    /// Broadcasts for one handler that are delivered before the next other action.
+    /// Buffered broadcasts for one handler. They are delivered before any other kind of action.
     pub(crate) broadcasts: Vec<Arc<BroadcastMessage>>,
     /// Events that resulted from performing actions.
     pub(crate) feedback: Vec<Event>,
-    /// What the operations and the payloads of this turn hold until it ends.
+    /// The capacity and fences that this turn's operations and payloads hold until it ends.
     pub(crate) reservations: Vec<Reservation>,
-    /// What has ended and may still have calls.
+    /// Exited processes and closed connections whose calls are not cleaned up yet.
     pub(crate) ended: Vec<Ended>,
 }
 
@@ -208,7 +220,7 @@ impl EventLoop {
             processes: Processes::default(),
             store,
             routes_version: 0,
-            gates_moved: false,
+            has_gates_to_open: false,
             is_paced: false,
             burst: None,
             broadcasts: Vec::new(),
@@ -221,16 +233,16 @@ impl EventLoop {
     pub(crate) async fn run(mut self, queues: LoopQueues) {
         let LoopQueues { mut events, mut requests, mut operations } = queues;
         let mut work = Work::default();
-        let mut handles = true;
+        let mut has_handles = true;
         let mut lag = LagMonitor::default();
         self.now = self.driver.clock();
-        self.spawn_own();
-        self.watch_mailboxes();
+        self.spawn_node_process();
+        self.start_inbox_timer();
         self.settle();
         loop {
             let wake_at = self.wake_at();
-            // The order is fixed, so that a simulation can be repeated. What happens rarely comes first;
-            // whatever is waiting in the last four is handled in every turn.
+            // The order is fixed to keep simulations deterministic. Rare events come first. The
+            // last four branches cannot starve, because every turn also drains their queues.
             tokio::select! {
                 biased;
                 _ = self.processes.reap(), if self.processes.has_tasks() => {}
@@ -240,29 +252,29 @@ impl EventLoop {
                 Some(ended) = self.helpers.join_next(), if !self.helpers.is_empty() => {
                     report_panic(ended);
                 }
-                _ = self.flow.recv_many(&mut work.flow, EVENTS_A_TURN) => {}
+                _ = self.flow.recv_many(&mut work.flow, MAX_EVENTS_PER_TURN) => {}
                 () = sleep_until(wake_at) => {}
-                count = requests.recv_many(&mut work.requests, REQUESTS_A_TURN), if handles => if count == 0 {
-                    // The last handle is gone, so no caller could stop the node any more.
-                    handles = false;
+                count = requests.recv_many(&mut work.requests, MAX_REQUESTS_PER_TURN), if has_handles => if count == 0 {
+                    // The last handle is gone, so shut down: nobody could request that later.
+                    has_handles = false;
                     work.requests.push(LoopRequest::Command(Command::Stop, oneshot::channel().0));
                 },
                 count = poll_fn(|cx| self.driver.intake.poll_waiting(cx)) => {
                     if count == 1 && !self.message_tickets.is_empty() {
-                        // There may be many senders.
-                        pass().await;
+                        // Yield so that any other senders can add their messages to this batch.
+                        yield_once().await;
                     }
                 }
-                _ = operations.recv_many(&mut work.operations, OPERATIONS_A_TURN) => {}
-                _ = events.recv_many(&mut work.events, EVENTS_A_TURN) => {}
+                _ = operations.recv_many(&mut work.operations, MAX_OPERATIONS_PER_RECV) => {}
+                _ = events.recv_many(&mut work.events, MAX_EVENTS_PER_TURN) => {}
             }
-            top_up(&mut events, &mut work.events, EVENTS_A_TURN);
-            top_up(&mut requests, &mut work.requests, REQUESTS_A_TURN);
-            // Taken after the requests and handled before them, which keeps the order of each task.
+            top_up(&mut events, &mut work.events, MAX_EVENTS_PER_TURN);
+            top_up(&mut requests, &mut work.requests, MAX_REQUESTS_PER_TURN);
+            // Dequeued after the requests but handled before them, to keep each task's order.
             self.driver.intake.take(&mut work.messages);
             self.burst = self.is_paced.then(|| self.driver.bursts.take()).flatten();
-            // Taken last and handled first, without a limit: what a process did before it sent a
-            // message must be done before anything that may follow from that message.
+            // Dequeued last, without a limit, and handled first. A process's operations before it
+            // sent a message must take effect before any event that the message causes.
             while let Ok(next) = operations.try_recv() {
                 work.operations.push(next);
             }
@@ -271,17 +283,17 @@ impl EventLoop {
             lag.on_turn(self.now, due.unwrap_or(self.now), &self.driver.counters.runtime_lags);
             let is_aborted = self.turn(&mut work);
             if is_aborted || self.core.is_stopping() {
-                // No task may wait for a loop that does not receive any more.
+                // Close the queues first, so that no task blocks on a loop that no longer receives.
                 drop((events, requests, operations));
-                self.driver.loop_room.close();
+                self.driver.loop_capacity.close();
                 self.driver.intake.close();
-                return if is_aborted { self.end_at_once().await } else { self.end().await };
+                return if is_aborted { self.abort().await } else { self.end().await };
             }
         }
     }
 
-    /// Ends the wait of senders for an inbox that the application never opens.
-    fn watch_mailboxes(&mut self) {
+    /// Starts the timer after which an unopened inbox stops applying backpressure.
+    fn start_inbox_timer(&mut self) {
         let mailboxes = Arc::clone(&self.driver.mailboxes);
         self.helpers.spawn(async move {
             tokio::time::sleep(INBOX_GRACE).await;
@@ -299,9 +311,9 @@ impl EventLoop {
         self.driver.steady.origin().checked_add(at.since(Instant::ZERO))
     }
 
-    /// Handles a bounded part of what has arrived. Returns `true` when the node must end at once.
+    /// Handles one batch of work. Returns `true` if the node must abort.
     fn turn(&mut self, work: &mut Work) -> bool {
-        let mut handled = Handled::default();
+        let mut handled = HandledFrames::default();
         for event in work.flow.drain(..) {
             self.feed(event);
         }
@@ -327,15 +339,15 @@ impl EventLoop {
         self.settle();
         self.continue_calls();
         self.continue_stop();
-        self.processes.pass_barriers();
+        self.processes.complete_barriers();
         self.reservations.clear();
         handled.notify();
         self.publish_pace();
         false
     }
 
-    /// Gives the core the burst. That comes before all that could use or change the numbers that its
-    /// senders were given.
+    /// Passes the burst to the core. This must precede anything that could use or change the
+    /// broadcast sequence numbers, because the burst's senders have already been assigned theirs.
     fn send_burst(&mut self) {
         if let Some(burst) = self.burst.take().filter(|burst| !burst.is_empty()) {
             self.core.send_burst(self.now, burst, &mut self.out);
@@ -350,8 +362,8 @@ impl EventLoop {
         result
     }
 
-    /// Handles a request of a handle. Returns `true` when the node must end at once. Replies may
-    /// fail, since the caller may have given up waiting.
+    /// Handles a request from a handle. Returns `true` if the node must abort. Failed replies are
+    /// ignored, because the caller may have stopped waiting.
     fn on_request(&mut self, request: LoopRequest) -> bool {
         match request {
             LoopRequest::Abort => return true,
@@ -386,12 +398,12 @@ impl EventLoop {
     /// Performs all actions, and those that follow from performing them.
     pub(crate) fn perform_all(&mut self) {
         loop {
-            // Routes first: a receiver of an action must find the connections that it refers to.
+            // Publish routes first, so that a task woken by an action finds the connections in it.
             self.publish();
             self.perform();
             self.end_calls();
-            // Gates last: subscribers learn that a node is up before its first message is
-            // delivered.
+            // Open gates last, so that subscribers learn that a node is up before its first
+            // message is delivered.
             self.establish();
             if self.feedback.is_empty() && self.processes.requested.is_empty() {
                 return;
@@ -411,7 +423,7 @@ impl EventLoop {
             let Some(for_core) = self.on_call_event(event) else { return };
             event = for_core;
         }
-        let observed = Observed { driver: &self.driver, connections: &self.connections };
+        let observed = DriverView { driver: &self.driver, connections: &self.connections };
         self.core.handle_with(self.now, event, &observed, &mut self.out);
     }
 
@@ -429,7 +441,7 @@ impl EventLoop {
         self.feed(Event::Command { ticket, command });
     }
 
-    /// Gives the core a command that it answers at once. The other actions are left to perform.
+    /// Runs a command that the core replies to immediately. Its other actions stay in the outbox.
     pub(crate) fn execute(&mut self, command: Command) -> Result<(), CommandError> {
         let ticket = self.ticket();
         let before = self.out.actions.len();
@@ -444,13 +456,13 @@ impl EventLoop {
     fn send_message(&mut self, command: Command, sink: ReplySink) {
         let ticket = self.message_tickets.insert(sink);
         self.feed(Event::Command { ticket, command });
-        // The core learns of a full lane before the next message, whose frame gets the memory of this
-        // one.
+        // Perform the send now, so that the core learns of a full lane before the next message,
+        // and so that the next frame can reuse this one's allocation.
         self.perform_all();
     }
 
-    /// Ends in good order: connections flush their queues within their deadline, and the last state
-    /// is stored.
+    /// Shuts down gracefully: connections flush their queues within their deadline, and the final
+    /// state is persisted.
     async fn end(mut self) {
         self.helpers.shutdown().await;
         self.processes.close();
@@ -471,7 +483,7 @@ impl EventLoop {
         }
     }
 
-    async fn end_at_once(mut self) {
+    async fn abort(mut self) {
         if let Some(store) = self.store.take() {
             store.abort().await;
         }
@@ -484,8 +496,8 @@ impl EventLoop {
     }
 }
 
-/// Runs however the loop ends: by a stop, by the end of the runtime or by a panic. All waiting
-/// tasks learn of it.
+/// Wakes all waiting tasks, however the loop exits: by a shutdown of the node or of the runtime, or
+/// by a panic.
 impl Drop for EventLoop {
     fn drop(&mut self) {
         for connection in self.connections.values() {
@@ -494,7 +506,7 @@ impl Drop for EventLoop {
         self.publish_disconnected();
         self.processes.close();
         self.driver.calls.clear();
-        self.driver.loop_room.close();
+        self.driver.loop_capacity.close();
         self.driver.intake.close();
         self.driver.bursts.publish(Pace::Single);
         self.driver.functions.close();
@@ -502,7 +514,7 @@ impl Drop for EventLoop {
         self.driver.mailboxes.close();
         self.driver.subscriptions.close();
         self.driver.subscribers.lock().take();
-        self.driver.is_over.store(true, Ordering::Release);
+        self.driver.has_stopped.store(true, Ordering::Release);
         self.driver.stopped.send_replace(true);
         self.driver.version.send_modify(|version| *version += 1);
         self.message_tickets.clear();

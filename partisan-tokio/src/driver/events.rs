@@ -28,8 +28,8 @@ pub enum NodeEvent {
         /// The error of the operating system.
         error: String,
     },
-    /// A provider of [`discovery`](crate::discovery) found no nodes. The node keeps what it found
-    /// before and asks again. The same failure is told once.
+    /// A [`discovery`](crate::discovery) provider failed. The node keeps the provider's previous
+    /// results and retries. A repeated failure is reported only once.
     DiscoveryFailed {
         /// The name of the provider, such as `dns:store.example:9000`.
         provider: String,
@@ -39,30 +39,30 @@ pub enum NodeEvent {
     /// This subscriber was too slow and missed this many events. The current state is available
     /// from [`Node::members`](crate::Node::members) and similar methods.
     Missed(u64),
-    /// The certificate of this node needs attention: it expires soon, has expired or is revoked, or its
-    /// files cannot be read again.
+    /// This node's certificate needs attention: it expires soon, has expired or is revoked, or its
+    /// files cannot be reloaded.
     CertificateWarning {
         /// What is wrong, and what to do.
         text: String,
     },
-    /// The HTTP port has too many connections, so the node closes idle ones. Told again only after a
-    /// minute in which that did not happen.
+    /// The HTTP port has too many connections, so the node is closing idle ones. This is reported
+    /// again only after a minute in which the limit was not hit.
     TooManyHttpConnections {
         /// The address with the most connections.
         source: std::net::IpAddr,
     },
 }
 
-/// The events of a node since the subscription. A slow subscriber misses the oldest events and is
-/// told how many ([`NodeEvent::Missed`]). It never slows the node down.
+/// A stream of a node's events, from the time of subscribing. It applies no backpressure: a slow
+/// subscriber misses the oldest events and is notified of how many ([`NodeEvent::Missed`]).
 #[derive(Debug)]
 pub struct EventStream {
     events: Events<NodeEvent>,
     first: Option<NodeEvent>,
 }
 
-/// The receiver of a channel of events, which can be polled. After the last event it gives `None` again and
-/// again, and still lets other tasks run.
+/// A pollable receiver for a broadcast channel of events. After the last event it keeps returning
+/// `None`, and still yields cooperatively so that a busy loop cannot starve other tasks.
 pub(crate) struct Events<T>(Mutex<BoxStream<'static, Option<T>>>);
 
 impl EventStream {
@@ -98,7 +98,7 @@ impl Stream for EventStream {
 }
 
 impl<T: Clone + Send + 'static> Events<T> {
-    /// `missed` makes the event that stands for those that a slow receiver has missed.
+    /// `missed` builds the event that tells a slow receiver how many events it has missed.
     pub(crate) fn new(receiver: Option<broadcast::Receiver<T>>, missed: fn(u64) -> T) -> Self {
         let events = stream::unfold(receiver, move |mut receiver| async move {
             let received = match &mut receiver {

@@ -15,7 +15,7 @@ use super::processes::spawn::Task;
 const MIN_LAG: Duration = Duration::from_millis(20);
 /// A lease renewal takes several wake-ups, so this delay puts it at risk.
 const DANGEROUS_LAG: Duration = Duration::from_secs(1);
-/// The shortest time between two warnings.
+/// The minimum interval between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(super) struct LagMonitor {
 }
 
 impl LagMonitor {
-    /// Notes a turn of the event loop that was `due` at the latest.
+    /// Records the lag of an event loop turn that should have started by `due`.
     pub(super) fn on_turn(&mut self, now: Instant, due: Instant, lags: &AtomicU64) {
         let lag = now.since(due);
         if lag >= MIN_LAG {
@@ -45,8 +45,8 @@ impl LagMonitor {
 }
 
 impl Driver {
-    /// Gives [priority](crate::io::priority) to the task of the lease server. Only a node that has one
-    /// pays for the helper thread.
+    /// Gives [priority](crate::io::priority) to the lease server's task. The helper thread starts
+    /// here, so that a node without leases does not pay for it.
     pub(crate) fn prioritize_leases(self: &Arc<Self>, server: Task) -> Task {
         let driver = Arc::clone(self);
         // This runs on the node's runtime and in its span, unlike the caller.
@@ -58,7 +58,7 @@ impl Driver {
         })
     }
 
-    /// Sets for how long the helper thread covers for a runtime that shows no sign of life.
+    /// Sets how long the helper thread keeps polling the priority tasks of a stalled runtime.
     pub(crate) fn set_max_stall(&self, max_stall: Duration) {
         self.services.priority.set_max_stall(max_stall);
     }
@@ -66,7 +66,7 @@ impl Driver {
     fn start_helper_thread(self: &Arc<Self>) {
         let driver = Arc::downgrade(self);
         let span = Span::current();
-        // The event loop sees little of the lag while the helper thread polls it.
+        // Warn from here too, because the event loop sees little lag while this thread polls it.
         let mut monitor = LagMonitor::default();
         let started = self.services.priority.start_thread(move |lag| {
             if let Some(driver) = driver.upgrade() {
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn late_turns_are_counted_and_warnings_are_spaced() {
+    fn late_turns_are_counted_and_warnings_are_rate_limited() {
         let mut monitor = LagMonitor::default();
         let lags = AtomicU64::new(0);
         for (now, due) in [(1, 2), (2, 2), (5, 3), (8, 6)] {

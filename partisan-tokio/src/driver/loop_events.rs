@@ -14,13 +14,13 @@ use crate::driver::processes::Reservation;
 use crate::io::network::stream::Stream;
 
 impl EventLoop {
-    pub(super) fn on_event(&mut self, event: LoopEvent, handled: &mut Handled) {
+    pub(super) fn on_event(&mut self, event: LoopEvent, handled: &mut HandledFrames) {
         match event {
-            LoopEvent::Accepted { stream, place } => {
+            LoopEvent::Accepted { stream, backlog_permit } => {
                 let connection = ConnectionId::accepted(self.accepted);
                 self.accepted += 1;
                 let source = stream.peer_ip();
-                self.open(connection, stream, Some(place));
+                self.open(connection, stream, Some(backlog_permit));
                 self.reseed();
                 self.feed(match source {
                     Some(source) => Event::AcceptedFrom { connection, source },
@@ -28,7 +28,7 @@ impl EventLoop {
                 });
             }
             LoopEvent::Dialed { connection, result } => {
-                // The core has closed this connection in the meantime.
+                // Race: the core closed this connection after the dial had queued its result.
                 if self.dials.remove(&connection).is_none() {
                     return;
                 }
@@ -57,13 +57,13 @@ impl EventLoop {
                 let id = connection.id;
                 handled.add(connection, number);
                 if self.connections.contains_key(&id) {
-                    self.take_run(id, run.frames);
+                    self.on_reliable_run(id, run.frames);
                 }
             }
             LoopEvent::Broadcasts { connection, run, room } => {
                 self.reservations.extend(room.map(Reservation::room));
                 if self.connections.contains_key(&connection) {
-                    self.take_broadcasts(connection, run.frames, run.count);
+                    self.on_broadcast_run(connection, run.frames, run.count);
                 }
             }
             LoopEvent::Closed { connection, reason } => {
@@ -77,14 +77,14 @@ impl EventLoop {
             LoopEvent::Room(connection) => {
                 let room = self.connections.get(&connection).and_then(|it| it.queue.report());
                 room.into_iter().for_each(|room| self.feed(Event::Room { connection, room }));
-                // Broadcasts and relayed messages wait for room on any lane.
+                // Wake blocked senders of broadcasts and relayed messages, which may use any lane.
                 self.driver.version.send_modify(|version| *version += 1);
             }
         }
     }
 
     /// Passes acknowledged messages to the core. A malformed one closes the connection.
-    fn take_run(&mut self, connection: ConnectionId, frames: Frames) {
+    fn on_reliable_run(&mut self, connection: ConnectionId, frames: Frames) {
         for decoded in frames {
             match decoded {
                 Ok(Decoded::Frame(frame)) => self.feed(Event::Received { connection, frame }),
@@ -96,7 +96,8 @@ impl EventLoop {
 
     pub(super) fn on_malformed(&mut self, connection: ConnectionId, error: DecodeError) {
         let reason = CloseReason::Malformed(error);
-        self.close(connection, reason, false);
+        let flush = false;
+        self.close(connection, reason, flush);
         self.feed(Event::Closed { connection, reason });
     }
 
@@ -110,8 +111,13 @@ impl EventLoop {
         }
     }
 
-    fn open(&mut self, id: ConnectionId, stream: Stream, place: Option<OwnedSemaphorePermit>) {
-        let connection = Arc::new(Connection::new(id, &self.driver.limits, place));
+    fn open(
+        &mut self,
+        id: ConnectionId,
+        stream: Stream,
+        backlog_permit: Option<OwnedSemaphorePermit>,
+    ) {
+        let connection = Arc::new(Connection::new(id, &self.driver.limits, backlog_permit));
         self.connections.insert(id, Arc::clone(&connection));
         self.handshaking.insert(id);
         let task =
@@ -127,11 +133,11 @@ impl EventLoop {
     }
 }
 
-/// The connections whose frames the core has handled in one turn, each with the last number.
+/// The connections whose frames were handled in this turn, with their highest sequence numbers.
 #[derive(Debug, Default)]
-pub(super) struct Handled(Vec<(Arc<Connection>, u64)>);
+pub(super) struct HandledFrames(Vec<(Arc<Connection>, u64)>);
 
-impl Handled {
+impl HandledFrames {
     fn add(&mut self, connection: Arc<Connection>, number: u64) {
         match self.0.last_mut() {
             Some((last, known)) if Arc::ptr_eq(last, &connection) => *known = number.max(*known),
@@ -139,7 +145,7 @@ impl Handled {
         }
     }
 
-    /// Tells the connections, once all actions of the turn are performed.
+    /// Reports the progress to each connection. Call it after all actions of the turn are done.
     pub(super) fn notify(self) {
         for (connection, number) in self.0 {
             connection.on_handled(number);

@@ -1,4 +1,4 @@
-//! The open commands that send a message.
+//! Tracks the pending commands that send a message, until the core replies to them.
 
 use partisan_proto::{Answer, CommandError, Ticket};
 use slab::Slab;
@@ -7,13 +7,13 @@ use super::event_loop::Reply;
 use crate::driver::reliable::OutcomeSender;
 use crate::types::error::SendError;
 
-/// The lowest ticket of a message. The other tickets are counted from 1, and never get this far.
-const FIRST: u64 = 1 << 63;
+/// The first ticket for a message. Other tickets count up from 1 and never reach this range.
+const FIRST_MESSAGE_TICKET: u64 = 1 << 63;
 
-/// Who waits for the answer to each message.
+/// Maps the ticket of each pending message to the waiter for its result.
 ///
-/// Tens of thousands may wait, and in a hash table each of them would cause two cache misses. So a
-/// ticket is a place in a list. It is used again after its answer.
+/// Tens of thousands may be pending, and a hash table would cost two cache misses for each. So a
+/// ticket encodes an index into a slab, and is reused after its reply.
 #[derive(Debug)]
 pub(crate) struct MessageTickets<T>(Slab<T>);
 
@@ -27,12 +27,12 @@ impl<T> MessageTickets<T> {
     }
 
     pub(crate) fn insert(&mut self, waiting: T) -> Ticket {
-        Ticket(FIRST + self.0.insert(waiting) as u64)
+        Ticket(FIRST_MESSAGE_TICKET + self.0.insert(waiting) as u64)
     }
 
     /// `None` for the tickets of other commands.
     pub(crate) fn remove(&mut self, ticket: Ticket) -> Option<T> {
-        self.0.try_remove(usize::try_from(ticket.0.checked_sub(FIRST)?).ok()?)
+        self.0.try_remove(usize::try_from(ticket.0.checked_sub(FIRST_MESSAGE_TICKET)?).ok()?)
     }
 
     pub(crate) fn clear(&mut self) {
@@ -40,7 +40,7 @@ impl<T> MessageTickets<T> {
     }
 }
 
-/// Where the answer to a command goes.
+/// Where the result of a command goes.
 #[derive(Debug)]
 pub(crate) enum ReplySink {
     Command(Reply),
@@ -50,7 +50,7 @@ pub(crate) enum ReplySink {
 impl ReplySink {
     pub(crate) fn answer(self, result: Result<Answer, CommandError>) {
         match self {
-            // The caller may have given up waiting.
+            // The caller may have stopped waiting.
             Self::Command(reply) => drop(reply.send(result)),
             Self::Delivery(outcome) => outcome.send(result.map(drop).map_err(SendError::from)),
         }

@@ -1,13 +1,13 @@
-//! The middle floor: the event loop, the tasks, and the locks and wakers around the core's machines.
+//! The driver layer: the event loop, its tasks, and locks and wakers around the core's state.
 //!
-//! A node has one [`Driver`], which all its tasks and handles share, one event loop, and one task for
-//! each connection. This floor uses `io` and `config`, and names nothing of `api`.
+//! A node has one [`Driver`], which all its tasks and handles share, one event loop, and one task
+//! for each connection. This layer uses `io` and `config`, and does not depend on `api`.
 //!
-//! # The way of a plain message
+//! # The path of a plain message
 //!
 //! | file | step |
 //! |---|---|
-//! | `api/sending.rs` | `Node::send` serializes the message, and waits while it is blocked |
+//! | `api/sending.rs` | `Node::send` serializes the message, and waits under backpressure |
 //! | `sending.rs` | `Driver::try_send` picks the lane |
 //! | `connections/queue.rs` | the sender encodes the frame into the lane's queue |
 //! | `connections/writer.rs` | the task of the connection writes the queue as one batch |
@@ -15,25 +15,26 @@
 //! | `messaging/mailboxes.rs` | `Mailboxes::deliver` finds the mailbox |
 //! | `messaging/mailbox.rs` | the message waits for `Mailbox::recv` |
 //!
-//! # The way of a remote call
+//! # The path of a remote call
 //!
 //! | file | step |
 //! |---|---|
 //! | `api/calls/` | `Node::call` serializes the request |
-//! | `calls/pending.rs` | `PendingCall` enters it in the core's table, and waits for the outcome |
-//! | `calls/port.rs` | the core's rules send the frame, by `sending.rs` as above |
+//! | `calls/pending.rs` | `PendingCall` adds it to the call table, and awaits the outcome |
+//! | `calls/port.rs` | the core's call logic sends the frame, through `sending.rs` as above |
 //! | `calls/mod.rs` | the peer's reader passes the frame to `Driver::on_call_frame` |
-//! | `calls/port.rs` | the rules put the request into the mailbox of the server |
-//! | `api/process/input.rs` | `Request::reply` calls `Driver::reply`, and the frame goes back the same way |
-//! | `calls/port.rs` | the rules complete the caller's `PendingCall` |
+//! | `calls/port.rs` | the call logic puts the request into the server's mailbox |
+//! | `api/process/input.rs` | `Request::reply` calls `Driver::reply`, which sends the reply back |
+//! | `calls/port.rs` | the call logic completes the caller's `PendingCall` |
 //!
-//! # Repeatable runs
+//! # Determinism
 //!
-//! The same driver runs in a simulated network, so a race in it or in an async service shows again
-//! with its seed. Work that is ready at the same time is handled in a fixed order: each `select!` is
-//! `biased`, and `types::watch` replaces tokio's `watch`. House rules check both. A task that runs code
-//! of the application passes `Machine::task`, so that it pauses with its machine. The price is that
-//! simulated connections are not encrypted.
+//! The same driver runs in the service simulator, so a race in the driver or in an async service
+//! can be replayed from its seed. Work that is ready at the same time is handled in a fixed order:
+//! each `select!` is `biased`, and `types::watch` replaces tokio's `watch`. The house rules check
+//! both. A task that runs application code is wrapped by `Machine::task`, so that it pauses when
+//! its simulated machine does. The price of determinism is that simulated connections are not
+//! encrypted.
 
 pub(crate) mod broadcasts;
 pub(crate) mod calls;

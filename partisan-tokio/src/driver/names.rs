@@ -1,4 +1,4 @@
-//! The names of the nodes that a node has met, former members included.
+//! A cache of the names of the nodes that this node has seen, including former members.
 
 use std::collections::HashMap;
 
@@ -6,8 +6,8 @@ use partisan_proto::{Member, NodeId, NodeName};
 
 use crate::types::sync::Mutex;
 
-/// When this many names are known, all are forgotten. Those of members are found again in the
-/// published view.
+/// The cache is cleared when it reaches this size. The names of current members remain available
+/// from the published view.
 const MAX_NAMES: usize = 20_000;
 
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_found_until_there_are_too_many() {
+    fn the_cache_is_cleared_when_it_is_full() {
         let names = Names::default();
         let name = |number| NodeName::new(&format!("{number}@h"));
         for number in 0..MAX_NAMES {

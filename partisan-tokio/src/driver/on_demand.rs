@@ -1,4 +1,5 @@
-//! The driver's part in sessions on demand: its senders wait for them, and the core learns of their use.
+//! The driver's support for sessions on demand. It forwards senders' requests for a session to the
+//! core, and lets the core check whether a session is in use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,22 +14,22 @@ use super::connections::Connection;
 use super::event_loop::EventLoop;
 use crate::types::sync::Mutex;
 
-/// The nodes for which senders have begun to wait since the last turn of the event loop.
+/// The sessions that senders have requested since the last turn of the event loop.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct RequestedSessions {
     /// Each node, and whether its session is required or only preferred.
     nodes: Mutex<OrderedSet<(NodeId, bool)>>,
     has_nodes: AtomicBool,
 }
 
-/// The driver, as the core sees it during a step.
+/// The driver state that the core can query while it handles an event.
 #[derive(Debug)]
-pub(super) struct Observed<'a> {
+pub(super) struct DriverView<'a> {
     pub(super) driver: &'a Driver,
     pub(super) connections: &'a OrderedMap<ConnectionId, Arc<Connection>>,
 }
 
-impl Receivers for Observed<'_> {
+impl Receivers for DriverView<'_> {
     fn accepts(&self, destination: &Destination) -> bool {
         self.driver.mailboxes.accepts(destination)
     }
@@ -43,7 +44,7 @@ impl Receivers for Observed<'_> {
 }
 
 impl Driver {
-    /// Tells the event loop that a sender waits for a session.
+    /// Asks the event loop to open a session that a sender is waiting for.
     #[cold]
     pub(crate) fn want_session(&self, node: NodeId) {
         self.request_session(node, true);
@@ -62,7 +63,7 @@ impl Driver {
         }
     }
 
-    /// Waits until no call waits for the session with a node, so that a signal does not overtake one.
+    /// Waits until no call is parked for this node's session, so that a signal cannot overtake one.
     pub(crate) async fn after_parked_calls(&self, node: NodeId) {
         let mut version = self.version.subscribe();
         while self.calls.has_parked(node) && version.changed().await.is_ok() {}
@@ -83,7 +84,8 @@ impl EventLoop {
         }
     }
 
-    /// Keeps the messages of other threads from following an end marker, which the core is about to send.
+    /// Seals the queue before the core sends the end marker of a closing session, so that no other
+    /// thread can enqueue a message after it. The core's next message unseals the queue.
     pub(super) fn seal_for(&self, connection: &Connection, frame: &Frame) {
         if frame.is_end_marker() {
             let is_paused =

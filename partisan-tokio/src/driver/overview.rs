@@ -1,8 +1,8 @@
-//! Takes the [`Overview`] of a node without holding it up.
+//! Collects the [`Overview`] of a node without stalling it.
 //!
-//! The task that asks makes the pass over the mailboxes, and not the event loop. It frees the directory
-//! and yields after each [`CHUNK`], so processes start and end meanwhile. The overview of a large node
-//! serves all readers for a while: many readers cost no more than one.
+//! The requesting task scans the mailboxes, not the event loop. It unlocks the directory and yields
+//! after each [`CHUNK`], so processes can start and exit during the scan. A large node's overview
+//! is cached briefly, so many readers cost no more than one.
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
@@ -24,30 +24,30 @@ use crate::types::sync::Mutex;
 
 /// How many mailboxes are read under one lock of the directory.
 const CHUNK: usize = 1_024;
-/// How long an overview is used again, for each full [`CHUNK`] of mailboxes, groups and topics.
-const LIFETIME: Duration = Duration::from_millis(2);
+/// How long an overview is cached, per full [`CHUNK`] of mailboxes, groups and topics.
+const TTL_PER_CHUNK: Duration = Duration::from_millis(2);
 
 type Server = Mutex<Box<dyn Actor>>;
 type Servers = Mutex<OrderedMap<Serial, Weak<Server>>>;
 
-/// What a node keeps for its overviews.
+/// The state from which a node builds its overviews.
 #[derive(Debug, Default)]
 pub(crate) struct Overviews {
-    /// The servers of the library that have started.
+    /// The built-in servers that have started.
     servers: Arc<Servers>,
     /// The statistics of each kind of keyed servers that the application has started.
     keyed: Mutex<OrderedMap<String, Arc<KeyedStats>>>,
-    /// Why the secret does not protect the node.
+    /// The warning to show if the shared secret does not protect the node.
     pub(crate) secret_error: Mutex<Option<String>>,
-    /// The last overview, and the end of its lifetime. It is locked while the next one is taken.
+    /// The cached overview and its expiry time. Locked while the next one is collected.
     last: AssertUnwindSafe<tokio::sync::Mutex<(Overview, Option<Instant>)>>,
 }
 
-/// A server of the library behind a lock, which it takes for one step at a time.
+/// A built-in server behind a lock, so that an overview can inspect it between two steps.
 #[derive(Debug)]
 struct Inspected {
     server: Arc<Server>,
-    /// Taken at the start: a server whose name is refused never starts.
+    /// The registry that the server joins when it starts. It never starts if its name is rejected.
     all: Option<Arc<Servers>>,
 }
 
@@ -84,7 +84,7 @@ impl Driver {
         }
         overview.warnings.extend(self.overviews.secret_error.lock().clone());
         let chunks = u32::try_from(size(&overview) / CHUNK).unwrap_or(u32::MAX);
-        *last = (overview.clone(), Some(self.clock() + LIFETIME * chunks));
+        *last = (overview.clone(), Some(self.clock() + TTL_PER_CHUNK * chunks));
         overview
     }
 
@@ -105,7 +105,7 @@ impl Driver {
     }
 
     async fn count_processes(&self, all: &mut Mailboxes) {
-        // Later processes are left out, so that the pass ends.
+        // Stop at the newest existing process, so that the scan ends even while more are spawned.
         let mut after = Serial::NODE;
         let newest = Serial(self.serials.load(Ordering::Relaxed));
         loop {
@@ -126,7 +126,7 @@ impl Driver {
     }
 }
 
-/// The number of entries that the passes of an overview have read.
+/// The number of entries that were scanned for an overview.
 fn size(Overview { mailboxes, groups, topics, .. }: &Overview) -> usize {
     let groups = groups.as_ref().map_or(0, |groups| groups.counts.groups);
     let topics = topics.as_ref().map_or(0, |topics| topics.counts.local_topics);

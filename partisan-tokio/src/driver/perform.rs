@@ -25,7 +25,7 @@ impl EventLoop {
         for action in actions.drain(..) {
             // Broadcasts that follow each other are delivered together.
             if let Action::DeliverBroadcast(message) = action {
-                self.collect_broadcast(message);
+                self.buffer_broadcast(message);
                 continue;
             }
             if !self.broadcasts.is_empty() {
@@ -48,7 +48,7 @@ impl EventLoop {
                 let machine = self.driver.machine.clone();
                 let dialing = async move {
                     let result = machine.dial(&addresses, timeout, tcp_timeout).await;
-                    // This fails when the event loop has ended; then no task needs the result.
+                    // This fails only if the event loop has exited; nobody needs the result then.
                     let _ = events.send(LoopEvent::Dialed { connection, result }).await;
                 };
                 self.dials.insert(connection, self.helpers.spawn(dialing.in_current_span()));
@@ -57,7 +57,7 @@ impl EventLoop {
             Action::Close { connection, reason, flush } => self.close(connection, reason, flush),
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::DeliverBroadcast(message) => {
-                self.collect_broadcast(message);
+                self.buffer_broadcast(message);
                 self.deliver_broadcasts();
             }
             Action::Reply { ticket, result } => {
@@ -82,7 +82,7 @@ impl EventLoop {
                 self.log(&notification);
                 self.driver.readiness.lock().on_notification(&self.core, &notification);
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
-                    self.driver.answerers.exchange_over(handler, exchange);
+                    self.driver.answerers.on_exchange_ended(handler, exchange);
                 }
                 self.driver.emit(NodeEvent::Notification(notification));
             }
@@ -105,7 +105,8 @@ impl EventLoop {
             Err(EnqueueError::Full) => {
                 let reason = CloseReason::Stalled;
                 self.driver.counters.stalled.fetch_add(1, Ordering::Relaxed);
-                self.close(id, reason, false);
+                let flush = false;
+                self.close(id, reason, flush);
                 let connection = id;
                 self.feedback.push(Event::Closed { connection, reason });
             }
@@ -123,17 +124,17 @@ impl EventLoop {
         }
     }
 
-    /// Delivers a message that came through the core and not directly from a connection. This must
-    /// not wait for room in the mailbox: the connection that brought the message has waited for it.
+    /// Delivers a message that came through the core instead of the fast path. This ignores the
+    /// mailbox's limit, because the connection has already waited for capacity.
     fn deliver(&self, delivery: Delivery) {
         let Delivery { from, channel, relayed, destination, payload } = delivery;
         let lane = PeerLane::local(from, channel);
         let arrived = Arrived { destination, payload };
-        self.driver.mailboxes.deliver_waited(lane, relayed, arrived);
+        self.driver.mailboxes.deliver_admitted(lane, relayed, arrived);
     }
 
-    /// Logs a notification, and learns the names in it. Failed dials of members repeat, so they are
-    /// logged only at a level that is off by default.
+    /// Logs a notification, and caches the node names in it. Failed dials of members repeat, so
+    /// they are logged only at debug level.
     fn log(&self, notification: &Notification) {
         if let Notification::MemberJoined { spec, .. } | Notification::NodeUp { spec, .. } =
             notification

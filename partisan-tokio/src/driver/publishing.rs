@@ -1,4 +1,5 @@
-//! What handles and senders see of the core: its view, and the connections to its peers.
+//! Publishes snapshots of the core's view and routes, which handles and senders read without
+//! involving the event loop.
 
 use std::mem;
 use std::sync::Arc;
@@ -7,11 +8,11 @@ use partisan_proto::{Action, ChannelId, ConnectionId, NodeId, Notification, Rout
 
 use super::event_loop::EventLoop;
 use super::view::{Connections, Members, Published};
-use crate::driver::connections::{PeerLane, Terms};
+use crate::driver::connections::{LaneParams, PeerLane};
 
 impl EventLoop {
-    /// Whether an action can mean that any members have changed, without saying which.
-    fn moves_members(&self, action: &Action) -> bool {
+    /// Whether an action may imply a membership change without naming the affected members.
+    fn may_change_members(&self, action: &Action) -> bool {
         match action {
             Action::Reply { ticket, .. } => self.tickets.contains_key(ticket),
             Action::Persist(_) => true,
@@ -28,40 +29,40 @@ impl EventLoop {
     /// Publishes the changes of the core to handles and senders.
     pub(super) fn publish(&mut self) {
         let actions = &self.out.actions;
-        let members_moved = self.instance != self.core.instance()
-            || actions.iter().any(|action| self.moves_members(action));
-        let moved: Vec<NodeId> = actions.iter().filter_map(moved_member).collect();
-        let routes_moved = self.core.routes().version() != self.routes_version;
-        if !routes_moved && !members_moved && moved.is_empty() {
+        let members_changed = self.instance != self.core.instance()
+            || actions.iter().any(|action| self.may_change_members(action));
+        let changed_members: Vec<NodeId> = actions.iter().filter_map(changed_member).collect();
+        let routes_changed = self.core.routes().version() != self.routes_version;
+        if !routes_changed && !members_changed && changed_members.is_empty() {
             return;
         }
         let before = self.driver.published.load_full();
         let changed = self.core.routes().changed_since(&before.routes);
         self.instance = self.core.instance();
         self.routes_version = self.core.routes().version();
-        self.gates_moved |= routes_moved;
-        if routes_moved {
+        self.has_gates_to_open |= routes_changed;
+        if routes_changed {
             if !before.partitions.is_empty() || !self.core.partitions().is_empty() {
-                self.cut();
+                self.update_partition_flags();
             }
             self.assign(&changed);
             self.send_on_new_lanes(&before.routes, &changed);
         }
         let neighbors = || self.core.neighbors().iter().collect();
-        let (members, neighbors) = match (members_moved, moved.is_empty()) {
+        let (members, neighbors) = match (members_changed, changed_members.is_empty()) {
             (true, _) => (Members::of(&self.core), neighbors()),
-            (false, false) => (before.members.updated(&self.core, &moved), neighbors()),
+            (false, false) => (before.members.updated(&self.core, &changed_members), neighbors()),
             (false, true) => (Arc::clone(&before.members), Arc::clone(&before.neighbors)),
         };
         let connections = self.lanes(&before, &changed);
         let published = Published::new(&self.core, members, neighbors, connections);
-        match routes_moved && self.driver.config.on_demand.enabled {
+        match routes_changed && self.driver.config.on_demand.enabled {
             true => self.driver.publish_behind_calls(published),
             false => self.driver.publish(published),
         }
     }
 
-    /// The connections that are lanes now: those of `before`, with the changes of some peers.
+    /// The current lanes: those of `before`, updated for the `changed` peers.
     fn lanes(&self, before: &Published, changed: &[NodeId]) -> Connections {
         let mut lanes = before.connections.clone();
         for node in changed {
@@ -78,8 +79,8 @@ impl EventLoop {
         lanes
     }
 
-    /// Tells every connection whether an injected partition separates this node from the peer.
-    fn cut(&self) {
+    /// Updates each connection's flag for whether an injected partition separates it from its peer.
+    fn update_partition_flags(&self) {
         for connection in self.connections.values() {
             if let Some(lane) = connection.lane() {
                 connection.set_cut(self.core.routes().is_partitioned(lane.peer));
@@ -92,7 +93,7 @@ impl EventLoop {
         self.driver.publish(self.driver.published.load().alone());
     }
 
-    /// Tells every connection that has become a lane its peer and channel. From now on the core may
+    /// Assigns each newly established connection its peer and channel. From now on the core may
     /// send on it.
     fn assign(&self, changed: &[NodeId]) {
         if self.handshaking.is_empty() {
@@ -109,18 +110,20 @@ impl EventLoop {
             }
             for (channel, lanes) in (0..).map(ChannelId).zip(peer.channels.iter()) {
                 let compressed = peer.compresses(channels, channel);
-                let terms = Terms { max_frame, compressed };
-                let mine = lanes.iter().flatten().filter(|id| self.handshaking.contains(id));
-                for connection in mine.filter_map(|id| self.connections.get(id)) {
-                    connection.assign(PeerLane { peer: node, channel, session }, terms);
+                let params = LaneParams { max_frame, compressed };
+                let new_lanes = lanes.iter().flatten().filter(|id| self.handshaking.contains(id));
+                for connection in new_lanes.filter_map(|id| self.connections.get(id)) {
+                    connection.assign(PeerLane { peer: node, channel, session }, params);
                 }
             }
         }
     }
 
-    /// Sends what the core has for connections that have just become lanes: signals that were lost with
-    /// an earlier lane are repeated there. Processes use a lane as soon as it is published, and their next
-    /// messages must not overtake these signals. The same holds for all that has waited for a session on demand.
+    /// Sends the core's frames for new lanes before those lanes are published.
+    ///
+    /// The core retransmits signals there that were lost with an earlier lane. Processes use a lane
+    /// as soon as it is published, and their messages must not overtake those signals. The same
+    /// applies to everything that was queued for a session on demand.
     fn send_on_new_lanes(&mut self, before: &Routes, changed: &[NodeId]) {
         let routes = self.core.routes();
         let mut resumed = Vec::new();
@@ -148,7 +151,7 @@ impl EventLoop {
     /// Opens the gate of every connection that has become a lane, so that its messages are
     /// delivered.
     pub(super) fn establish(&mut self) {
-        if !mem::take(&mut self.gates_moved) {
+        if !mem::take(&mut self.has_gates_to_open) {
             return;
         }
         self.handshaking.retain(|id| {
@@ -159,7 +162,7 @@ impl EventLoop {
 }
 
 /// The node that may have become or ceased to be a member or a neighbor, according to an action.
-fn moved_member(action: &Action) -> Option<NodeId> {
+fn changed_member(action: &Action) -> Option<NodeId> {
     let Action::Notify(notification) = action else { return None };
     match notification {
         Notification::MemberJoined { spec, .. } => Some(spec.id()),

@@ -1,7 +1,7 @@
-//! The way of a plain message from the sender's thread into the queue of a connection.
+//! The fast path of a plain message, from the sender's thread into a connection's send queue.
 //!
-//! The thread picks a lane in the published routes, and encodes the message into the queue of that
-//! lane. The event loop takes no part: see [`fast_path`](partisan_proto::messaging::fast_path).
+//! The thread picks a lane from the published routes, and encodes the message into that lane's
+//! queue. The event loop is not involved: see [`fast_path`](partisan_proto::messaging::fast_path).
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use super::view::Published;
 use crate::types::error::SendError;
 
 thread_local! {
-    /// The picker of this thread, and the [`Published::number`] of the routes that it knows.
+    /// This thread's lane picker, and the [`Published::number`] of the routes it is valid for.
     static PICKER: Cell<(u64, LanePicker)> = const { Cell::new((0, LanePicker::NEW)) };
 }
 
-/// Where a message goes within a node, and on which lanes.
+/// A message's channel, its ordering key, and its destination on the receiving node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Envelope {
     pub(crate) channel: ChannelId,
@@ -40,15 +40,15 @@ impl Envelope {
 
 /// Why a message is not queued yet.
 pub(crate) enum SendBlocked {
-    /// This connection has no room.
+    /// This connection's send queue is full.
     Full(Arc<Connection>),
-    /// A mailbox of this node has no room.
+    /// A local mailbox is full.
     MailboxFull(Arc<MailboxQueue>),
     /// The lane is being dialed again.
     LaneDown,
     /// A session on demand must open first.
     NoSession,
-    /// The receiver has asked its senders to wait.
+    /// The remote receiver applies backpressure, and has asked its senders to pause.
     Held,
     /// The message must be relayed, and only the event loop knows the next hop.
     NotConnected(CommandError),
@@ -71,7 +71,7 @@ impl From<CommandError> for SendBlocked {
 }
 
 impl Driver {
-    /// Sends a plain message if that needs no wait.
+    /// Sends a plain message if that is possible without waiting.
     pub(crate) fn try_send(
         self: &Arc<Self>,
         to: NodeId,
@@ -122,7 +122,7 @@ impl Driver {
         }
         let mut result = enqueue(lane);
         if result == Err(EnqueueError::Full) {
-            // The thread leaves its lane for the least loaded one, if that is another.
+            // Reset this thread's lane affinity, and retry if another lane is less loaded.
             PICKER.take();
             if let Some(other) = pick().ok().filter(|other| other.id != lane.id) {
                 (lane, result) = (other, enqueue(other));
@@ -134,7 +134,8 @@ impl Driver {
         })
     }
 
-    /// Every frame that the node sends passes here. Returns whether the queue has a report for the core.
+    /// Queues a frame, through any interposers. Returns whether the queue has a report for the
+    /// core.
     #[inline]
     pub(crate) fn enqueue(
         &self,
@@ -148,8 +149,8 @@ impl Driver {
         }
     }
 
-    /// Counts and logs a message whose sender gets no error. Warnings become rarer with each loss, so a node
-    /// that stays down fills no log.
+    /// Counts and logs a lost message whose sender gets no error. Warnings back off exponentially,
+    /// so that a node that stays down does not flood the log.
     #[cold]
     pub(crate) fn on_cast_lost(&self, to: NodeId, error: &SendError) {
         let lost = self.counters.casts_lost.fetch_add(1, Ordering::Relaxed) + 1;
@@ -162,7 +163,7 @@ impl Driver {
         }
     }
 
-    /// Since when the lane for this key has had frames and written none.
+    /// Since when the lane for this ordering key has been stalled: frames queued, but none written.
     pub(crate) fn idle_since(
         &self,
         to: NodeId,
@@ -172,11 +173,11 @@ impl Driver {
         self.published.load().lane(to, channel, key, 0).ok()?.queue.idle_since(self.clock())
     }
 
-    /// Waits until a receiver on a peer lets its senders go on, or its session ends.
+    /// Waits until a remote receiver lifts its backpressure, or the session closes.
     pub(crate) async fn resumed(&self, to: NodeId, destination: &Destination) {
         let resumed = {
-            // The routes are read under this lock, so no resume falls between the two.
-            let mut held = self.held_senders.lock();
+            // Read the routes under this lock, or a resume just before registering would be missed.
+            let mut held = self.paused_senders.lock();
             let published = self.published.load();
             let senders = held.entry(&published.routes, to, destination);
             senders.map(|senders| Arc::clone(senders).notified_owned())
@@ -186,9 +187,9 @@ impl Driver {
         }
     }
 
-    /// Gives the senders new routes, and wakes those that wait for them.
+    /// Publishes new routes, and wakes the senders that wait for them.
     pub(super) fn publish(&self, published: Published) {
-        let mut held = self.held_senders.lock();
+        let mut held = self.paused_senders.lock();
         let published = Arc::new(published);
         self.published.store(Arc::clone(&published));
         let resumed = held.take_resumed(&published.routes);
@@ -197,8 +198,8 @@ impl Driver {
         self.version.send_modify(|version| *version += 1);
     }
 
-    /// The line of the senders that wait until the core takes their commands. Only the first of them
-    /// tries again, and so they keep their order.
+    /// Returns a fair mutex that queues the senders whose commands the core rejects for lack of
+    /// capacity. Only its holder retries, which keeps the senders in FIFO order.
     pub(crate) fn line(&self, awaited: Awaited) -> Arc<tokio::sync::Mutex<()>> {
         let mut lines = self.lines.lock();
         lines.retain(|(_, line)| Arc::strong_count(line) > 1);
@@ -214,14 +215,14 @@ impl Driver {
 /// What the senders in one [`Driver::line`] wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Awaited {
-    /// Room for a broadcast of this handler at any neighbor.
+    /// Capacity for a broadcast of this handler at any neighbor.
     Broadcast(HandlerId),
-    /// Room for a relayed message of this share at this neighbor.
+    /// Capacity for a relayed message in this share of the queue to this neighbor.
     Relay(NodeId, ChannelId, Share),
 }
 
 impl Published {
-    /// The lane for a frame of this thread: that of its key, or one with little load.
+    /// Picks the lane for a frame: the one for its ordering key, or else a lightly loaded one.
     pub(crate) fn lane(
         &self,
         to: NodeId,
@@ -250,7 +251,7 @@ mod tests {
     use crate::{DriverConfig, LocalCluster, SendOptions};
 
     #[tokio::test]
-    async fn every_lane_is_full_when_a_message_is_refused() {
+    async fn a_message_is_rejected_only_when_every_lane_is_full() {
         const QUEUE: usize = 64 << 10;
         let name = ChannelName::new("wide").unwrap();
         let channels = Channels::new([(name, ChannelOptions::lanes(4))]).unwrap();

@@ -1,8 +1,8 @@
 //! The servers of groups and topics, behind locks.
 //!
-//! Each runs as a process, and takes its lock for one input at a time. Handles take it between two
-//! inputs, so a read of a group and a publication pass no mailbox. The price: they wait while the
-//! server handles a long input, such as the loss of a node with many members.
+//! Each runs as a process, and holds its lock for one input at a time. Handles take the lock
+//! between inputs, so reading a group and publishing bypass the mailbox. In exchange, handles block
+//! while the server handles a slow input, such as the failure of a node with many group members.
 
 use std::fmt;
 use std::ops::Deref;
@@ -40,7 +40,7 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// The way to the event loop that the handles of the application share.
+    /// Returns the sender of event loop requests that all of the application's handles share.
     pub(crate) fn requests(&self, sender: mpsc::Sender<LoopRequest>) -> Arc<Requests> {
         let mut first = None;
         let shared = self.application.get_or_init(|| {
@@ -51,7 +51,7 @@ impl Services {
         shared.upgrade().unwrap_or_else(|| Requests::of_service(sender))
     }
 
-    /// The turn that all handles of a topic share.
+    /// Returns the publish lock that all handles of a topic share.
     pub(crate) fn turn(&self, topic: &TopicName) -> Arc<Turn> {
         let mut turns = self.turns.lock();
         turns.get(topic).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -64,8 +64,9 @@ impl Services {
     }
 }
 
-/// The way of handles to the event loop. The node stops with the last handle of the application. Those
-/// of the servers here do not count, and still work during the stop.
+/// Sends handles' requests to the event loop. Dropping the application's last handle stops the
+/// node. The handles of built-in servers do not keep the node alive, and still work during
+/// shutdown.
 #[derive(Debug)]
 pub(crate) struct Requests {
     sender: mpsc::Sender<LoopRequest>,
@@ -94,24 +95,24 @@ impl Drop for Requests {
     }
 }
 
-/// The place of a server while it runs.
+/// A weak reference to a server, which is valid while the server runs.
 #[derive(Debug, Default)]
 pub(crate) struct Slot<S>(Arc<RwLock<Weak<RwLock<S>>>>);
 
 impl<S: Default> Slot<S> {
-    /// `None` if no server runs, or one that the application has started itself.
+    /// `None` if no server is running, or if the application has started the server itself.
     #[inline]
     pub(crate) fn get(&self) -> Option<Arc<RwLock<S>>> {
         self.0.read().upgrade()
     }
 
-    /// A new server, which takes this place when it starts.
+    /// Creates a server that registers itself in this slot when it starts.
     pub(crate) fn server(&self) -> Locked<S> {
         Locked { server: Arc::default(), slot: Self(Arc::clone(&self.0)) }
     }
 }
 
-/// Lets the publishers of one topic send one after the other, in the order of their stamps.
+/// Serializes the publishers of one topic, so that messages are sent in the order of their stamps.
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub(crate) topic: TopicName,
@@ -128,7 +129,7 @@ impl Drop for Turn {
     }
 }
 
-/// A server that others can reach by its lock.
+/// A server behind a lock, so that handles can access its state directly.
 pub(crate) struct Locked<S> {
     server: Arc<RwLock<S>>,
     slot: Slot<S>,

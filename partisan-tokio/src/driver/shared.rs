@@ -21,15 +21,15 @@ use partisan_proto::{
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use crate::config::driver::DriverConfig;
-use crate::driver::broadcasts::{Answerers, Bursts, Subscriptions};
-use crate::driver::calls::handled::Handled;
+use crate::driver::broadcasts::{Bursts, QueryHandlers, Subscriptions};
+use crate::driver::calls::handled::CallMetrics;
 use crate::driver::calls::{CallTables, Spans};
 use crate::driver::event_loop::{LoopEvent, LoopQueues, LoopRequest};
 use crate::driver::events::{EventStream, NodeEvent};
 use crate::driver::messaging::interception::Interception;
 use crate::driver::messaging::mailboxes::Mailboxes;
 use crate::driver::names::Names;
-use crate::driver::on_demand::Wanted;
+use crate::driver::on_demand::RequestedSessions;
 use crate::driver::overview::Overviews;
 use crate::driver::processes::{OperationSender, ProcessState};
 use crate::driver::reliable::Intake;
@@ -46,9 +46,9 @@ use crate::types::entrance::Entrance;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 
-/// How many events of tasks may wait for the event loop.
+/// The capacity of the event loop's queue of events from tasks.
 const EVENT_QUEUE: usize = 1024;
-/// How many requests of handles may wait for the event loop.
+/// The capacity of the event loop's queue of requests from handles.
 const REQUEST_QUEUE: usize = 256;
 
 /// How often each event has occurred since the start of the node.
@@ -61,7 +61,7 @@ pub struct NodeCounters {
     pub accept_errors: u64,
     /// Failed attempts to store the membership.
     pub persist_failures: u64,
-    /// Messages for a name that was not registered, or for a process that had ended.
+    /// Messages for a name that was not registered, or for a process that had exited.
     pub undeliverable: u64,
     /// Messages to the inbox that were dropped because it was full and the application had not
     /// opened it within a minute of the node's start.
@@ -75,16 +75,17 @@ pub struct NodeCounters {
     /// would have delayed more than `driver.delayed_messages` messages, it made the message longer
     /// than the receiver accepts, or the interposer panicked.
     pub uninterposed: u64,
-    /// Errors that behaviours reported, such as abnormal ends and children that did not start
+    /// Errors that behaviors reported, such as abnormal exits and children that failed to start
     /// ([`Report`](crate::api::behaviour::Report)).
     pub reported_errors: u64,
-    /// Warnings that behaviours reported.
+    /// Warnings that behaviors reported.
     pub reported_warnings: u64,
     /// Casts, and messages of actors, that could not be sent.
     pub casts_lost: u64,
-    /// Keyed servers that were killed at the end of their grace. A hand-over adds its kills when it is over.
+    /// Keyed servers that were killed when their grace period expired. Kills during a shard handoff
+    /// are counted when the handoff completes.
     pub servers_killed: u64,
-    /// Timers of the node that ran at least 20 ms late, because the threads of the runtime were busy.
+    /// Timers that fired at least 20 ms late, because the runtime's threads were busy.
     pub runtime_lags: u64,
 }
 
@@ -100,7 +101,7 @@ pub(crate) struct DriverCounters {
     pub(crate) casts_lost: AtomicU64,
     pub(crate) servers_killed: AtomicU64,
     pub(crate) runtime_lags: AtomicU64,
-    /// The counts of each histogram that the application's recorder knows.
+    /// The counts of each histogram that have already been reported to the application's recorder.
     #[cfg(feature = "metrics")]
     pub(crate) recorded: Mutex<partisan_proto::types::ordered::OrderedMap<Series, Vec<u64>>>,
 }
@@ -111,7 +112,7 @@ type Series = (&'static str, Vec<(&'static str, std::borrow::Cow<'static, str>)>
 
 /// The state that the event loop, the tasks of connections and all handles of a node share.
 ///
-/// The alignment keeps the reference count, which calls change, off the cache lines of the fields.
+/// The alignment avoids false sharing between the fields and the `Arc` count, which calls update.
 #[derive(Debug)]
 #[repr(align(64))]
 pub(crate) struct Driver {
@@ -121,39 +122,39 @@ pub(crate) struct Driver {
     pub(crate) limits: DriverConfig,
     pub(crate) machine: Machine,
     pub(crate) rtt: RttEstimator,
-    /// Turns connections to TLS. `None` if this node does not encrypt.
+    /// Upgrades connections to TLS. `None` if this node does not encrypt.
     pub(crate) tls: Option<Arc<Tls>>,
-    /// Takes the events of tasks to the event loop.
+    /// Sends events from tasks to the event loop.
     pub(crate) events: mpsc::Sender<LoopEvent>,
-    /// Takes the requests of handles to the event loop. The node stops when the last handle is gone.
+    /// Sends requests from handles to the event loop. Weak, so the node stops with its last handle.
     pub(crate) requests: mpsc::WeakSender<LoopRequest>,
-    /// Each request and each operation passes this on its way into the queue.
+    /// Guards the enqueuing of requests and operations against a concurrent exit of the event loop.
     pub(crate) entrance: Entrance,
-    /// One permit for each byte of payload that may wait for the event loop. Closed when that has ended.
-    pub(super) loop_room: Arc<Semaphore>,
+    /// One permit per payload byte that may be queued for the event loop. Closed when it exits.
+    pub(super) loop_capacity: Arc<Semaphore>,
     /// One permit for each message that may wait for the event loop in a run.
-    pub(crate) run_room: Arc<Semaphore>,
+    pub(crate) run_capacity: Arc<Semaphore>,
     pub(crate) state_dir: Option<PathBuf>,
     pub(crate) published: ArcSwap<Published>,
-    /// Incremented with every publication, and once more when the node stops.
+    /// Incremented whenever a snapshot is published, and once more when the node stops.
     pub(crate) version: watch::Sender<u64>,
-    /// Wakes the senders of each receiver that a peer holds.
-    pub(super) held_senders: Mutex<HeldSenders<Arc<Notify>>>,
+    /// Wakes the senders that are paused by a remote receiver's backpressure.
+    pub(super) paused_senders: Mutex<HeldSenders<Arc<Notify>>>,
     /// See [`Driver::line`].
     pub(super) lines: Mutex<Vec<(Awaited, Arc<tokio::sync::Mutex<()>>)>>,
-    pub(super) wanted: Wanted,
+    pub(super) wanted: RequestedSessions,
     pub(crate) stopped: watch::Sender<bool>,
     /// The same as `stopped`, but cheap enough to read for every message.
-    pub(crate) is_over: AtomicBool,
-    /// True from the first phase of an orderly stop on.
+    pub(crate) has_stopped: AtomicBool,
+    /// True from the first phase of a graceful shutdown on.
     pub(crate) is_stopping: AtomicBool,
     pub(crate) mailboxes: Arc<Mailboxes>,
     pub(crate) subscriptions: Arc<Subscriptions>,
-    pub(crate) answerers: Arc<Answerers>,
+    pub(crate) answerers: Arc<QueryHandlers>,
     pub(crate) operations: OperationSender,
     pub(crate) calls: CallTables,
     pub(crate) spans: Spans,
-    pub(crate) handled: Handled,
+    pub(crate) handled: CallMetrics,
     pub(crate) intake: Intake,
     pub(crate) bursts: Bursts,
     /// The process on whose behalf handles make calls and set monitors.
@@ -163,7 +164,7 @@ pub(crate) struct Driver {
     pub(crate) functions: Functions,
     pub(crate) services: Services,
     pub(crate) overviews: Overviews,
-    /// The present tags of the node.
+    /// The node's current tags.
     pub(crate) tags: Mutex<Tags>,
     pub(crate) interception: Arc<Interception>,
     /// The protocol's clock.
@@ -174,7 +175,7 @@ pub(crate) struct Driver {
     pub(crate) readiness: Mutex<Readiness>,
     /// Each [`ReadyGuard`](crate::ReadyGuard) holds a clone.
     pub(crate) ready_guards: Arc<()>,
-    /// The stated limits that kinds of keyed servers share.
+    /// The configured limits that several kinds of keyed servers share.
     pub(crate) keyed_limits: AssertUnwindSafe<SharedLimits>,
     pub(crate) recovered: Option<Recovered>,
     pub(crate) names: Names,
@@ -183,7 +184,7 @@ pub(crate) struct Driver {
     pub(crate) subscribers: Mutex<Option<broadcast::Sender<NodeEvent>>>,
 }
 
-/// What the start of a node has prepared for its driver, beside the core.
+/// What startup prepares for the driver, in addition to the core.
 pub(super) struct Prepared {
     pub(super) limits: DriverConfig,
     pub(super) machine: Machine,
@@ -193,11 +194,11 @@ pub(super) struct Prepared {
     pub(super) state_dir: Option<PathBuf>,
 }
 
-/// A panic of the application leaves nothing here half changed: see [`sync`](crate::types::sync).
+/// An application panic leaves no state here inconsistent: see [`sync`](crate::types::sync).
 impl RefUnwindSafe for Driver {}
 
 impl Driver {
-    /// Returns the driver of a core, the sender for its first handle, and the queues of its event loop.
+    /// Creates the driver for a core, the sender for its first handle, and the event loop's queues.
     pub(super) fn new(
         core: &partisan_proto::Node,
         prepared: Prepared,
@@ -205,38 +206,36 @@ impl Driver {
         let Prepared { limits, machine, tls, readiness, recovered, state_dir } = prepared;
         let (events, event_queue) = mpsc::channel(EVENT_QUEUE);
         let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE);
-        let (operations, operation_queue) = mpsc::unbounded_channel();
-        let loop_room = Arc::new(Semaphore::new(limits.loop_bytes));
+        let (sender, operation_queue) = mpsc::unbounded_channel();
+        let loop_capacity = Arc::new(Semaphore::new(limits.loop_bytes));
         let entrance = Entrance::default();
         let queues = LoopQueues {
             events: event_queue,
             requests: entrance.guard(request_queue),
             operations: entrance.guard(operation_queue),
         };
-        let room = Arc::clone(&loop_room);
-        let bytes = limits.loop_bytes;
+        let room = Arc::clone(&loop_capacity);
         let Instance { node, incarnation: birth } = core.instance();
         let config = Arc::clone(core.config());
         let started = tokio::time::Instant::now();
-        let published = Published::first(core);
         let driver = Self {
-            published: ArcSwap::from_pointee(published),
+            published: ArcSwap::from_pointee(Published::first(core)),
             version: watch::Sender::new(0),
-            held_senders: Mutex::default(),
+            paused_senders: Mutex::default(),
             lines: Mutex::default(),
-            wanted: Wanted::default(),
+            wanted: RequestedSessions::default(),
             stopped: watch::Sender::new(false),
-            is_over: AtomicBool::new(false),
+            has_stopped: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             calls: CallTables::new(config.calls.clone()),
             spans: Spans::new(core.spec().name().to_string()),
-            handled: Handled::new(),
+            handled: CallMetrics::new(),
             intake: Intake::new(),
             bursts: Bursts::new(),
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
             subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
-            answerers: Arc::new(Answerers::new(limits.answer_deadline, &config.broadcast)),
-            operations: OperationSender::new(operations, entrance.clone(), room, bytes),
+            answerers: Arc::new(QueryHandlers::new(limits.answer_deadline, &config.broadcast)),
+            operations: OperationSender::new(sender, entrance.clone(), room, limits.loop_bytes),
             own: Arc::new(ProcessState::new(ProcessId { node, birth, serial: Serial::NODE }, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),
             functions: Functions::new(limits.running_functions),
@@ -265,19 +264,19 @@ impl Driver {
             events,
             requests: requests.downgrade(),
             entrance,
-            loop_room,
-            run_room: Arc::new(Semaphore::new(super::connections::MAX_IN_RUNS)),
+            loop_capacity,
+            run_capacity: Arc::new(Semaphore::new(super::connections::MAX_QUEUED_RUN_MESSAGES)),
         };
         (Arc::new(driver), requests, queues)
     }
 
-    /// Waits until the event loop has room for this many bytes of payloads.
-    pub(crate) async fn room_in_loop(
+    /// Waits until the event loop has capacity for this many payload bytes.
+    pub(crate) async fn reserve_loop_capacity(
         &self,
         bytes: usize,
     ) -> Result<OwnedSemaphorePermit, CloseReason> {
         let bytes = u32::try_from(bytes.min(self.limits.loop_bytes)).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&self.loop_room).acquire_many_owned(bytes).await;
+        let permit = Arc::clone(&self.loop_capacity).acquire_many_owned(bytes).await;
         permit.map_err(|_| CloseReason::Stopped)
     }
 
@@ -286,7 +285,7 @@ impl Driver {
         EventStream::new(events.as_ref().map(broadcast::Sender::subscribe))
     }
 
-    /// Gives an event to all subscribers.
+    /// Sends an event to all subscribers.
     pub(crate) fn emit(&self, event: NodeEvent) {
         if let Some(events) = self.subscribers.lock().as_ref() {
             // This fails when there is no subscriber, which is fine.
@@ -339,7 +338,7 @@ impl Driver {
     }
 
     pub(crate) fn has_stopped(&self) -> bool {
-        self.is_over.load(Ordering::Acquire)
+        self.has_stopped.load(Ordering::Acquire)
     }
 
     pub(crate) fn counters(&self) -> NodeCounters {
@@ -366,7 +365,7 @@ impl Driver {
 
 #[cfg(test)]
 impl Driver {
-    /// A driver whose event loop the test plays.
+    /// Creates a driver without an event loop. The test receives the loop's events instead.
     pub(crate) fn without_loop(limits: DriverConfig) -> (Arc<Self>, mpsc::Receiver<LoopEvent>) {
         use partisan_proto::{Incarnation, Node, NodeOptions, NodeSpec, Outbox};
 

@@ -34,8 +34,8 @@ pub(crate) struct Started {
     pub(crate) events: EventStream,
 }
 
-/// Binds the listeners, reads the stored membership and spawns the event loop. `manager` may replace
-/// the configured manager; `built_in` says that it does not.
+/// Binds the listeners, reads the stored membership and spawns the event loop. `manager` may return
+/// a replacement for the configured manager; `built_in` is true if it does not.
 pub(crate) async fn start(
     settings: Settings,
     built_in: bool,
@@ -71,7 +71,7 @@ pub(crate) async fn start(
     };
     options.manager = manager(&options)?;
 
-    // Each line that the node and its processes log names the node: a program may run several.
+    // This span adds the node's name to every log line, because a program may run several nodes.
     let span = tracing::error_span!("partisan", %name).entered();
     let readiness = Readiness::new(&options);
     let mut out = Outbox::default();
@@ -82,7 +82,7 @@ pub(crate) async fn start(
     }
     let prepared = Prepared { limits, machine, tls, readiness, recovered, state_dir };
     let (driver, requests, queues) = Driver::new(&core, prepared);
-    // Before the tasks, since they may have events at once.
+    // Subscribe before spawning the tasks, so that their first events are not missed.
     let events =
         driver.subscribe().starting_with(driver.recovered.clone().map(NodeEvent::Recovered));
     let store = file.map(|file| spawn_store(&driver, file, claim));
@@ -109,8 +109,8 @@ pub(crate) async fn start(
     Ok(Started { driver, requests, events })
 }
 
-/// The name under which a stored membership is marked as written by this manager. Both versions of
-/// SCAMP store the same, so they share one name.
+/// The name that identifies this manager in a stored membership. Both versions of SCAMP store the
+/// same format, so they share one name.
 const fn writer(config: &Config) -> Option<&'static str> {
     match &config.manager {
         ManagerConfig::Pluggable(pluggable) => match &pluggable.strategy {
@@ -134,7 +134,7 @@ fn spawn_store(driver: &Arc<Driver>, file: PathBuf, claim: Claim) -> Store {
     })
 }
 
-/// Spawns the tasks that accept connections, renew certificates and warn of addresses.
+/// Spawns the tasks that accept connections, renew certificates and warn about loopback addresses.
 fn spawn_helpers(
     driver: &Arc<Driver>,
     listeners: Vec<Listener>,
@@ -158,20 +158,20 @@ fn spawn_helpers(
 }
 
 /// Whether only this machine can dial these addresses.
-fn only_loopback(addresses: &[Address]) -> bool {
+fn is_loopback_only(addresses: &[Address]) -> bool {
     !addresses.is_empty() && addresses.iter().all(Address::is_loopback)
 }
 
 /// Logs one warning when a node on another machine connects while this node advertises only
 /// addresses that its own machine can dial.
 async fn warn_of_loopback(spec: Arc<NodeSpec>, mut events: EventStream) {
-    if !only_loopback(spec.addresses()) {
+    if !is_loopback_only(spec.addresses()) {
         return;
     }
     while let Some(event) = events.next().await {
         if let NodeEvent::Notification(Notification::NodeUp { spec: peer, .. }) = event
             && !peer.addresses().is_empty()
-            && !only_loopback(peer.addresses())
+            && !is_loopback_only(peer.addresses())
         {
             tracing::warn!(
                 peer = %peer, told = %spec,

@@ -5,19 +5,19 @@ use partisan_proto::interface::LeaseStatus;
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Instant, NodeId, PeerInfo};
 
-/// What only the core knows.
+/// A snapshot of the core's health.
 #[derive(Debug)]
 pub(crate) struct Status {
-    /// The peers that were asked for, if anything is known of them.
+    /// The requested peers that the core knows.
     pub(crate) peers: OrderedMap<NodeId, PeerInfo>,
-    /// Joins under way.
+    /// The number of joins in progress.
     pub(crate) joins: usize,
-    /// Calls of this node that wait for an answer, and requests that it has to answer.
+    /// The number of outgoing calls that await a reply, and of requests not yet replied to.
     pub(crate) calls: (usize, usize),
     pub(crate) ready: Result<(), NotReady>,
     pub(crate) company: Result<(), NotReady>,
     pub(crate) leases: Option<LeaseStatus>,
-    /// Whether the node looks for its first peer.
+    /// Whether the node is still looking for its first peer.
     pub(crate) is_seeking: bool,
 }
 

@@ -11,16 +11,16 @@ use crate::driver::connections::Connection;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::sync::Mutex;
 
-/// Bytes and frames that one connection has sent, or received. They have a cache line of their own,
-/// since the connection writes them while senders use its queue.
+/// The bytes and frames that one connection has sent, or received. Aligned to avoid false sharing,
+/// because the connection's task updates them while senders use its queue.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-pub(crate) struct Amount {
+pub(crate) struct TrafficCounter {
     bytes: AtomicU64,
     frames: AtomicU64,
 }
 
-impl Amount {
+impl TrafficCounter {
     /// Only the task of the connection may call this. So a load and a store are enough, which cost
     /// less than an atomic addition.
     pub(crate) fn add(&self, bytes: usize, frames: usize) {
@@ -32,7 +32,7 @@ impl Amount {
     }
 }
 
-/// What all connections of one channel have carried since the start, and their present state.
+/// The traffic totals and the current state of all connections of one channel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChannelTraffic {
     pub(crate) connections: usize,
@@ -62,18 +62,18 @@ pub(crate) struct Traffic(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     open: HashMap<ConnectionId, Arc<Connection>, BuildIdHasher>,
-    /// What ended connections have carried.
+    /// The totals of the connections that have closed.
     ended: OrderedMap<ChannelId, ChannelTraffic>,
 }
 
 impl Traffic {
-    /// Counts a connection until the returned value is dropped. What it carried stays counted.
+    /// Tracks a connection until the returned guard is dropped. Its traffic stays in the totals.
     pub(crate) fn count(self: &Arc<Self>, connection: &Arc<Connection>) -> Counted {
         self.0.lock().open.insert(connection.id, Arc::clone(connection));
         Counted { traffic: Arc::clone(self), connection: connection.id }
     }
 
-    /// The traffic of each channel, and the bytes that wait for each peer.
+    /// The traffic of each channel, and the bytes queued for each peer.
     pub(crate) fn read(
         &self,
     ) -> (OrderedMap<ChannelId, ChannelTraffic>, OrderedMap<NodeId, usize>) {
@@ -93,7 +93,7 @@ impl Traffic {
     }
 }
 
-/// Keeps a connection among those that are counted as open.
+/// Counts a connection as open until this guard is dropped.
 #[derive(Debug)]
 pub(crate) struct Counted {
     traffic: Arc<Traffic>,
@@ -115,10 +115,10 @@ impl Drop for Counted {
 mod tests {
     use super::*;
     use crate::config::driver::DriverConfig;
-    use crate::driver::connections::{PeerLane, Terms};
+    use crate::driver::connections::{LaneParams, PeerLane};
 
     #[test]
-    fn what_a_connection_carried_stays_counted_when_it_ends() {
+    fn a_closed_connection_stays_in_the_traffic_totals() {
         let traffic = Arc::<Traffic>::default();
         let config = DriverConfig::default();
         let connection = Arc::new(Connection::new(ConnectionId::accepted(1), &config, None));
@@ -127,7 +127,7 @@ mod tests {
         assert!(traffic.read().0.is_empty(), "it has no channel yet");
 
         let lane = PeerLane::local(NodeId::from_u64(7), ChannelId::DEFAULT);
-        connection.assign(lane, Terms { max_frame: 1024, compressed: false });
+        connection.assign(lane, LaneParams { max_frame: 1024, compressed: false });
         connection.received.add(30, 1);
         let open = traffic.read().0[&ChannelId::DEFAULT];
         assert_eq!((open.connections, open.sent_bytes, open.received_frames), (1, 100, 1));

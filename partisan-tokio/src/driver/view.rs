@@ -57,8 +57,8 @@ impl View {
     }
 }
 
-/// What the event loop publishes at each change. That costs little even with many peers: the maps share
-/// their memory with those published before, and the lists of a [`View`] are built on request.
+/// The snapshot that the event loop publishes on each change. It is cheap even with many peers: the
+/// maps share structure with earlier snapshots, and the lists of a [`View`] are built lazily.
 #[derive(Debug)]
 pub(crate) struct Published {
     pub(crate) instance: Instance,
@@ -70,7 +70,7 @@ pub(crate) struct Published {
     /// The connections that the routes refer to.
     pub(crate) connections: Connections,
     connection_list: OnceLock<Arc<[ConnectionInfo]>>,
-    /// No two in this program have the same number.
+    /// Identifies this snapshot. It is unique across all nodes in this OS process.
     pub(super) number: u64,
 }
 
@@ -150,7 +150,7 @@ impl Members {
         Arc::new(Self { by_id, by_name: members.into() })
     }
 
-    /// These members, with what the core now says of some nodes.
+    /// Returns a copy in which the entries of `nodes` are refreshed from the core.
     pub(super) fn updated(&self, core: &partisan_proto::Node, nodes: &[NodeId]) -> Arc<Self> {
         let mut by_id = self.by_id.clone();
         for node in nodes {

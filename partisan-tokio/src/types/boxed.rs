@@ -1,9 +1,9 @@
 //! Futures that are compiled once, in this crate.
 //!
-//! The body of an `async fn` is compiled in each crate that awaits it, together with all that it awaits or
-//! spawns. So every build of an application would optimize the whole driver again. A plain, non-generic
-//! function that returns [`Boxed`] ends that chain. It costs an allocation, so it is for starts and for paths
-//! that allocate their future anyway.
+//! The body of an `async fn` is compiled in each crate that awaits it, together with everything
+//! that it awaits or spawns. So every build of an application would optimize the whole driver
+//! again. A plain, non-generic function that returns [`Boxed`] breaks that chain. It costs an
+//! allocation, so use it for startup code and for paths that box their future anyway.
 
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
@@ -11,8 +11,8 @@ use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 
-/// A boxed future with every auto trait, so that the public futures that await it lose none. The mutex
-/// provides them without `unsafe`, and is never locked.
+/// A boxed future with every auto trait, so that the public futures that await it lose none. The
+/// mutex provides them without `unsafe`, and is never locked.
 #[must_use = "a future does nothing until it is awaited"]
 pub(crate) struct Boxed<'a, T>(Mutex<BoxFuture<'a, T>>);
 

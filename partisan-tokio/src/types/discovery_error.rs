@@ -49,21 +49,21 @@ pub enum DiscoveryError {
     /// The text is not the name of a service.
     #[error("`{0}` is no service name; write one such as _partisan._tcp.store.example")]
     BadService(String),
-    /// The answer has no address that can be dialed.
+    /// The provider returned no address that can be dialed.
     #[error("no address was found")]
     Empty,
-    /// The provider did not answer within 30 s.
+    /// The provider timed out after 30 s.
     #[error("there was no answer within 30 s")]
     Slow,
     /// The provider panicked.
     #[error("the provider panicked")]
     Panicked,
-    /// An error of a provider that the application wrote.
+    /// An error from a custom provider.
     #[error("{0}")]
     Other(Box<dyn Error + Send + Sync>),
 }
 
-/// For addresses that a provider of the application parses.
+/// Lets a custom provider use `?` when it parses addresses.
 impl From<AddressError> for DiscoveryError {
     fn from(error: AddressError) -> Self {
         Self::Other(error.into())

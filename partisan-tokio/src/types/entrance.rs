@@ -1,13 +1,13 @@
-//! Keeps values out of the queues of an event loop that has ended.
+//! Closes the race between sending to the event loop's queues and the loop's exit.
 //!
-//! A sender of tokio's `mpsc` first takes a place in the queue, and then writes its value there. A
-//! receiver that is dropped in between does not drop that value: it stays until the last sender is
-//! gone. If the value holds the sender of a reply, its caller waits forever. If it holds a handle of
-//! the node, it is never freed.
+//! A tokio `mpsc` sender first reserves a slot, and then writes its value. If the receiver is
+//! dropped in between, the value stays in the channel until the last sender is gone. If the value
+//! holds a reply sender, its caller waits forever. If it holds a node handle, it leaks.
 //!
 //! So each such value is written under the read lock of an [`Entrance`], which closes before the
-//! receivers are dropped. Either the sender is refused, or the receiver drops the value. To receive
-//! until the closed queue is empty would not do: a sender that is never polled again keeps its place.
+//! receivers are dropped. Either the send is rejected, or the receiver drops the value. Draining
+//! the closed queue instead would not work, because a sender that is never polled again keeps its
+//! slot.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -16,30 +16,30 @@ use tokio::sync::mpsc;
 
 use super::sync::RwLock;
 
-/// The way into the queues of one event loop.
+/// Guards all sends to the queues of one event loop.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Entrance {
     is_closed: Arc<RwLock<bool>>,
 }
 
 impl Entrance {
-    /// Ties the receivers of the queues to this entrance.
+    /// Wraps queue receivers so that dropping them closes this gate first.
     pub(crate) fn guard<R>(&self, receivers: R) -> Guarded<R> {
         Guarded { entrance: self.clone(), receivers }
     }
 
-    /// Waits for room in a queue, and adds the value. Returns `false` if the loop has ended.
+    /// Waits for capacity in a queue, and sends the value. Returns `false` if the loop has exited.
     pub(crate) async fn send<T>(&self, queue: &mpsc::Sender<T>, value: T) -> bool {
-        let Ok(place) = queue.reserve().await else {
-            // A closed queue never makes a task give way.
+        let Ok(slot) = queue.reserve().await else {
+            // A closed queue never yields, so a caller that retries could starve other tasks.
             tokio::task::coop::consume_budget().await;
             return false;
         };
-        self.pass(value, |value| place.send(value)).is_some()
+        self.pass(value, |value| slot.send(value)).is_some()
     }
 
-    /// Lets `write` add the value to a queue, without a wait. Returns `None` if the loop has ended. The
-    /// value is then dropped outside the lock, so its `Drop` may use the entrance.
+    /// Calls `write` to enqueue the value without waiting. Returns `None` if the loop has exited.
+    /// The value is then dropped outside the lock, so its `Drop` may use this gate.
     #[inline]
     pub(crate) fn pass<T, R>(&self, value: T, write: impl FnOnce(T) -> R) -> Option<R> {
         let is_closed = self.is_closed.read();
@@ -47,7 +47,7 @@ impl Entrance {
     }
 }
 
-/// The receivers of queues. Dropping this closes their entrance first.
+/// Queue receivers that close their [`Entrance`] before they are dropped.
 #[derive(Debug)]
 pub(crate) struct Guarded<R> {
     entrance: Entrance,
@@ -81,31 +81,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_that_has_its_place_when_the_loop_ends_is_refused_and_dropped() {
+    fn a_request_with_a_reserved_slot_is_rejected_and_dropped_after_the_loop_exits() {
         let entrance = Entrance::default();
         let (queue, receiver) = mpsc::channel(1);
         let receiver = entrance.guard(receiver);
-        let place = queue.try_reserve().unwrap();
+        let slot = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
         drop(receiver);
-        assert_eq!(entrance.pass(request, |request| place.send(request)), None);
+        assert_eq!(entrance.pass(request, |request| slot.send(request)), None);
         assert_eq!(reply.try_recv(), Err(TryRecvError::Closed));
     }
 
     #[test]
-    fn the_end_of_the_loop_waits_for_a_request_that_is_being_written_and_drops_it() {
+    fn loop_exit_waits_for_a_concurrent_send_and_drops_its_request() {
         let entrance = Entrance::default();
         let (queue, receiver) = mpsc::channel(1);
         let receiver = entrance.guard(receiver);
-        let place = queue.try_reserve().unwrap();
+        let slot = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
         let ending = entrance.pass(request, |request| {
             let ending = std::thread::spawn(|| drop(receiver));
-            // A writer that waits keeps further readers out.
+            // Spin until the other thread waits for the write lock, which makes `try_read` fail.
             while entrance.is_closed.try_read().is_some() {
                 std::thread::yield_now();
             }
-            place.send(request);
+            slot.send(request);
             ending
         });
         ending.unwrap().join().unwrap();

@@ -24,7 +24,7 @@ pub enum StartError {
         /// The error of the operating system.
         error: io::Error,
     },
-    /// The settings file gives the node no name, and the caller gives none either.
+    /// Neither the settings file nor the caller gives the node a name.
     #[error("the node has no name; write `name = \"...\"` at the top of {}", path.display())]
     NoName {
         /// The file.
@@ -99,10 +99,10 @@ pub enum StartError {
         /// The identifier of the process that runs it, where that is known.
         process: Option<u32>,
     },
-    /// The settings of encryption and certificates do not fit together.
+    /// The encryption and certificate settings are inconsistent.
     #[error("{missing}")]
     IncompleteTls {
-        /// What is set without what, and what to do.
+        /// Which setting is missing, and how to fix that.
         missing: &'static str,
     },
     /// A file with a certificate or a key cannot be used.
@@ -113,19 +113,19 @@ pub enum StartError {
         /// What is wrong with it.
         error: io::Error,
     },
-    /// The node could not make a key for TLS.
+    /// The node could not generate a TLS key.
     #[error("no key for TLS could be made: {error}")]
     NoTlsKey {
         /// The error of the library.
         error: String,
     },
-    /// The keys of the secret could not be derived, because the runtime is shutting down.
+    /// Keys could not be derived from the shared secret, because the runtime is shutting down.
     #[error("the keys of the secret could not be derived; start the node in a running runtime")]
     NoSecretKeys,
-    /// A name in the settings of discovery is wrong.
+    /// The discovery settings contain an invalid name.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
-    /// The operating system gave no random numbers.
+    /// The operating system's random number generator failed.
     #[error("the operating system gave no random numbers: {0}")]
     Random(getrandom::Error),
 }

@@ -1,18 +1,19 @@
-//! What an error may repeat of its input: little, and nothing that looks like a secret.
+//! Sanitizes input that errors quote: truncates it, and redacts anything that looks like a secret.
 
 use std::path::{Component, Path, PathBuf};
 
 use partisan_proto::config::Secret;
 
 /// The longest excerpt, in characters.
-const LENGTH_MAX: usize = 400;
-/// Stands for what is left out.
+const MAX_LENGTH: usize = 400;
+/// Replaces redacted or truncated text.
 const GAP: &str = "[...]";
-/// Stands for a path that is not repeated.
+/// Replaces a redacted path.
 const HIDDEN_PATH: &str = "(not shown: it may be the secret itself, and no path)";
 
-/// A text for an error. Words that look like a secret are left out, and so is the middle of a long
-/// text. Control characters are replaced, since a terminal would execute them.
+/// Returns `text` in a form that is safe to quote in an error. Redacts words that look like a
+/// secret and cuts the middle of a long text. Replaces control characters, which a terminal would
+/// execute.
 pub(crate) fn excerpt(text: &str) -> String {
     let is_of_word = |c: char| c.is_ascii_alphanumeric() || "+/-_".contains(c);
     let mut shown = String::new();
@@ -22,17 +23,17 @@ pub(crate) fn excerpt(text: &str) -> String {
         let harmless = |c: char| if c.is_control() && c != '\t' { '\u{fffd}' } else { c };
         shown.extend(piece[word.len()..].chars().map(harmless));
     }
-    if shown.chars().nth(LENGTH_MAX).is_none() {
+    if shown.chars().nth(MAX_LENGTH).is_none() {
         return shown;
     }
     let mut starts = shown.char_indices().map(|(at, _)| at);
-    let head = starts.nth(LENGTH_MAX / 2);
-    let tail = starts.nth_back(LENGTH_MAX / 3);
+    let head = starts.nth(MAX_LENGTH / 2);
+    let tail = starts.nth_back(MAX_LENGTH / 3);
     shown.replace_range(head.unwrap_or(0)..tail.unwrap_or(shown.len()), GAP);
     shown
 }
 
-/// Escapes line breaks and other control characters, with which a key or an error could forge log lines.
+/// Escapes line breaks and other control characters, to prevent log injection by keys or errors.
 pub(crate) fn one_line(text: impl std::fmt::Display) -> String {
     let mut line = String::new();
     for c in text.to_string().chars() {
@@ -54,8 +55,8 @@ fn looks_random(word: &str) -> bool {
     (is_long(word) && mixes_cases) || parts.any(is_long)
 }
 
-/// The path of a file with a secret or a key that cannot be read, for an error. People write the
-/// content where its path belongs, so the text is repeated only if it is plainly a path.
+/// Returns the path of an unreadable secret or key file for use in an error. Users sometimes put
+/// the secret itself where its path belongs, so the text is redacted unless it is clearly a path.
 pub(crate) fn path_of_secret(path: &Path) -> PathBuf {
     let text = path.to_string_lossy();
     let first_name = path.components().position(|part| matches!(part, Component::Normal(_)));
@@ -65,7 +66,7 @@ pub(crate) fn path_of_secret(path: &Path) -> PathBuf {
     let is_path = text.len() < Secret::SHORTEST
         || start.symlink_metadata().is_ok()
         || (has_extension && excerpt(&text) == text);
-    if is_path && text.len() <= LENGTH_MAX { path.to_owned() } else { HIDDEN_PATH.into() }
+    if is_path && text.len() <= MAX_LENGTH { path.to_owned() } else { HIDDEN_PATH.into() }
 }
 
 #[cfg(test)]
@@ -80,7 +81,7 @@ mod tests {
     ];
 
     #[test]
-    fn an_excerpt_keeps_settings_and_leaves_out_secrets() {
+    fn an_excerpt_keeps_settings_and_redacts_secrets() {
         let line = "previous_secret_file = \"/etc/partisan/store-1.example\" # für 10.0.0.1:9000";
         assert_eq!(excerpt(line), line);
         for secret in SECRETS {
@@ -91,15 +92,15 @@ mod tests {
 
     #[test]
     fn an_excerpt_of_a_long_text_has_its_start_and_its_end() {
-        for count in [LENGTH_MAX - 5, LENGTH_MAX, 100_000] {
+        for count in [MAX_LENGTH - 5, MAX_LENGTH, 100_000] {
             let shown = excerpt(&format!("start {} end", "ü".repeat(count)));
             assert!(shown.starts_with("start ü") && shown.ends_with("ü end"), "{shown}");
-            assert!(shown.chars().count() <= LENGTH_MAX);
+            assert!(shown.chars().count() <= MAX_LENGTH);
         }
     }
 
     #[test]
-    fn a_path_is_repeated_unless_it_may_be_the_secret() {
+    fn a_path_is_shown_unless_it_may_be_the_secret() {
         let missing = std::env::temp_dir().join("no such folder/3f9a1c77e0b24d5c8a6f");
         for path in [&missing, Path::new("secret"), Path::new("no-such-folder/cluster.key")] {
             assert_eq!(path_of_secret(path), path);

@@ -1,11 +1,10 @@
-//! A hasher for identifiers that this node counts up itself. No peer can choose them, so the hasher
-//! needs no protection against collisions made on purpose. It must be fast: senders look up one
-//! identifier for every message.
+//! A fast hasher for locally allocated identifiers. Peers cannot choose them, so it needs no
+//! protection against HashDoS. Speed matters because senders look up one for every message.
 
 use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
 
-/// Builds hashers that are the same in every run, for tables whose order must be so too: at the end
-/// of a node, tasks are woken in that order. Peers must not choose the keys.
+/// Builds deterministic hashers, for tables whose iteration order must be the same in every run
+/// because tasks are woken in that order at shutdown. Peers must not be able to choose the keys.
 pub(crate) type BuildFixedHasher = BuildHasherDefault<DefaultHasher>;
 
 /// Builds [`IdHasher`]s.

@@ -1,29 +1,29 @@
-//! Storage for short payloads. Without it, a local cast takes 1.6 times the CPU time.
+//! A thread-local arena for short payloads. Without it, a local cast takes 1.6 times the CPU time.
 
 use std::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
 
-/// How many bytes are allocated at a time. A payload keeps them all until it is dropped.
+/// The size of each allocation, in bytes. A payload keeps its whole chunk alive until dropped.
 const CHUNK: usize = 4_096;
 
 thread_local! {
     static FREE: RefCell<BytesMut> = RefCell::new(BytesMut::new());
 }
 
-/// Copies a payload. Payloads of one thread share allocations: processes exchange millions of short ones
-/// in a second, and most are read and dropped by another thread, which is what allocators are slow at.
+/// Copies a payload into this thread's current chunk. Processes exchange millions of short payloads
+/// per second, and most are freed by another thread, which is slow with one allocation each.
 pub(crate) fn store(payload: &[u8]) -> Bytes {
     let stored = FREE.try_with(|free| {
         let mut free = free.borrow_mut();
         if free.capacity() < payload.len() {
-            // This takes the last allocation again if none of its payloads is left.
+            // This reuses the current chunk if all its payloads have been dropped.
             free.reserve(CHUNK.max(payload.len()));
         }
         free.extend_from_slice(payload);
         free.split().freeze()
     });
-    // The thread is ending.
+    // The thread-local is already destroyed if the thread is exiting.
     stored.unwrap_or_else(|_| Bytes::copy_from_slice(payload))
 }
 

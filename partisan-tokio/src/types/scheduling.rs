@@ -1,4 +1,4 @@
-//! Giving way to other tasks.
+//! Cooperative yielding to other tasks.
 
 use std::future::poll_fn;
 use std::mem;
@@ -7,10 +7,11 @@ use std::task::{Context, Poll, ready};
 
 use tokio::task::coop;
 
-/// Makes a loop of operations that never wait give way to other tasks.
+/// Makes a loop of operations that never block yield to other tasks.
 ///
-/// Tokio makes a task yield after 128 units of its budget. With a unit for each message, connections would
-/// write short batches. So only every 32nd operation of a handle costs one, beginning with the first.
+/// Tokio makes a task yield after 128 units of its cooperative budget. At one unit per message,
+/// connections would write small batches, so only every 32nd operation of a handle costs a unit,
+/// starting with the first.
 #[derive(Debug, Default)]
 pub(crate) struct Budget(AtomicU8);
 
@@ -39,17 +40,17 @@ impl Clone for Budget {
     }
 }
 
-/// Lets the other tasks run that are ready. They may have more work for this one.
+/// Yields once to the other ready tasks, so that they can add work to this task's next batch.
 ///
-/// The scheduler runs a task that was woken before all others. So without this, each of many senders
-/// would cause a write, or a turn of the event loop, of its own.
-pub(crate) async fn pass() {
-    let mut passed = false;
+/// Tokio runs a newly woken task before all others (its LIFO slot). Without this yield, each of
+/// many senders would cause its own write or its own turn of the event loop.
+pub(crate) async fn yield_once() {
+    let mut has_yielded = false;
     poll_fn(|context| {
-        if mem::replace(&mut passed, true) {
+        if mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
-        // Not `yield_now`, which also asks the system for events.
+        // `yield_now` would also poll the OS for I/O events.
         context.waker().wake_by_ref();
         Poll::Pending
     })

@@ -1,7 +1,7 @@
-//! The locks of `parking_lot`, for types that a program may use after a panic.
+//! Wrappers that mark `parking_lot`'s locks as unwind safe.
 //!
 //! No code under these locks calls back into the application, except interposers, whose panics are
-//! caught. So what a lock protects is whole after any panic of the application.
+//! caught. So an application panic never leaves the protected data inconsistent.
 
 use std::ops::Deref;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -55,7 +55,7 @@ mod tests {
 
     const fn is_usable_after_a_panic<T: UnwindSafe + RefUnwindSafe>() {}
 
-    /// Programs may rely on it, so this must compile.
+    /// Asserts at compile time that these public types are unwind safe, which programs may rely on.
     const _: () = {
         is_usable_after_a_panic::<Node>();
         is_usable_after_a_panic::<Process>();

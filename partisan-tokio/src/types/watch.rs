@@ -1,7 +1,7 @@
-//! A value whose changes tasks can await, as with tokio's `watch`.
+//! A deterministic replacement for tokio's `watch` channel.
 //!
-//! tokio's spreads the waiting tasks over several lists at random, so the order in which they wake
-//! differs between two runs of one seed. Here they wake in the order in which they began to wait.
+//! Tokio's version spreads its waiters over several lists at random, so their wake order differs
+//! between two runs of one seed. This one wakes them in FIFO order.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::sync::RwLock;
 
-/// The present value. It blocks the sender, so do not keep it.
+/// A read guard for the current value. It blocks the sender, so hold it only briefly.
 pub(crate) type Ref<'a, T> = MappedRwLockReadGuard<'a, T>;
 
 /// Changes the value. Dropping it ends all waits.
@@ -61,7 +61,7 @@ impl<T> Sender<T> {
         Self(Arc::new(Shared { state, changed: Notify::new() }))
     }
 
-    /// Returns a receiver that has seen the present value.
+    /// Returns a receiver that has seen the current value.
     pub(crate) fn subscribe(&self) -> Receiver<T> {
         Receiver { shared: Arc::clone(&self.0), seen: self.0.state.read().version }
     }
@@ -77,7 +77,7 @@ impl<T> Sender<T> {
         });
     }
 
-    /// Tells the receivers only if `modify` returns true. Returns the same.
+    /// Notifies the receivers only if `modify` returns `true`. Returns what `modify` returned.
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
         let mut state = self.0.state.write();
         if !modify(&mut state.value) {
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn tasks_wake_in_the_order_in_which_they_began_to_wait() {
+    async fn waiters_wake_in_fifo_order() {
         let value = Sender::new(false);
         let (woke, mut order) = tokio::sync::mpsc::unbounded_channel();
         for number in 0..32 {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_receiver_sees_the_last_change_and_then_the_end() {
+    async fn a_receiver_sees_the_last_change_and_then_the_close() {
         let value = Sender::new(0);
         let mut receiver = value.subscribe();
         value.send_replace(1);

@@ -1,5 +1,8 @@
-//! The lock and the waker around the core's [`Pace`]: fast senders fill a burst while the event loop
-//! is between two turns.
+//! Batches outgoing broadcasts, by sharing the core's [`Pace`] with the sending tasks.
+//!
+//! Between two turns (iterations) of the event loop, fast senders append their broadcasts to a
+//! shared batch, the [`Burst`]. The loop passes the whole burst to the core, then publishes a new
+//! pace: fill another burst, send single commands, or wait (backpressure).
 
 use std::mem;
 
@@ -10,10 +13,10 @@ use tokio::sync::Notify;
 use crate::driver::Driver;
 use crate::types::sync::Mutex;
 
-/// What the event loop allows senders at present.
+/// The current pace of broadcasts, which the event loop sets and senders follow.
 #[derive(Debug)]
 pub(crate) struct Bursts {
-    /// `None` from the taking of a burst to the end of that turn.
+    /// `None` from when the event loop takes a burst until the end of that turn.
     pace: Mutex<Option<Pace>>,
     changed: Notify,
 }
@@ -42,41 +45,43 @@ impl Bursts {
 }
 
 /// The result of one attempt to add a broadcast.
-enum Attempt {
+enum AddOutcome {
     Added(MessageId),
-    /// It must go to the event loop as a command.
+    /// The broadcast must go to the event loop as a command of its own.
     Single(Broadcast),
-    /// The burst is full, or the event loop has it.
+    /// The burst is full, or the event loop has taken it.
     Full(Broadcast),
+    /// Backpressure: the sender must wait for a new pace, at most until this time.
     Wait(Broadcast, Instant),
 }
 
 impl Driver {
-    /// Adds a broadcast to a burst, as soon as the pace allows that. A sender gives way to other tasks
-    /// when the burst is full. Cancel safe.
+    /// Adds a broadcast to a burst as soon as the pace allows it. If the burst is full, waits once
+    /// for the next one. Cancel safe.
     ///
     /// # Errors
-    /// The broadcast itself, if it must go to the event loop as a command.
+    /// Returns the broadcast if it must go to the event loop as a command instead.
     pub(crate) async fn add_to_burst(
         &self,
         mut broadcast: Broadcast,
     ) -> Result<MessageId, Broadcast> {
         let mut was_full = false;
         loop {
-            // This notices `notify_waiters` from its creation on.
+            // Created before the attempt, so that a pace published in between is not missed.
             let changed = self.bursts.changed.notified();
-            match self.attempt(broadcast) {
-                Attempt::Added(id) => return Ok(id),
-                Attempt::Single(broadcast) => return Err(broadcast),
-                // Many senders would wake each other in vain. Commands are served in order.
-                Attempt::Full(broadcast) if mem::replace(&mut was_full, true) => {
+            match self.try_add_to_burst(broadcast) {
+                AddOutcome::Added(id) => return Ok(id),
+                AddOutcome::Single(broadcast) => return Err(broadcast),
+                // The next burst is full too. Fall back to a command, which is served in FIFO
+                // order, because many competing senders would keep waking up in vain.
+                AddOutcome::Full(broadcast) if mem::replace(&mut was_full, true) => {
                     return Err(broadcast);
                 }
-                Attempt::Full(again) => {
+                AddOutcome::Full(again) => {
                     broadcast = again;
                     changed.await;
                 }
-                Attempt::Wait(again, until) => {
+                AddOutcome::Wait(again, until) => {
                     broadcast = again;
                     let deadline = self.steady.origin() + until.since(Instant::ZERO);
                     if tokio::time::timeout_at(deadline, changed).await.is_err() {
@@ -87,17 +92,17 @@ impl Driver {
         }
     }
 
-    fn attempt(&self, broadcast: Broadcast) -> Attempt {
-        // Interposers expect to have seen a broadcast when its sender goes on.
+    fn try_add_to_burst(&self, broadcast: Broadcast) -> AddOutcome {
+        // Interposers must have seen a broadcast by the time its send returns.
         if self.interception.is_active() {
-            return Attempt::Single(broadcast);
+            return AddOutcome::Single(broadcast);
         }
         let mut pace = self.bursts.pace.lock();
         let burst = match &mut *pace {
             Some(Pace::Burst(burst)) if burst.fits(&broadcast) => burst,
-            Some(Pace::Wait { until, .. }) => return Attempt::Wait(broadcast, *until),
-            Some(_) => return Attempt::Single(broadcast),
-            None => return Attempt::Full(broadcast),
+            Some(Pace::Wait { until, .. }) => return AddOutcome::Wait(broadcast, *until),
+            Some(_) => return AddOutcome::Single(broadcast),
+            None => return AddOutcome::Full(broadcast),
         };
         let is_first = burst.is_empty();
         let added = burst.add(broadcast);
@@ -105,6 +110,6 @@ impl Driver {
         if is_first {
             self.operations.wake();
         }
-        added.map_or_else(Attempt::Full, Attempt::Added)
+        added.map_or_else(AddOutcome::Full, AddOutcome::Added)
     }
 }

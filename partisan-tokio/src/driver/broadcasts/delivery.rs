@@ -1,4 +1,4 @@
-//! The part of the event loop that passes broadcasts to the core and to subscribers, many at a time.
+//! The event loop's batched handling of broadcasts: into the core, and out to subscribers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,8 +12,8 @@ use crate::driver::connections::PeerLane;
 use crate::driver::event_loop::EventLoop;
 
 impl EventLoop {
-    /// Passes the broadcasts of a run to the core. A malformed one closes the connection.
-    pub(crate) fn take_broadcasts(
+    /// Passes a run of received broadcasts to the core. A malformed one closes the connection.
+    pub(crate) fn on_broadcast_run(
         &mut self,
         connection: ConnectionId,
         frames: Frames,
@@ -34,7 +34,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells senders how to send until the next turn.
+    /// Publishes the pace that senders of broadcasts follow until the next turn.
     pub(crate) fn publish_pace(&mut self) {
         let pace = self.core.broadcast_pace(self.now);
         let was_paced = std::mem::replace(&mut self.is_paced, !matches!(pace, Pace::Single));
@@ -43,17 +43,17 @@ impl EventLoop {
         }
     }
 
-    /// Keeps a broadcast for [`EventLoop::deliver_broadcasts`], together with those for the same
-    /// handler before it.
-    pub(crate) fn collect_broadcast(&mut self, message: Arc<BroadcastMessage>) {
+    /// Buffers a broadcast for [`EventLoop::deliver_broadcasts`]. The buffer holds broadcasts of
+    /// one handler only, so a change of handler flushes it first.
+    pub(crate) fn buffer_broadcast(&mut self, message: Arc<BroadcastMessage>) {
         if self.broadcasts.last().is_some_and(|last| last.handler != message.handler) {
             self.deliver_broadcasts();
         }
         self.broadcasts.push(message);
     }
 
-    /// Gives the collected broadcasts to the streams and processes that subscribed to them. It waits
-    /// for none of them: a process whose mailbox is full misses the broadcast.
+    /// Delivers the buffered broadcasts to the subscribed streams and processes. Never waits: a
+    /// process whose mailbox is full misses the broadcast.
     pub(crate) fn deliver_broadcasts(&mut self) {
         let Some(first) = self.broadcasts.first() else { return };
         let Driver { subscriptions, mailboxes, .. } = &*self.driver;

@@ -1,6 +1,7 @@
-//! Broadcast stores and cost oracles of the application. Each is called in a task of its own, so
-//! one that panics or blocks does no harm to others. The protocol has its own deadlines for the
-//! answers.
+//! Runs the application's broadcast stores and its cost oracle, which answer the core's queries.
+//!
+//! Each runs in its own task, so one that panics or blocks does not affect the others. The core has
+//! its own timeouts for the responses.
 
 use std::fmt;
 use std::future::Future;
@@ -25,26 +26,28 @@ use tokio::time::Instant;
 use crate::driver::event_loop::LoopEvent;
 use crate::types::sync::Mutex;
 
-/// How many jobs may wait for one store or oracle, besides the open questions of broadcasts: exchanges,
-/// costs, and questions that have timed out. Further ones are not answered.
-const MAX_WAITING: usize = 1024;
+/// Queue capacity of a store or oracle for exchanges, cost queries and queries that have timed out.
+/// A store also has capacity for the core's pending queries. Jobs beyond that get no response.
+const MAX_EXTRA_JOBS: usize = 1024;
 
-/// The least time between two log lines about the failed merges of a store.
+/// The minimum interval between two log lines about a store's failed merges.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An error of a store. It is logged and reported to the protocol.
 pub type HandlerError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A store of the application for the messages of one handler
+/// The application's store for the broadcasts of one handler
 /// (`partisan_plumtree_broadcast_handler`).
 ///
-/// The node asks one question at a time. Only exchanges run beside other questions. An answer that
-/// takes longer than [`DriverConfig::answer_deadline`](crate::DriverConfig::answer_deadline) counts
-/// as a failure, and so does a panic. The store is asked again all the same.
+/// The node calls one method at a time; only exchanges run concurrently with other calls. A call
+/// fails if it panics or takes longer than
+/// [`DriverConfig::answer_deadline`](crate::DriverConfig::answer_deadline). The node keeps using
+/// the store after a failure.
 ///
-/// A slow store gets backpressure, and a late or failing one gets retries. Messages that it still does not
-/// get are reported as [`BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed). A store does not
-/// get the broadcasts of its own node, except cached ones from before a restart.
+/// A slow store applies backpressure, and a merge that fails or times out is retried. Messages that
+/// still do not reach the store are reported as
+/// [`BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed). A store does not receive
+/// its own node's broadcasts, except cached ones from before a restart.
 ///
 /// [`BroadcastStore`](crate::messaging::BroadcastStore) is the typed form of this trait.
 pub trait BroadcastHandler: Send + 'static {
@@ -58,23 +61,24 @@ pub trait BroadcastHandler: Send + 'static {
     ///
     /// # Errors
     /// Any error of the store. The node retries with a backoff, for about
-    /// [`CacheConfig::age`](partisan_proto::config::CacheConfig::age). It also retries after a timeout, so
-    /// merging a message twice must do no harm.
+    /// [`CacheConfig::age`](partisan_proto::config::CacheConfig::age). It also retries after a
+    /// timeout, so merging must be idempotent.
     fn merge(
         &mut self,
         message: Arc<BroadcastMessage>,
     ) -> impl Future<Output = Result<bool, HandlerError>> + Send;
 
-    /// Whether this node does not need this message, which a neighbor offers (`is_stale/1`).
+    /// Whether a message that a neighbor announces is stale, so that this node need not fetch it
+    /// (`is_stale/1`).
     fn is_stale(&mut self, id: MessageId, key: Bytes) -> impl Future<Output = bool> + Send;
 
-    /// The content of this message, which a neighbor is missing (`graft/1`).
+    /// Returns the content of a message that a neighbor is missing (`graft/1`).
     fn fetch(&mut self, id: MessageId, key: Bytes) -> impl Future<Output = Fetched> + Send;
 
-    /// Compares the store with that of a neighbor and brings both up to date, by messages of the
-    /// application (`exchange/1`).
+    /// Runs anti-entropy with a neighbor: compares the two stores and brings both up to date, using
+    /// the application's own messages (`exchange/1`).
     ///
-    /// The returned future runs in a task of its own until it ends or the exchange is canceled. It
+    /// The returned future runs in its own task until it completes or the exchange is canceled. It
     /// cannot borrow the store, so it must own what it needs. By default nothing is exchanged.
     fn exchange(
         &mut self,
@@ -84,7 +88,7 @@ pub trait BroadcastHandler: Send + 'static {
     }
 }
 
-/// An exchange to make.
+/// An anti-entropy exchange that the node asks a store to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exchange {
     /// The identifier of the exchange.
@@ -93,7 +97,7 @@ pub struct Exchange {
     pub peer: Instance,
 }
 
-/// Tells the cost of links, for overlays that prefer cheap ones (X-BOT).
+/// Estimates the cost of links, for overlays that prefer cheap ones (X-BOT).
 pub trait CostOracle: Send + 'static {
     /// The cost of a link to this node. The application chooses the unit; lower is better. `None`
     /// when the cost is unknown.
@@ -102,9 +106,9 @@ pub trait CostOracle: Send + 'static {
 
 /// Keeps a store or an oracle registered until it is dropped.
 #[derive(Debug)]
-#[must_use = "it is removed when this is dropped"]
+#[must_use = "dropping this unregisters the store or oracle"]
 pub struct Registration {
-    answerers: Arc<Answerers>,
+    answerers: Arc<QueryHandlers>,
     /// `None` for the oracle.
     handler: Option<HandlerId>,
     task: AbortHandle,
@@ -121,27 +125,27 @@ impl Drop for Registration {
 #[derive(Debug)]
 enum Job {
     Ask(QuestionId, Question),
-    /// The protocol has ended an exchange. Its task is aborted if it still runs.
-    Over(ExchangeId),
+    /// The core considers this exchange finished. Its task is aborted if it is still running.
+    ExchangeEnded(ExchangeId),
 }
 
 /// The registered stores and the registered oracle.
 #[derive(Debug)]
-pub(crate) struct Answerers {
+pub(crate) struct QueryHandlers {
     deadline: Duration,
-    /// The limit of the core on open questions to stores.
+    /// The core's limit on pending queries to stores.
     max_questions: usize,
     stores: Mutex<OrderedMap<HandlerId, mpsc::Sender<Job>>>,
     oracle: Mutex<Option<mpsc::Sender<Job>>>,
 }
 
-impl Answerers {
+impl QueryHandlers {
     pub(crate) fn new(deadline: Duration, config: &BroadcastConfig) -> Self {
         let max_questions = config.max_questions;
         Self { deadline, max_questions, stores: Mutex::default(), oracle: Mutex::default() }
     }
 
-    /// Registers a store. `None` while the handler has another one.
+    /// Registers a store. Returns `None` if the handler already has one.
     pub(crate) fn add_store(
         self: &Arc<Self>,
         handler: HandlerId,
@@ -153,29 +157,29 @@ impl Answerers {
         if stores.contains_key(&handler) {
             return None;
         }
-        let (sender, jobs) = mpsc::channel(self.max_questions + MAX_WAITING);
+        let (sender, jobs) = mpsc::channel(self.max_questions + MAX_EXTRA_JOBS);
         stores.insert(handler, sender);
-        let answering =
-            Answering { name: name.into(), deadline: self.deadline, events, logged_at: None };
-        let task = tokio::spawn(serve_store(store, jobs, answering)).abort_handle();
+        let responder =
+            Responder { name: name.into(), deadline: self.deadline, events, logged_at: None };
+        let task = tokio::spawn(serve_store(store, jobs, responder)).abort_handle();
         Some(Registration { answerers: Arc::clone(self), handler: Some(handler), task })
     }
 
-    /// Registers the oracle. `None` while there is another one.
+    /// Registers the oracle. Returns `None` if one is already registered.
     pub(crate) fn add_oracle(
         self: &Arc<Self>,
         oracle: impl CostOracle,
         events: mpsc::Sender<LoopEvent>,
     ) -> Option<Registration> {
-        let mut place = self.oracle.lock();
-        if place.is_some() {
+        let mut slot = self.oracle.lock();
+        if slot.is_some() {
             return None;
         }
-        let (sender, jobs) = mpsc::channel(MAX_WAITING);
-        *place = Some(sender);
+        let (sender, jobs) = mpsc::channel(MAX_EXTRA_JOBS);
+        *slot = Some(sender);
         let name = "the cost oracle".into();
-        let answering = Answering { name, deadline: self.deadline, events, logged_at: None };
-        let task = tokio::spawn(serve_oracle(oracle, jobs, answering)).abort_handle();
+        let responder = Responder { name, deadline: self.deadline, events, logged_at: None };
+        let task = tokio::spawn(serve_oracle(oracle, jobs, responder)).abort_handle();
         Some(Registration { answerers: Arc::clone(self), handler: None, task })
     }
 
@@ -186,8 +190,8 @@ impl Answerers {
         }
     }
 
-    /// Passes a question to the store or oracle that answers it. When none is registered, returns
-    /// the default answer at once.
+    /// Queues a query for the responsible store or oracle. If none is registered, returns the
+    /// default response immediately.
     pub(crate) fn ask(&self, id: QuestionId, question: Question) -> Option<Event> {
         let answerer = match handler_of(&question) {
             Some(handler) => self.stores.lock().get(&handler).cloned(),
@@ -197,21 +201,21 @@ impl Answerers {
             return default_response(&question).map(|response| Event::Answered { id, response });
         };
         if answerer.try_send(Job::Ask(id, question)).is_err() {
-            tracing::warn!("a store or oracle has too many questions; one stays unanswered");
+            tracing::warn!("a store or oracle is overloaded; a query was dropped");
         }
         None
     }
 
-    pub(crate) fn exchange_over(&self, handler: HandlerId, exchange: ExchangeId) {
+    pub(crate) fn on_exchange_ended(&self, handler: HandlerId, exchange: ExchangeId) {
         if let Some(store) = self.stores.lock().get(&handler) {
-            // This fails for a store with too many waiting jobs. The protocol does not wait for the
-            // exchange any more.
-            let _ = store.try_send(Job::Over(exchange));
+            // This fails if the store's queue is full, which is harmless because the core no longer
+            // waits for the exchange.
+            let _ = store.try_send(Job::ExchangeEnded(exchange));
         }
     }
 }
 
-/// The handler whose store answers a question. `None` for questions to the oracle.
+/// The handler whose store a query is for. `None` for queries to the oracle.
 fn handler_of(question: &Question) -> Option<HandlerId> {
     match question {
         Question::Merge(message) => Some(message.handler),
@@ -222,7 +226,7 @@ fn handler_of(question: &Question) -> Option<HandlerId> {
     }
 }
 
-/// The answer when no store or oracle is registered.
+/// The response when no store or oracle is registered.
 fn default_response(question: &Question) -> Option<Response> {
     Some(match question {
         Question::Cost { .. } => Response::Cost(None),
@@ -234,9 +238,9 @@ fn default_response(question: &Question) -> Option<Response> {
     })
 }
 
-/// What the task of a store or an oracle needs to answer.
+/// What the task of a store or oracle needs to send responses and to log failures.
 #[derive(Clone, Debug)]
-struct Answering {
+struct Responder {
     name: Arc<str>,
     deadline: Duration,
     events: mpsc::Sender<LoopEvent>,
@@ -244,23 +248,23 @@ struct Answering {
     logged_at: Option<Instant>,
 }
 
-/// Why there is no answer.
+/// Why a call to a store or oracle produced no response.
 #[derive(Debug)]
-enum Unanswered {
+enum CallFailure {
     Panicked,
-    TooLate,
+    TimedOut,
 }
 
-impl fmt::Display for Unanswered {
+impl fmt::Display for CallFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Panicked => "it panicked",
-            Self::TooLate => "it did not answer in time",
+            Self::TimedOut => "it did not answer in time",
         })
     }
 }
 
-impl Answering {
+impl Responder {
     /// Whether to log a failed merge. Retries would otherwise log each message dozens of times.
     fn is_log_due(&mut self) -> bool {
         let is_due = self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
@@ -270,17 +274,17 @@ impl Answering {
         is_due
     }
 
-    async fn answer(&self, id: QuestionId, response: Response) {
-        // This fails when the event loop has ended; then no task needs the result.
+    async fn respond(&self, id: QuestionId, response: Response) {
+        // This fails only if the event loop has exited, and then nobody needs the response.
         let _ = self.events.send(LoopEvent::Answered { id, response }).await;
     }
 
-    /// Runs a call that may panic or take too long. Logs a failure and returns `None`.
-    async fn guarded<T>(&self, what: &'static str, ask: impl Future<Output = T>) -> Option<T> {
+    /// Runs a call with a timeout, and catches its panic. Logs a failure and returns `None`.
+    async fn run_guarded<T>(&self, what: &'static str, ask: impl Future<Output = T>) -> Option<T> {
         let outcome = match tokio::time::timeout(self.deadline, catch_panic(ask)).await {
             Ok(Some(value)) => return Some(value),
-            Ok(None) => Unanswered::Panicked,
-            Err(_) => Unanswered::TooLate,
+            Ok(None) => CallFailure::Panicked,
+            Err(_) => CallFailure::TimedOut,
         };
         tracing::error!(handler = %self.name, what, "no answer: {outcome}");
         None
@@ -303,12 +307,12 @@ async fn catch_panic<T>(future: impl Future<Output = T>) -> Option<T> {
 async fn serve_oracle(
     mut oracle: impl CostOracle,
     mut jobs: mpsc::Receiver<Job>,
-    answering: Answering,
+    responder: Responder,
 ) {
     while let Some(job) = jobs.recv().await {
         if let Job::Ask(id, Question::Cost { spec, .. }) = job {
-            let cost = answering.guarded("cost", async { oracle.cost(spec).await }).await;
-            answering.answer(id, Response::Cost(cost.flatten())).await;
+            let cost = responder.run_guarded("cost", async { oracle.cost(spec).await }).await;
+            responder.respond(id, Response::Cost(cost.flatten())).await;
         }
     }
 }
@@ -316,16 +320,16 @@ async fn serve_oracle(
 async fn serve_store(
     mut store: impl BroadcastHandler,
     mut jobs: mpsc::Receiver<Job>,
-    mut answering: Answering,
+    mut responder: Responder,
 ) {
     let mut exchanges = JoinSet::new();
-    let mut under_way: OrderedMap<ExchangeId, AbortHandle> = OrderedMap::new();
+    let mut running: OrderedMap<ExchangeId, AbortHandle> = OrderedMap::new();
     loop {
         let job = tokio::select! {
             biased;
             Some(ended) = exchanges.join_next(), if !exchanges.is_empty() => {
                 if let Ok(exchange) = ended {
-                    under_way.remove(&exchange);
+                    running.remove(&exchange);
                 }
                 continue;
             }
@@ -333,54 +337,54 @@ async fn serve_store(
         };
         match job {
             None => return,
-            Some(Job::Over(exchange)) => {
-                if let Some(task) = under_way.remove(&exchange) {
+            Some(Job::ExchangeEnded(exchange)) => {
+                if let Some(task) = running.remove(&exchange) {
                     task.abort();
                 }
             }
             Some(Job::Ask(id, Question::Exchange { exchange, peer, .. })) => {
-                let begun = Exchange { id: exchange, peer };
-                #[expect(clippy::async_yields_async, reason = "the work is another task's")]
-                let begun = catch_panic(async { store.exchange(begun) }).await;
-                let Some(work) = begun else {
+                let started = Exchange { id: exchange, peer };
+                #[expect(clippy::async_yields_async, reason = "another task awaits the future")]
+                let started = catch_panic(async { store.exchange(started) }).await;
+                let Some(work) = started else {
                     let failed = Response::ExchangeEnded(ExchangeResult::Failed);
-                    answering.answer(id, failed).await;
+                    responder.respond(id, failed).await;
                     continue;
                 };
-                let answering = answering.clone();
+                let responder = responder.clone();
                 let task = exchanges.spawn(async move {
                     let result = catch_panic(work).await.unwrap_or(ExchangeResult::Failed);
-                    answering.answer(id, Response::ExchangeEnded(result)).await;
+                    responder.respond(id, Response::ExchangeEnded(result)).await;
                     exchange
                 });
-                under_way.insert(exchange, task);
+                running.insert(exchange, task);
             }
             Some(Job::Ask(id, question)) => {
-                if let Some(response) = consult(&mut store, question, &mut answering).await {
-                    answering.answer(id, response).await;
+                if let Some(response) = query_store(&mut store, question, &mut responder).await {
+                    responder.respond(id, response).await;
                 }
             }
         }
     }
 }
 
-/// Asks a store one question.
-async fn consult(
+/// Calls the store's method for one query, and returns the response.
+async fn query_store(
     store: &mut impl BroadcastHandler,
     question: Question,
-    answering: &mut Answering,
+    responder: &mut Responder,
 ) -> Option<Response> {
     Some(match question {
         Question::Merge(message) => {
             let merge = async {
                 if store.is_valid(&message) { Some(store.merge(message).await) } else { None }
             };
-            Response::Merge(match answering.guarded("merge", merge).await {
+            Response::Merge(match responder.run_guarded("merge", merge).await {
                 Some(Some(Ok(true))) => Merged::New,
                 Some(Some(Ok(false))) => Merged::Stale,
                 Some(Some(Err(error))) => {
-                    if answering.is_log_due() {
-                        tracing::error!(handler = %answering.name, %error, "merge failed");
+                    if responder.is_log_due() {
+                        tracing::error!(handler = %responder.name, %error, "merge failed");
                     }
                     Merged::Failed
                 }
@@ -390,11 +394,11 @@ async fn consult(
         }
         Question::IsStale { id, key, .. } => {
             let stale = async { store.is_stale(id, key).await };
-            Response::IsStale(answering.guarded("is_stale", stale).await.unwrap_or(false))
+            Response::IsStale(responder.run_guarded("is_stale", stale).await.unwrap_or(false))
         }
         Question::Fetch { id, key, .. } => {
             let fetch = async { store.fetch(id, key).await };
-            let fetched = answering.guarded("fetch", fetch).await;
+            let fetched = responder.run_guarded("fetch", fetch).await;
             Response::Fetch(fetched.unwrap_or(Fetched::Missing))
         }
         _ => return None,

@@ -1,4 +1,5 @@
-//! The bursts of senders, the queues of subscribers to broadcasts, and the tasks of the application's stores.
+//! Broadcasts: batching for senders, queues for subscribers, and tasks for the application's
+//! stores.
 
 mod bursts;
 mod delivery;
@@ -6,5 +7,5 @@ pub(crate) mod handler;
 pub(crate) mod subscription;
 
 pub(crate) use bursts::Bursts;
-pub(crate) use handler::Answerers;
+pub(crate) use handler::QueryHandlers;
 pub(crate) use subscription::Subscriptions;

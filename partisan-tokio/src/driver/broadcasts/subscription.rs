@@ -1,4 +1,4 @@
-//! Streams of broadcasts: the lock and the wakers around each [`Subscription`] of the core.
+//! Broadcast streams. Each wraps a [`Subscription`] of the core in a lock, and adds wakers.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -26,29 +26,31 @@ use crate::driver::messaging::mailbox::NodeFlow;
 use crate::types::id_hasher::BuildFixedHasher;
 use crate::types::sync::Mutex;
 
-/// A subscriber spends one unit of its task's budget on this many broadcasts. One turn of the event
-/// loop may deliver several times what the budget would allow one by one.
-const BROADCASTS_A_UNIT: u8 = 8;
+/// A subscriber spends one unit of tokio's cooperative budget per this many broadcasts. At one unit
+/// each it would fall behind, because one turn of the event loop can deliver several budgets'
+/// worth.
+const BROADCASTS_PER_BUDGET_UNIT: u8 = 8;
 
-/// What happens to broadcasts that a subscriber does not receive in time.
+/// What happens when a subscriber falls behind and its queue of broadcasts is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overflow {
-    /// The oldest are dropped, and the subscriber is told how many. No other subscriber or node has
-    /// to wait.
+    /// The oldest broadcasts are dropped, and the subscriber is notified of how many. No
+    /// backpressure reaches other subscribers or nodes.
     #[default]
     DropOldest,
-    /// Nothing is dropped in this queue. While it is full, neighbors are asked to announce the
-    /// broadcasts of this handler instead of sending them, and the node fetches them later.
+    /// Applies backpressure and drops nothing from this queue. While it is full, neighbors are
+    /// asked to announce this handler's broadcasts instead of sending them, and the node fetches
+    /// them later.
     ///
-    /// Neighbors keep broadcasts only for a limited time
+    /// Neighbors cache broadcasts only for a limited time
     /// ([`CacheConfig::age`](partisan_proto::config::CacheConfig::age)). A subscriber that pauses
     /// for longer misses some
     /// ([`Notification::BroadcastsMissed`](partisan_proto::Notification::BroadcastsMissed)).
     ///
-    /// Neighbors of an earlier version do not understand the request. The node stops reading their
-    /// connections instead, until there is room.
+    /// Neighbors that run an earlier version do not understand that request. The node stops reading
+    /// from their connections instead, until the queue has capacity again.
     ///
-    /// The node's own broadcasts do not wait, so they can fill the subscription beyond its limit.
+    /// Local broadcasts are exempt from backpressure, so they can exceed the queue's limit.
     Wait,
 }
 
@@ -90,8 +92,8 @@ impl ReceivedBroadcast {
         &self.0.key
     }
 
-    /// The content. It shares memory with messages that arrived together with it, so copy what you
-    /// keep for long.
+    /// The content. It shares a buffer with messages that arrived in the same read, so copy it if
+    /// you keep it for long.
     #[must_use]
     pub fn payload(&self) -> &Bytes {
         &self.0.payload
@@ -106,12 +108,12 @@ impl ReceivedBroadcast {
     }
 }
 
-/// The broadcasts for a handler since the subscription. Dropping this ends the subscription.
+/// A stream of one handler's broadcasts, from the time of subscribing. Drop it to unsubscribe.
 #[derive(Debug)]
 pub struct Broadcasts {
     queue: Arc<Queue>,
     registry: Arc<Subscriptions>,
-    /// How many broadcasts were received since the task last spent budget.
+    /// How many broadcasts were received since the task last spent cooperative budget.
     received: u8,
 }
 
@@ -136,7 +138,7 @@ impl Broadcasts {
         self
     }
 
-    /// The next message or gap, if one waits.
+    /// The next message or gap, if one is queued.
     pub fn try_recv(&mut self) -> Option<Broadcast> {
         match self.queue.take(None) {
             Taken::Some(broadcast) => Some(broadcast),
@@ -149,7 +151,7 @@ impl Stream for Broadcasts {
     type Item = Broadcast;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Broadcast>> {
-        if self.received == BROADCASTS_A_UNIT {
+        if self.received == BROADCASTS_PER_BUDGET_UNIT {
             ready!(poll_proceed(cx)).made_progress();
             self.received = 0;
         }
@@ -184,17 +186,17 @@ struct Queue {
     handler: HandlerId,
     flow: Arc<NodeFlow>,
     state: Mutex<State>,
-    /// Wakes the connections that wait until the subscriber has taken a broadcast.
+    /// Wakes the connections under backpressure when the subscriber has taken a broadcast.
     taken: Notify,
 }
 
 #[derive(Debug)]
 struct State {
     subscription: Subscription,
-    /// The subscriber, while it waits.
+    /// The subscriber's waker, while it waits for a broadcast.
     reader: Option<Waker>,
-    /// A connection was refused since the subscriber last took a broadcast.
-    is_awaited: bool,
+    /// Whether a connection has hit backpressure since the subscriber last took a broadcast.
+    has_blocked_sender: bool,
 }
 
 impl Queue {
@@ -208,16 +210,16 @@ impl Queue {
         reader.into_iter().for_each(Waker::wake);
     }
 
-    /// If there is nothing, `reader` is woken once there is something.
+    /// Pops the next item. If the queue is empty, registers `reader` to be woken by the next push.
     fn take(&self, reader: Option<&Waker>) -> Taken {
         let mut state = self.state.lock();
         let Some(next) = state.subscription.pop(&mut &*self.flow) else {
             state.reader = reader.cloned().or_else(|| state.reader.take());
             return if state.subscription.is_closed() { Taken::Closed } else { Taken::Nothing };
         };
-        let is_awaited = mem::take(&mut state.is_awaited);
+        let has_blocked_sender = mem::take(&mut state.has_blocked_sender);
         drop(state);
-        if is_awaited {
+        if has_blocked_sender {
             self.taken.notify_waiters();
         }
         Taken::Some(match next {
@@ -229,7 +231,7 @@ impl Queue {
     /// Waits until the subscription admits a broadcast from this lane.
     async fn admit(&self, lane: PeerLane) {
         loop {
-            // This notices `notify_waiters` from its creation on.
+            // Created before the check, so that a notification in between is not missed.
             let taken = self.taken.notified();
             if self.admits(lane) {
                 return;
@@ -241,7 +243,7 @@ impl Queue {
     fn admits(&self, lane: PeerLane) -> bool {
         let mut state = self.state.lock();
         let admits = state.subscription.admits(self.handler, lane.sender(), &mut &*self.flow);
-        state.is_awaited |= !admits;
+        state.has_blocked_sender |= !admits;
         admits
     }
 
@@ -261,11 +263,11 @@ type Queues = HashMap<HandlerId, Vec<Arc<Queue>>, BuildFixedHasher>;
 #[derive(Debug)]
 pub(crate) struct Subscriptions {
     max: Load,
-    /// The handlers by name. Computing an identifier would take longer than a broadcast.
+    /// Caches handler IDs by name, because computing one takes longer than sending a broadcast.
     handlers: OrderedMap<String, HandlerId>,
     /// `None` once the node has stopped.
     queues: Mutex<Option<Queues>>,
-    /// Broadcasts that no subscriber or not every subscribed process received.
+    /// Counts broadcasts that had no subscriber, or that a subscribed process missed.
     pub(crate) unreceived: AtomicU64,
 }
 
@@ -300,7 +302,7 @@ impl Subscriptions {
         let queue = Arc::new(Queue {
             handler,
             flow: Arc::clone(flow),
-            state: Mutex::new(State { subscription, reader: None, is_awaited: false }),
+            state: Mutex::new(State { subscription, reader: None, has_blocked_sender: false }),
             taken: Notify::new(),
         });
         let mut queues = self.queues.lock();
@@ -314,22 +316,22 @@ impl Subscriptions {
         {
             of_handler.retain(|other| !Arc::ptr_eq(other, queue));
         }
-        // Connections may be waiting for room that this queue will never have.
+        // Closing releases the connections that are waiting for capacity in this queue.
         queue.close();
     }
 
-    fn of(&self, handler: HandlerId) -> Vec<Arc<Queue>> {
+    fn queues_of(&self, handler: HandlerId) -> Vec<Arc<Queue>> {
         let queues = self.queues.lock();
         queues.as_ref().and_then(|queues| queues.get(&handler)).cloned().unwrap_or_default()
     }
 
-    /// Gives messages for one handler to all its subscribers. Returns whether there is one.
+    /// Delivers one handler's messages to all its subscribers. Returns whether it has any.
     pub(crate) fn deliver(
         &self,
         handler: HandlerId,
         messages: Drain<'_, Arc<BroadcastMessage>>,
     ) -> bool {
-        let queues = self.of(handler);
+        let queues = self.queues_of(handler);
         let Some((last, others)) = queues.split_last() else { return false };
         others.iter().for_each(|queue| queue.push(messages.as_slice().iter().cloned()));
         last.push(messages);
@@ -338,7 +340,7 @@ impl Subscriptions {
 
     /// Waits until all subscriptions to this handler admit a broadcast from this lane.
     pub(crate) async fn admit(&self, lane: PeerLane, handler: HandlerId) {
-        for queue in self.of(handler) {
+        for queue in self.queues_of(handler) {
             queue.admit(lane).await;
         }
     }
@@ -391,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_subscriber_misses_the_oldest_messages_and_is_told() {
+    fn a_slow_subscriber_misses_the_oldest_messages_and_is_notified() {
         let all = subscriptions(2);
         let mut slow = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
         (1..=5).for_each(|sequence| _ = deliver(&all, sequence));
@@ -402,9 +404,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_subscriber_that_must_miss_nothing_makes_senders_wait() {
+    async fn a_full_lossless_subscriber_applies_backpressure() {
         let all = subscriptions(2);
-        let mut careful = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
+        let mut lossless = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
         (1..=3).for_each(|sequence| _ = deliver(&all, sequence));
         let waiting = {
             let all = Arc::clone(&all);
@@ -412,15 +414,15 @@ mod tests {
         };
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
-        assert_eq!(number(careful.recv().await), 1);
+        assert_eq!(number(lossless.recv().await), 1);
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished(), "the message beyond the limit still waits");
-        assert_eq!(number(careful.recv().await), 2);
+        assert_eq!(number(lossless.recv().await), 2);
         waiting.await.unwrap();
-        assert_eq!(number(careful.recv().await), 3);
+        assert_eq!(number(lossless.recv().await), 3);
     }
 
-    /// A task that has spent its budget is made to wait even though a broadcast is there.
+    /// A task that has spent its cooperative budget gets `Pending` even if a broadcast is queued.
     #[tokio::test]
     async fn a_canceled_receive_loses_nothing() {
         use futures_util::FutureExt;
@@ -436,22 +438,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dropping_a_full_subscriber_ends_the_wait_for_it() {
+    async fn dropping_a_full_subscriber_releases_blocked_senders() {
         let all = subscriptions(1);
-        let careful = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
+        let lossless = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();
         deliver(&all, 1);
         let waiting = {
             let all = Arc::clone(&all);
             tokio::spawn(async move { all.admit(lane(), handler()).await })
         };
         tokio::task::yield_now().await;
-        drop(careful);
+        drop(lossless);
         waiting.await.unwrap();
         assert!(!deliver(&all, 2));
     }
 
     #[tokio::test]
-    async fn every_subscriber_gets_every_message_before_its_end() {
+    async fn every_subscriber_receives_queued_messages_after_close() {
         let all = subscriptions(10);
         let mut one = all.subscribe(handler(), Overflow::DropOldest, &Arc::default()).unwrap();
         let mut other = all.subscribe(handler(), Overflow::Wait, &Arc::default()).unwrap();

@@ -1,7 +1,7 @@
-//! How many calls the handlers of each kind of server have begun, and how long they took.
+//! Call metrics for each kind of server: the number of calls handled, and a latency histogram.
 //!
-//! Each call is counted. Two looks at the clock would take a fifth of a call within a node, so a busy kind times
-//! only a sample of its handlers, and each of those stands for the ones that were left out.
+//! Every call is counted. Reading the clock twice would cost a fifth of a local call, so a busy
+//! kind times only a sample of its calls, and weights each sample by the calls that it represents.
 
 use std::array;
 use std::ops::Range;
@@ -13,20 +13,20 @@ use std::time::Duration;
 use partisan_proto::Instant;
 use partisan_proto::processes::call::ServerKind;
 
-/// The most kinds with values of their own.
-const KINDS_MAX: usize = 100;
-/// The most methods of one kind with values of their own.
+/// The maximum number of kinds that get their own metrics.
+const MAX_KINDS: usize = 100;
+/// The maximum number of methods per kind that get their own metrics.
 const MAX_METHODS: usize = 64;
-/// The name that stands for all further kinds. It has a space, so no keyed kind and no type has it.
+/// The name shared by kinds over the limit. No keyed kind or type can match it: it has a space.
 const OTHERS: &str = "all others";
-/// Servers on different threads seldom share one of so many counters.
+/// Counters are split into this many stripes, to reduce contention between threads.
 const STRIPES: usize = 8;
-/// A stripe times each of this many calls in a second.
-const TIMED_EACH_SECOND: u64 = 1_000;
-/// Of further calls it times one in so many. A prime, so that calls that take turns are all sampled.
-const SAMPLE: u64 = 61;
+/// Each stripe times all of its first this many calls in a second.
+const MAX_TIMED_PER_SECOND: u64 = 1_000;
+/// Further calls are sampled at one in this many. A prime avoids aliasing with periodic traffic.
+const SAMPLE_INTERVAL: u64 = 61;
 
-/// The upper bounds of the buckets of durations. One more bucket takes the rest.
+/// The upper bounds of the latency histogram's buckets. An extra bucket counts longer calls.
 pub(crate) const BOUNDS: [Duration; 10] = {
     const fn micros(micros: u64) -> Duration {
         Duration::from_micros(micros)
@@ -48,11 +48,11 @@ pub(crate) const BOUNDS: [Duration; 10] = {
     ]
 };
 
-/// The counts of one node. A kind is never removed, so a handler finds its counts without a lock.
+/// The call metrics of one node. Kinds are never removed, so lookups need no lock.
 #[derive(Debug)]
-pub(crate) struct Handled(Box<[OnceLock<Box<Kind>>]>);
+pub(crate) struct CallMetrics(Box<[OnceLock<Box<Kind>>]>);
 
-/// The place of a kind in [`Handled`].
+/// The index of a kind in [`CallMetrics`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KindId(u8);
 
@@ -60,14 +60,14 @@ pub(crate) struct KindId(u8);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     kind: KindId,
-    /// The place of the method within its kind.
+    /// The index of the method within its kind.
     method: Option<KindId>,
-    /// For how many handlers it stands.
+    /// How many calls this sample represents.
     weight: u8,
     began: Instant,
 }
 
-/// The counts of one kind at one moment.
+/// A snapshot of one kind's metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct KindCounts {
     pub(crate) server: ServerKind,
@@ -86,16 +86,16 @@ struct Kind {
     stripes: [Stripe; STRIPES],
     buckets: [AtomicU64; BOUNDS.len() + 1],
     total_nanos: AtomicU64,
-    methods: OnceLock<Handled>,
+    methods: OnceLock<CallMetrics>,
 }
 
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Stripe {
     calls: AtomicU64,
-    /// The count of calls, and the time in nanoseconds, at the beginning of the present second.
-    first: AtomicU64,
-    since: AtomicU64,
+    /// The call count, and the time in nanoseconds, at the start of the current one-second window.
+    window_start_count: AtomicU64,
+    window_start_nanos: AtomicU64,
 }
 
 impl Timing {
@@ -104,33 +104,34 @@ impl Timing {
     }
 }
 
-impl Handled {
+impl CallMetrics {
     pub(crate) fn new() -> Self {
-        Self::with_places(KINDS_MAX + ServerKind::ALL.len())
+        Self::with_slots(MAX_KINDS + ServerKind::ALL.len())
     }
 
-    fn with_places(places: usize) -> Self {
-        Self((0..places).map(|_| OnceLock::new()).collect())
+    fn with_slots(slots: usize) -> Self {
+        Self((0..slots).map(|_| OnceLock::new()).collect())
     }
 
     /// Finds or adds a kind.
     pub(crate) fn kind(&self, server: ServerKind, name: &str) -> KindId {
-        self.find_or_add(server, name, KINDS_MAX)
+        self.find_or_add(server, name, MAX_KINDS)
     }
 
     fn find_or_add(&self, server: ServerKind, name: &str, max_named: usize) -> KindId {
-        let find = |name: &str, mut places: Range<usize>| {
+        let find = |name: &str, mut slots: Range<usize>| {
             let new = || Box::new(Kind { server, name: name.into(), ..Kind::default() });
-            places.find(|place| {
-                let kind = self.0[*place].get_or_init(new);
+            slots.find(|slot| {
+                let kind = self.0[*slot].get_or_init(new);
                 kind.server == server && kind.name == name
             })
         };
-        let own = find(name, 0..if name == OTHERS { 0 } else { max_named });
-        KindId(own.or_else(|| find(OTHERS, max_named..self.0.len())).unwrap_or_default() as u8)
+        let named = find(name, 0..if name == OTHERS { 0 } else { max_named });
+        KindId(named.or_else(|| find(OTHERS, max_named..self.0.len())).unwrap_or_default() as u8)
     }
 
-    /// Counts a handler that begins. Equal `stripe`s share a counter.
+    /// Counts a call whose handler is starting, and returns a [`Timing`] if the call is sampled.
+    /// `stripe` selects the counter.
     #[inline]
     pub(crate) fn begin(
         &self,
@@ -140,20 +141,25 @@ impl Handled {
     ) -> Option<Timing> {
         let stripe = &self.get(kind)?.stripes[stripe as usize % STRIPES];
         let count = stripe.calls.fetch_add(1, Relaxed);
-        let weight = match count.saturating_sub(stripe.first.load(Relaxed)) {
-            ..TIMED_EACH_SECOND => 1,
-            later if (later - TIMED_EACH_SECOND + 1).is_multiple_of(SAMPLE) => SAMPLE as u8,
+        let weight = match count.saturating_sub(stripe.window_start_count.load(Relaxed)) {
+            ..MAX_TIMED_PER_SECOND => 1,
+            later if (later - MAX_TIMED_PER_SECOND + 1).is_multiple_of(SAMPLE_INTERVAL) => {
+                SAMPLE_INTERVAL as u8
+            }
             _ => return None,
         };
         let began = now();
-        if began.since(Instant::from_nanos(stripe.since.load(Relaxed))) >= Duration::from_secs(1) {
-            stripe.since.store(began.as_nanos(), Relaxed);
-            stripe.first.store(count + 1, Relaxed);
+        if began.since(Instant::from_nanos(stripe.window_start_nanos.load(Relaxed)))
+            >= Duration::from_secs(1)
+        {
+            stripe.window_start_nanos.store(began.as_nanos(), Relaxed);
+            stripe.window_start_count.store(count + 1, Relaxed);
         }
         Some(Timing { kind, method: None, weight, began })
     }
 
-    /// Counts the handler that has just begun for its method, too. It is timed if it is for its kind.
+    /// Also counts the call that has just started under its method. If the call is sampled for its
+    /// kind, the same sample counts for the method.
     pub(crate) fn begin_method(
         &self,
         kind: KindId,
@@ -162,7 +168,7 @@ impl Handled {
         timing: Option<&mut Timing>,
     ) {
         let Some(kind) = self.get(kind) else { return };
-        let methods = kind.methods.get_or_init(|| Self::with_places(MAX_METHODS + 1));
+        let methods = kind.methods.get_or_init(|| Self::with_slots(MAX_METHODS + 1));
         let method = methods.find_or_add(kind.server, name, MAX_METHODS);
         if let Some(counts) = methods.get(method) {
             counts.stripes[stripe as usize % STRIPES].calls.fetch_add(1, Relaxed);
@@ -183,7 +189,7 @@ impl Handled {
         kind.total_nanos.fetch_add((took.as_nanos() as u64).saturating_mul(weight.into()), Relaxed);
     }
 
-    /// The kinds in the order in which they were added, which stays.
+    /// Returns a snapshot of each kind, in insertion order, which is stable.
     pub(crate) fn read(&self) -> Vec<KindCounts> {
         let kinds = self.0.iter().filter_map(OnceLock::get);
         let read = kinds.map(|kind| KindCounts {
@@ -198,8 +204,8 @@ impl Handled {
     }
 
     #[inline]
-    fn get(&self, KindId(place): KindId) -> Option<&Kind> {
-        self.0[usize::from(place)].get().map(|kind| &**kind)
+    fn get(&self, KindId(slot): KindId) -> Option<&Kind> {
+        self.0[usize::from(slot)].get().map(|kind| &**kind)
     }
 }
 
@@ -208,50 +214,50 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_busy_kind_seldom_reads_the_clock_and_its_durations_still_add_up() {
-        let handled = Handled::new();
+    fn a_busy_kind_samples_latency_and_the_weighted_totals_add_up() {
+        let metrics = CallMetrics::new();
         let took = Duration::from_micros(2);
-        let kind = handled.kind(ServerKind::Keyed, "rooms");
+        let kind = metrics.kind(ServerKind::Keyed, "rooms");
         let mut timed = 0;
         for call in 0..1_000_000 {
             let now = Instant::ZERO + took * call;
-            if let Some(timing) = handled.begin(kind, 7, || now) {
-                handled.end(timing, now + took);
+            if let Some(timing) = metrics.begin(kind, 7, || now) {
+                metrics.end(timing, now + took);
                 timed += 1;
             }
         }
-        let [counts] = &handled.read()[..] else { panic!("one kind") };
+        let [counts] = &metrics.read()[..] else { panic!("one kind") };
         assert_eq!(counts.calls, 1_000_000);
         assert!(timed < 20_000, "{timed}");
-        assert!(counts.calls - counts.buckets[0] < SAMPLE, "{counts:?}");
+        assert!(counts.calls - counts.buckets[0] < SAMPLE_INTERVAL, "{counts:?}");
         assert_eq!(counts.total, took * counts.buckets[0] as u32);
     }
 
     #[test]
-    fn further_methods_share_one_name() {
-        let handled = Handled::new();
-        let kind = handled.kind(ServerKind::Keyed, "rooms");
+    fn methods_over_the_limit_share_one_name() {
+        let metrics = CallMetrics::new();
+        let kind = metrics.kind(ServerKind::Keyed, "rooms");
         for name in 0..MAX_METHODS + 3 {
-            handled.begin_method(kind, 0, &name.to_string(), None);
+            metrics.begin_method(kind, 0, &name.to_string(), None);
         }
-        let methods = &handled.read()[0].methods;
+        let methods = &metrics.read()[0].methods;
         assert_eq!((&*methods[MAX_METHODS].name, methods[MAX_METHODS].calls), (OTHERS, 3));
     }
 
     #[test]
-    fn further_kinds_share_one_name_for_each_sort_of_server() {
-        let handled = Handled::new();
+    fn kinds_over_the_limit_share_one_name_per_server_kind() {
+        let metrics = CallMetrics::new();
         for server in ServerKind::ALL {
-            for name in 0..2 * KINDS_MAX {
-                handled.begin(handled.kind(*server, &name.to_string()), 0, || Instant::ZERO);
+            for name in 0..2 * MAX_KINDS {
+                metrics.begin(metrics.kind(*server, &name.to_string()), 0, || Instant::ZERO);
             }
         }
-        let all = handled.read();
-        assert_eq!(all.len(), KINDS_MAX + ServerKind::ALL.len());
-        assert!(all[KINDS_MAX..].iter().all(|kind| kind.name == OTHERS));
+        let all = metrics.read();
+        assert_eq!(all.len(), MAX_KINDS + ServerKind::ALL.len());
+        assert!(all[MAX_KINDS..].iter().all(|kind| kind.name == OTHERS));
         for server in ServerKind::ALL {
             let calls = all.iter().filter(|kind| kind.server == *server).map(|kind| kind.calls);
-            assert_eq!(calls.sum::<u64>(), 2 * KINDS_MAX as u64);
+            assert_eq!(calls.sum::<u64>(), 2 * MAX_KINDS as u64);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The event loop's part in calls.
+//! The call handling that runs in the event loop: ordered calls, timeouts and blocked frames.
 
 use std::mem;
 
@@ -9,11 +9,11 @@ use partisan_proto::types::RequestId;
 use partisan_proto::wire::Frame;
 use partisan_proto::{ConnectionId, Event, ExitReason, ProcessAct, Serial};
 
-use super::{Caller, Port, on_frame};
+use super::{CallAdapter, Caller, on_frame};
 use crate::driver::event_loop::EventLoop;
 
-/// Something whose calls end once the core's signals about it are performed. A caller so gets the
-/// signals first, as with every other driver.
+/// A process that has exited or a connection that has closed. Its calls fail only after the core's
+/// signals about it are delivered, so that a caller sees the signals first, as with other drivers.
 #[derive(Debug)]
 pub(crate) enum Ended {
     Process(Serial, ExitReason),
@@ -34,8 +34,8 @@ pub(crate) fn is_call_event(event: &Event) -> bool {
 }
 
 impl EventLoop {
-    /// Handles an event of a call in place of the core, after all that came before it. Returns an
-    /// event for the core.
+    /// Handles a call event instead of the core, after performing all earlier actions. Returns the
+    /// event that the core should still receive, if any.
     pub(crate) fn on_call_event(&mut self, event: Event) -> Option<Event> {
         self.perform_all();
         match event {
@@ -48,53 +48,54 @@ impl EventLoop {
         }
     }
 
-    /// Makes a call, after all that came before it.
+    /// Makes a call, after performing all earlier actions.
     pub(crate) fn call(&mut self, call: Call, caller: Caller) {
         self.perform_all();
-        Calls(self.port()).call(call, caller);
+        Calls(self.adapter()).call(call, caller);
     }
 
-    /// Ends the calls of the processes and connections that have ended.
+    /// Cleans up the calls of exited processes and closed connections.
     pub(crate) fn end_calls(&mut self) {
-        let port = || Port::new(&self.driver);
+        let adapter = || CallAdapter::new(&self.driver);
         for ended in mem::take(&mut self.ended) {
             match ended {
                 Ended::Process(process, reason) => {
                     self.driver.spans.forget(process);
-                    Calls(port()).on_process_ended(process, &reason);
+                    Calls(adapter()).on_process_ended(process, &reason);
                     let shard = self.driver.calls.of_server(process);
-                    Calls(port().on(shard)).on_process_ended(process, &reason);
+                    Calls(adapter().on(shard)).on_process_ended(process, &reason);
                 }
-                Ended::Connection(id) => Calls(port()).on_closed(|route| route.connection == id),
+                Ended::Connection(id) => Calls(adapter()).on_closed(|route| route.connection == id),
             }
         }
     }
 
-    /// Ends the calls that have timed out, and sends the frames that wait for room.
+    /// Fails the calls that have timed out, and retries the frames blocked by backpressure.
     pub(crate) fn continue_calls(&mut self) {
         let tables = &self.driver.calls;
         if tables.wake_at().is_some_and(|at| at <= self.now) {
-            tables.forget_deadlines();
+            tables.clear_wake_at();
             for shard in tables.all() {
-                Calls(Port::new(&self.driver).on(shard)).on_timer();
+                Calls(CallAdapter::new(&self.driver).on(shard)).on_timer();
                 let mut table = shard.table.lock();
-                // The clock is read under the lock, so no deadline counts from before its call.
+                // Read the clock under the lock, or a call added in between would time out early.
                 if let Some((at, _)) = table.next_deadline(self.driver.clock()) {
-                    tables.note(Deadline::At(at), || self.now);
+                    tables.schedule_wake(Deadline::At(at), || self.now);
                 }
             }
         }
         if !tables.blocked.lock().is_empty() {
-            Calls(Port::new(&self.driver)).flush();
+            Calls(CallAdapter::new(&self.driver)).flush();
             self.release_lanes();
         }
     }
 
-    /// Lets senders take the fast path again where no frame of a call waits any more.
+    /// Reopens the fast path on the lanes that no longer have blocked call frames.
     fn release_lanes(&self) {
         let mut blocked = self.driver.calls.blocked.lock();
-        let still: Vec<CallRoute> = self.driver.calls.main.table.lock().blocked_routes().collect();
-        for route in blocked.extract_if(.., |route| !still.contains(route)) {
+        let still_blocked: Vec<CallRoute> =
+            self.driver.calls.main.table.lock().blocked_routes().collect();
+        for route in blocked.extract_if(.., |route| !still_blocked.contains(route)) {
             if let Some(connection) = self.connections.get(&route.connection) {
                 connection.queue.set_calls_waiting(false);
             }
@@ -105,10 +106,10 @@ impl EventLoop {
         let Some(lane) =
             self.connections.get(&connection)?.lane().filter(|lane| !lane.is_membership())
         else {
-            // The protocol allows no call here. The core decides what follows.
+            // A call frame on this connection violates the protocol, which the core handles.
             return Some(Event::Received { connection, frame });
         };
-        on_frame(self.port(), CallRoute { peer: lane.peer, connection }, frame);
+        on_frame(self.adapter(), CallRoute { peer: lane.peer, connection }, frame);
         Some(Event::Heard { connection })
     }
 
@@ -116,25 +117,25 @@ impl EventLoop {
         match act {
             ProcessAct::Call { number, server, payload, timeout, lane } => {
                 let request = RequestId { owner, number };
-                let trace = self.driver.spans.take_planned(request);
+                let trace = self.driver.spans.take_saved_trace(request);
                 let Some(actor) = self.processes.state(owner).map(Caller::Actor) else { return };
                 if self.core.is_library_process(owner) {
                     self.driver.calls.main.table.lock().add_library_process(owner);
                 }
                 let call = Call { request, server, payload, timeout, lane };
-                Calls(self.port().traced(trace)).call(call, actor);
+                Calls(self.adapter().traced(trace)).call(call, actor);
             }
             ProcessAct::Abandon { number } => {
-                Calls(self.port()).abandon(RequestId { owner, number });
+                Calls(self.adapter()).abandon(RequestId { owner, number });
             }
             ProcessAct::Reply { reply_to, result } => self.driver.reply_now(reply_to, result),
             _ => {}
         }
     }
 
-    fn port(&mut self) -> Port<'_> {
-        let mut port = Port::new(&self.driver);
-        port.actions = Some(&mut self.out.actions);
-        port
+    fn adapter(&mut self) -> CallAdapter<'_> {
+        let mut adapter = CallAdapter::new(&self.driver);
+        adapter.actions = Some(&mut self.out.actions);
+        adapter
     }
 }

@@ -1,4 +1,4 @@
-//! The locks around the statistics of keyed calls.
+//! Thread-safe statistics of calls to keyed servers.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,14 +10,15 @@ use partisan_proto::processes::overview::{CallStats, Keyed};
 
 use crate::types::sync::Mutex;
 
-/// Callers of different keys seldom share one of this many counters.
+/// The success counter is striped by server key this many ways, to reduce contention.
 const STRIPES: usize = 32;
 
-/// The statistics of one kind of keyed servers. A call that succeeds takes no lock and reads no clock.
+/// The statistics of one kind of keyed server. A successful call takes no lock and does not read
+/// the clock.
 #[derive(Debug)]
 pub(crate) struct KeyedStats {
     stats: Mutex<CallStats<KeyedError>>,
-    /// The successes that `stats` does not have yet.
+    /// Successes that have not been merged into `stats` yet.
     successes: [Stripe; STRIPES],
     created: tokio::time::Instant,
 }

@@ -1,10 +1,12 @@
-//! Calls, without the event loop: the core's [`Calls`] run on the thread of the caller, of the server
-//! or of the connection, on tables behind locks. One loop for all calls would bound all processes,
-//! and between nodes it would take a third of the time of a call.
+//! The fast path for calls, which bypasses the event loop.
 //!
-//! The event loop keeps the time and flushes full lanes. It also applies the rules to what must keep
-//! its place behind monitors, links and exit signals, to the calls of actors, and to the calls of
-//! built-in functions. It uses the same tables, so the core's `Node` sees no call.
+//! The core's call logic ([`Calls`]) runs directly on the thread of the caller, the server or the
+//! connection, using call tables behind locks. Routing every call through the event loop would
+//! limit the throughput of all processes, and would account for a third of a remote call's latency.
+//!
+//! The event loop still fires timeouts and flushes congested lanes. It also handles calls made by
+//! actors, calls to built-in functions, and anything that must stay ordered after monitors, links
+//! and exit signals. It uses the same tables, so the core's `Node` never sees a call.
 
 pub(crate) mod handled;
 mod in_loop;
@@ -27,8 +29,8 @@ use partisan_proto::{NodeId, ProcessAct, Serial};
 
 pub(crate) use self::in_loop::{Ended, is_call_event};
 pub(crate) use self::pending::{Outcome, PendingCall};
+use self::port::CallAdapter;
 pub(crate) use self::port::Caller;
-use self::port::Port;
 pub(crate) use self::spans::{ActorObserver, ClientSpan, ErrorOf, Spans, record_error};
 pub(crate) use self::tables::CallTables;
 use self::tables::Shard;
@@ -38,7 +40,7 @@ use super::processes::{Sender, Stopped};
 use super::view::Published;
 
 impl Driver {
-    /// Handles a frame of a call that has arrived. Returns it if only the event loop can handle it.
+    /// Handles a received call frame. Returns the frame if only the event loop can handle it.
     pub(crate) fn on_call_frame(
         self: &Arc<Self>,
         from: &Connection,
@@ -50,17 +52,17 @@ impl Driver {
             return Some(frame);
         }
         let mut frame = Some(frame);
-        // A connection that has ended must not deliver anything any more.
+        // Hold the gate, so that a connection that is closed concurrently delivers nothing more.
         _ = from.while_open(|lane| {
             if let Some(frame) = frame.take_if(|_| !lane.is_membership()) {
                 let route = CallRoute { peer: lane.peer, connection: from.id };
-                on_frame(Port::new(self), route, frame);
+                on_frame(CallAdapter::new(self), route, frame);
             }
         });
         frame
     }
 
-    /// As [`Driver::enqueue`], for a frame that must not overtake the calls that wait for its lane.
+    /// Like [`Driver::enqueue`], but the frame does not overtake calls blocked on its lane.
     #[inline]
     pub(crate) fn enqueue_behind_calls(
         self: &Arc<Self>,
@@ -80,7 +82,10 @@ impl Driver {
             return Err(EnqueueError::Full);
         }
         lane.queue.update(|shares| shares.reserve(share, bytes));
-        if Calls(Port::new(self)).follow(CallRoute { peer, connection: lane.id }, frame).is_some() {
+        if Calls(CallAdapter::new(self))
+            .follow(CallRoute { peer, connection: lane.id }, frame)
+            .is_some()
+        {
             let queued = self.enqueue(lane, outgoing, Admit::Always);
             lane.queue.update(|shares| shares.release(share, bytes));
             queued?;
@@ -88,7 +93,7 @@ impl Driver {
         Ok(true)
     }
 
-    /// Publishes routes after the calls that have waited for them have left.
+    /// Sends the calls parked for new sessions, then publishes the routes, to preserve FIFO order.
     pub(super) fn publish_behind_calls(self: &Arc<Self>, published: Published) {
         let _resuming = self.calls.resuming.lock();
         let nodes: Vec<NodeId> = self.calls.main.table.lock().awaited_nodes().collect();
@@ -96,21 +101,22 @@ impl Driver {
         self.publish(published);
     }
 
-    /// Sends or fails the calls that wait for a node, or asks for its session. The caller holds `resuming`.
+    /// Sends or fails the calls parked for a node, or requests a session if one is still needed.
+    /// The caller must hold the `resuming` lock.
     fn resume_calls(self: &Arc<Self>, published: &Published, node: NodeId) {
         if published.routes.awaits_session(node) {
             return self.want_session(node);
         }
-        let mut calls = Calls(Port::new(self).with(published));
+        let mut calls = Calls(CallAdapter::new(self).with(published));
         while calls.resume_next(node) {}
     }
 
     /// See [`Calls::flush_followers`].
     pub(crate) fn flush_followers(self: &Arc<Self>) {
-        Calls(Port::new(self)).flush_followers();
+        Calls(CallAdapter::new(self)).flush_followers();
     }
 
-    /// Answers a request after all that the sender did before.
+    /// Replies to a request, ordered after the sender's earlier operations.
     pub(crate) async fn reply(
         self: &Arc<Self>,
         sender: &Sender,
@@ -124,18 +130,19 @@ impl Driver {
             self.reply_now(reply_to, result);
             return Ok(());
         }
-        // On the heap, so that the futures of most answers do not copy it.
+        // Boxed to keep this future small, because most replies take the fast path above.
         let permit = Box::pin(self.operations.room(result.as_ref().map_or(0, Bytes::len))).await;
         permit.act(sender, Serial::NODE, ProcessAct::Reply { reply_to, result })
     }
 
-    /// Answers a request at once. This may overtake what the event loop has not performed yet.
+    /// Replies immediately. The reply may overtake operations still queued for the event loop.
     #[inline]
     pub(crate) fn reply_now(self: &Arc<Self>, reply_to: ReplyTo, result: Result<Bytes, Failure>) {
-        Calls(Port::new(self).at(&reply_to)).reply(reply_to, result);
+        Calls(CallAdapter::new(self).at(&reply_to)).reply(reply_to, result);
     }
 
-    /// Whether a task begins the request that it has taken from the queue of this server, and its trace context.
+    /// Decides whether to handle a request that a task has dequeued for `server`, and also returns
+    /// the request's trace context. A request that is shed gets an `Overloaded` reply.
     #[inline]
     pub(crate) fn begins(
         self: &Arc<Self>,
@@ -150,7 +157,7 @@ impl Driver {
         (matches!(turn, Turn::Begin(_)), trace)
     }
 
-    /// The table of a call that any node has made.
+    /// The table that holds a call, whether its caller is local or remote.
     #[inline]
     fn table_of(&self, call: &ReplyTo) -> &Shard {
         if call.node == self.me { self.calls.of_request(call.request) } else { &self.calls.main }
@@ -178,16 +185,16 @@ impl SharedCallers for Driver {
     }
 }
 
-/// Applies the rule for a frame of a call.
-fn on_frame(port: Port<'_>, route: CallRoute, frame: Frame) {
+/// Dispatches a call frame to the core's handler for it.
+fn on_frame(adapter: CallAdapter<'_>, route: CallRoute, frame: Frame) {
     match frame {
-        Frame::Request { header, payload } => Calls(port).on_request(route, *header, payload),
+        Frame::Request { header, payload } => Calls(adapter).on_request(route, *header, payload),
         Frame::Reply { header, payload } => {
-            Calls(port.of(header.request)).on_reply(route, *header, payload);
+            Calls(adapter.of(header.request)).on_reply(route, *header, payload);
         }
         Frame::Signal(message) => {
             if let ProcessMessage::Abandon { birth, request } = *message {
-                Calls(port).on_abandon(route.peer, birth, request);
+                Calls(adapter).on_abandon(route.peer, birth, request);
             }
         }
         _ => {}

@@ -1,4 +1,4 @@
-//! The call of a task, from the request to the outcome.
+//! A call made by a task, from sending the request to receiving the outcome.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -15,16 +15,16 @@ use partisan_proto::{Serial, Target};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use super::{Caller, Port};
+use super::{CallAdapter, Caller};
 use crate::driver::Driver;
 use crate::driver::messaging::mailbox::MailboxQueue;
 use crate::driver::processes::{Operation, Order, Stopped};
 
-/// A call to a local process with a timeout this long saves the look at the clock, and may end a
-/// tenth of a second late.
-const LONG: Duration = Duration::from_secs(1);
+/// A local call with at least this timeout skips reading the clock. In exchange, it may time out
+/// up to 100 ms late.
+const MIN_COARSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a call ends with.
+/// The reply or error of a call, or `Stopped` if the node stopped first.
 pub(crate) type Outcome = Result<Result<Bytes, CallError>, Stopped>;
 
 /// A call that a task has made. Dropping it abandons the call.
@@ -33,8 +33,8 @@ pub(crate) struct PendingCall<'a> {
     request: RequestId,
     /// `None` once the outcome is taken, or is not wanted.
     outcome: Option<oneshot::Receiver<Result<Bytes, CallError>>>,
-    /// The timeout is zero, so the caller does not wait for the event loop's timer.
-    is_instant: bool,
+    /// The timeout is zero, so polling checks it instead of waiting for the event loop's timer.
+    has_zero_timeout: bool,
 }
 
 impl<'a> PendingCall<'a> {
@@ -48,20 +48,21 @@ impl<'a> PendingCall<'a> {
     ) -> Self {
         let shard = driver.calls.of_server(server);
         let request = RequestId { owner, number: shard.number() };
-        let deadline = timeout.map(|timeout| match timeout >= LONG {
+        let deadline = timeout.map(|timeout| match timeout >= MIN_COARSE_TIMEOUT {
             true => Deadline::After(timeout),
             false => Deadline::At(driver.clock() + timeout),
         });
         let (caller, outcome) = oneshot::channel();
-        let mut port = Port::new(&driver).on(shard).traced(driver.spans.current());
-        port.mailbox = Some(Cow::Borrowed(mailbox));
+        let mut adapter = CallAdapter::new(&driver).on(shard).traced(driver.spans.current());
+        adapter.mailbox = Some(Cow::Borrowed(mailbox));
         let servant = Servant::Process(server);
         let caller = Caller::Task(caller);
-        Calls(port).call_local(request, servant, payload, deadline, caller);
+        Calls(adapter).call_local(request, servant, payload, deadline, caller);
         Self::new(driver, request, outcome, timeout)
     }
 
-    /// Makes a call of the node itself to a process whose mailbox is unknown, usually on another node.
+    /// Makes a call on behalf of the node, to a process whose mailbox the caller does not have.
+    /// That process is usually remote.
     pub(crate) fn remote(
         driver: &'a Arc<Driver>,
         server: &Target,
@@ -72,31 +73,33 @@ impl<'a> PendingCall<'a> {
         let request = RequestId { owner: driver.own.id.serial, number: driver.own.number() };
         let call = Call { request, server: server.clone().into(), payload, timeout, lane };
         let (caller, outcome) = oneshot::channel();
-        Calls(Port::new(driver).traced(driver.spans.current())).call(call, Caller::Task(caller));
+        Calls(CallAdapter::new(driver).traced(driver.spans.current()))
+            .call(call, Caller::Task(caller));
         Self::new(Cow::Borrowed(driver), request, outcome, timeout)
     }
 
-    /// Makes a call to any server. Only a call to a built-in function of this node waits, for room in
-    /// the event loop. A cast has an outcome only if it is refused. Otherwise it goes on without this value.
+    /// Makes a call to any server. This waits only for a call to a local built-in function, which
+    /// needs capacity in the event loop. A cast has an outcome only if it is rejected; otherwise
+    /// dropping the returned value does not cancel it.
     pub(crate) async fn any(driver: Arc<Driver>, order: &Order, call: Call, is_cast: bool) -> Self {
         let request = call.request;
         let timeout = call.timeout;
         let (caller, outcome) = oneshot::channel();
-        let port = || Port::new(&driver).traced(driver.spans.current());
+        let adapter = || CallAdapter::new(&driver).traced(driver.spans.current());
         match &call.server {
             Server::Function(node, name) if *node == driver.me && name.is_reserved() => {
                 let permit = Box::pin(driver.operations.room(call.payload.len())).await;
                 let call = Operation::Call(Box::new(call), Caller::Task(caller));
-                // This fails when the node has stopped. It drops the caller, which is the outcome.
+                // If the node has stopped, this drops the sender, which reports `Stopped`.
                 _ = permit.in_order(order.sender(), call);
             }
-            _ if is_cast => Calls(port()).cast(call, Caller::Task(caller)),
-            _ => Calls(port()).call(call, Caller::Task(caller)),
+            _ if is_cast => Calls(adapter()).cast(call, Caller::Task(caller)),
+            _ => Calls(adapter()).call(call, Caller::Task(caller)),
         }
         let address = ReplyTo { node: driver.me, birth: driver.own.id.birth, request };
-        let goes_on = is_cast && !driver.table_of(&address).table.lock().is_refused(&address);
+        let is_detached = is_cast && !driver.table_of(&address).table.lock().is_refused(&address);
         let mut pending = Self::new(Cow::Owned(driver), request, outcome, timeout);
-        pending.outcome.take_if(|_| goes_on);
+        pending.outcome.take_if(|_| is_detached);
         pending
     }
 
@@ -107,14 +110,14 @@ impl<'a> PendingCall<'a> {
         outcome: oneshot::Receiver<Result<Bytes, CallError>>,
         timeout: Option<Duration>,
     ) -> Self {
-        let is_instant = timeout.is_some_and(|timeout| timeout.is_zero());
-        Self { driver, request, outcome: Some(outcome), is_instant }
+        let has_zero_timeout = timeout.is_some_and(|timeout| timeout.is_zero());
+        Self { driver, request, outcome: Some(outcome), has_zero_timeout }
     }
 
-    /// The outcome. `None` if it was taken before.
+    /// Polls for the outcome. Returns `None` if it was already taken.
     #[inline]
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Outcome>> {
-        if self.is_instant {
+        if self.has_zero_timeout {
             self.calls().on_timer();
         }
         let Some(receiver) = &mut self.outcome else { return Poll::Ready(None) };
@@ -123,7 +126,7 @@ impl<'a> PendingCall<'a> {
         Poll::Ready(Some(outcome.map_err(|_| Stopped)))
     }
 
-    /// As [`PendingCall::poll`], without a wake.
+    /// Like [`PendingCall::poll`], but registers no waker.
     pub(crate) fn check(&mut self) -> Poll<Option<Outcome>> {
         self.calls().on_timer();
         let Some(receiver) = &mut self.outcome else { return Poll::Ready(None) };
@@ -135,8 +138,8 @@ impl<'a> PendingCall<'a> {
         Poll::Ready(Some(outcome))
     }
 
-    fn calls(&self) -> Calls<Port<'_>> {
-        Calls(Port::new(&self.driver).of(self.request))
+    fn calls(&self) -> Calls<CallAdapter<'_>> {
+        Calls(CallAdapter::new(&self.driver).of(self.request))
     }
 }
 

@@ -1,4 +1,5 @@
-//! What the rules of calls use of this driver: a table, queues of connections, mailboxes, functions.
+//! Implements [`CallDriver`], through which the core's call logic reaches this driver's call
+//! tables, send queues, mailboxes and functions.
 
 use std::borrow::Cow;
 use std::ops::DerefMut;
@@ -31,13 +32,13 @@ pub(crate) enum Caller {
     Actor(Arc<ProcessState>),
 }
 
-/// The driver, for one use of the rules on one of its tables.
-pub(super) struct Port<'a> {
+/// A short-lived adapter that lets `Calls` use the driver and one call table.
+pub(super) struct CallAdapter<'a> {
     driver: &'a Arc<Driver>,
     shard: &'a Shard,
     /// The mailbox of the server, once it is found.
     pub(super) mailbox: Option<Cow<'a, Arc<MailboxQueue>>>,
-    /// Takes the requests for built-in functions. Only the event loop has it.
+    /// Receives the requests for built-in functions. Set only in the event loop.
     pub(super) actions: Option<&'a mut Vec<Action>>,
     /// The trace context of the call that is being made.
     trace: Option<TraceParent>,
@@ -45,8 +46,8 @@ pub(super) struct Port<'a> {
     routes: Option<&'a Published>,
 }
 
-impl<'a> Port<'a> {
-    /// For the main table.
+impl<'a> CallAdapter<'a> {
+    /// Creates an adapter that uses the main table.
     #[inline]
     pub(super) fn new(driver: &'a Arc<Driver>) -> Self {
         Self {
@@ -59,13 +60,13 @@ impl<'a> Port<'a> {
         }
     }
 
-    /// For a call with this trace context.
+    /// Sets the trace context of the call.
     #[inline]
     pub(super) fn traced(self, trace: Option<TraceParent>) -> Self {
         Self { trace, ..self }
     }
 
-    /// With routes that may not be published yet.
+    /// Uses these routes, which may not be published yet.
     pub(super) fn with(self, routes: &'a Published) -> Self {
         Self { routes: Some(routes), ..self }
     }
@@ -78,20 +79,20 @@ impl<'a> Port<'a> {
         }
     }
 
-    /// For this table.
+    /// Selects this table.
     #[inline]
     pub(super) fn on(self, shard: &'a Shard) -> Self {
         Self { shard, ..self }
     }
 
-    /// For the table of a call that this node has made.
+    /// Selects the table that holds a call made by this node.
     #[inline]
     pub(super) fn of(self, request: RequestId) -> Self {
         let shard = self.driver.calls.of_request(request);
         self.on(shard)
     }
 
-    /// For the table of a call that any node has made.
+    /// Selects the table that holds a call, whether its caller is local or remote.
     #[inline]
     pub(super) fn at(self, reply_to: &ReplyTo) -> Self {
         let shard = self.driver.table_of(reply_to);
@@ -99,7 +100,7 @@ impl<'a> Port<'a> {
     }
 }
 
-impl CallDriver for Port<'_> {
+impl CallDriver for CallAdapter<'_> {
     type Caller = Caller;
 
     #[inline]
@@ -117,7 +118,7 @@ impl CallDriver for Port<'_> {
     }
 
     fn is_open(&mut self, request: &ReplyTo) -> bool {
-        Port::new(self.driver).at(request).table().contains(request)
+        CallAdapter::new(self.driver).at(request).table().contains(request)
     }
 
     fn find(&mut self, address: &ServerAt) -> Option<Serial> {
@@ -146,7 +147,7 @@ impl CallDriver for Port<'_> {
     fn complete(&mut self, caller: Caller, call: ReplyTo, result: Result<Bytes, CallError>) {
         self.driver.machine.observe(NodeActivity::Outcome(call, &result));
         match caller {
-            // This fails when the task ignores the answer.
+            // This fails if the task no longer waits for the reply.
             Caller::Task(task) => _ = task.send(result),
             Caller::Actor(actor) => {
                 actor.signal(Signal::Answer { number: call.request.number, result });
@@ -171,7 +172,7 @@ impl CallDriver for Port<'_> {
     }
 
     fn on_parked(&mut self, peer: NodeId) {
-        // The session may have opened meanwhile.
+        // Check again: the session may have opened between `awaits_session` and parking the call.
         let _resuming = self.driver.calls.resuming.lock();
         self.driver.resume_calls(&self.driver.published.load_full(), peer);
     }
@@ -202,7 +203,7 @@ impl CallDriver for Port<'_> {
         if bytes > most {
             return Err(CommandError::PayloadTooLarge { bytes, most });
         }
-        // A frame that has followed calls has had its room since then.
+        // A non-call frame that was queued behind blocked calls has already reserved its capacity.
         let share = Share::of(&frame);
         let admit = if share == Share::Calls { Admit::IfRoom } else { Admit::Always };
         let queued = self.driver.enqueue(connection, Outgoing::Frame(&frame), admit);
@@ -227,13 +228,13 @@ impl CallDriver for Port<'_> {
             });
         }
         drop(blocked);
-        // The connection may have drained since it refused the frame.
+        // Wake the loop to retry, because the queue may have drained since it rejected the frame.
         self.driver.operations.wake();
     }
 
     #[inline]
     fn on_deadline(&mut self, deadline: Deadline) {
-        if self.driver.calls.note(deadline, || self.now()) {
+        if self.driver.calls.schedule_wake(deadline, || self.now()) {
             self.driver.operations.wake();
         }
     }

@@ -1,7 +1,7 @@
 //! The `tracing` spans of calls and their handlers, and the trace context between them.
 //!
-//! The span of a handler is the child of its caller's span, or else a root. It is never below the span of its
-//! node, which would make one trace of all that the node ever does.
+//! A handler's span is a child of its caller's span, or else a root. It is never a child of the
+//! node's span, because everything that the node ever does would then form a single trace.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -22,9 +22,9 @@ use crate::types::sync::Mutex;
 
 /// The `tracing` target of the spans.
 const TARGET: &str = "partisan::calls";
-/// A faster handler is not among the slowest keys, so it takes no lock.
+/// Only handlers at least this slow count toward the slowest keys, so fast ones take no lock.
 const SLOW_HANDLER: Duration = Duration::from_millis(10);
-/// The most characters of an error in a span. The error of a method may hold a whole payload.
+/// The maximum characters of an error in a span. A method's error may contain a whole payload.
 const MAX_DESCRIPTION: usize = 1_024;
 
 /// A span with the fields of OpenTelemetry's conventions for RPC.
@@ -38,7 +38,7 @@ macro_rules! rpc_span {
     };
 }
 
-/// Finds the error of the application in a reply.
+/// Extracts the application's error from a reply, if it has one.
 pub(crate) type ErrorOf<R> = fn(&R) -> Option<&dyn fmt::Debug>;
 type ContextOf = dyn Fn(&Span) -> Option<TraceParent> + Send + Sync;
 type SetParent = dyn Fn(&Span, TraceParent) + Send + Sync;
@@ -47,20 +47,20 @@ type SetParent = dyn Fn(&Span, TraceParent) + Send + Sync;
 pub(crate) struct Spans {
     node: String,
     propagator: OnceLock<(Box<ContextOf>, Box<SetParent>)>,
-    /// The contexts of the calls of actors that are on their way to the event loop.
-    planned: OnceLock<Mutex<OrderedMap<RequestId, TraceParent>>>,
+    /// The trace contexts of actors' calls that are still queued for the event loop.
+    saved_traces: OnceLock<Mutex<OrderedMap<RequestId, TraceParent>>>,
 }
 
-/// The span of a call on the caller's side. If it is dropped before its end, the call was canceled.
+/// The caller's span of a call. Dropping it before the call completes records a cancellation.
 pub(crate) struct ClientSpan {
     span: Span,
     has_ended: bool,
 }
 
-/// Gives each handler of one actor its span, and counts it.
+/// Creates a span and records metrics for each handler that one actor runs.
 pub(crate) struct ActorObserver {
     driver: Arc<Driver>,
-    /// Has the label of the actor.
+    /// Provides the actor's label.
     mailbox: AssertUnwindSafe<Arc<MailboxQueue>>,
     /// `None` before the first call, unless the actor is a keyed server.
     kind: Option<KindId>,
@@ -68,7 +68,7 @@ pub(crate) struct ActorObserver {
     kind_length: Option<u16>,
     span: AssertUnwindSafe<Span>,
     timing: Option<Timing>,
-    /// Whether the span has an error. The first one is the cause of the others.
+    /// Whether the span already has an error. Only the first is recorded, as the root cause.
     has_failed: bool,
     has_methods: bool,
     is_entered: bool,
@@ -76,7 +76,7 @@ pub(crate) struct ActorObserver {
 
 impl Spans {
     pub(crate) const fn new(node: String) -> Self {
-        Self { node, propagator: OnceLock::new(), planned: OnceLock::new() }
+        Self { node, propagator: OnceLock::new(), saved_traces: OnceLock::new() }
     }
 
     pub(crate) fn propagate(&self, context_of: Box<ContextOf>, set_parent: Box<SetParent>) {
@@ -89,12 +89,12 @@ impl Spans {
         self.propagator.get().is_some()
     }
 
-    /// The span in which a process runs, if it starts now.
+    /// The span for a process that starts now.
     pub(crate) fn of_process(&self) -> Span {
         if self.are_on() { Span::none() } else { Span::current() }
     }
 
-    /// The context for a call that is made now.
+    /// The trace context to propagate with a call made from the current span.
     #[inline]
     pub(crate) fn current(&self) -> Option<TraceParent> {
         let (context_of, _) = self.propagator.get()?;
@@ -102,7 +102,8 @@ impl Spans {
         if is_of_node(span.metadata()?) { None } else { context_of(&span) }
     }
 
-    /// The span of a call that is made now, if calls are traced. `names` returns the kind and the key of its server.
+    /// Creates the client span for a call, if calls are traced. `names` returns the server's kind
+    /// and key.
     #[inline]
     pub(crate) fn of_client<'a>(
         &self,
@@ -130,7 +131,7 @@ impl Spans {
         }
     }
 
-    /// The span of a handler. `names` returns its kind and its key.
+    /// Creates the span for a handler. `names` returns the server's kind and key.
     #[inline]
     pub(crate) fn of_handler<'a>(
         &self,
@@ -172,19 +173,19 @@ impl Spans {
         span
     }
 
-    /// Notes the context of a call that an actor hands to the event loop.
+    /// Saves the trace context of a call that an actor queues for the event loop.
     pub(crate) fn plan(&self, call: RequestId, trace: TraceParent) {
-        self.planned.get_or_init(Mutex::default).lock().insert(call, trace);
+        self.saved_traces.get_or_init(Mutex::default).lock().insert(call, trace);
     }
 
-    pub(super) fn take_planned(&self, call: RequestId) -> Option<TraceParent> {
-        self.planned.get()?.lock().remove(&call)
+    pub(super) fn take_saved_trace(&self, call: RequestId) -> Option<TraceParent> {
+        self.saved_traces.get()?.lock().remove(&call)
     }
 
-    /// Drops the contexts of the calls that an actor has left at its end.
+    /// Removes the saved trace contexts of an actor that has exited.
     pub(super) fn forget(&self, actor: Serial) {
-        if let Some(planned) = self.planned.get() {
-            planned.lock().retain(|call, _| call.owner != actor);
+        if let Some(saved_traces) = self.saved_traces.get() {
+            saved_traces.lock().retain(|call, _| call.owner != actor);
         }
     }
 }
@@ -196,9 +197,10 @@ impl fmt::Debug for Spans {
 }
 
 impl ClientSpan {
-    /// Runs a call in this span, and records its outcome. `class` returns the `error.type` of a failed call.
+    /// Runs a call in this span, and records its outcome. `class` returns the `error.type` of a
+    /// failed call.
     ///
-    /// The future is on the heap, so that calls without a span do not copy it with theirs.
+    /// The future is boxed, so that it does not enlarge the futures of untraced calls.
     pub(crate) fn run<R, E: fmt::Display>(
         mut self,
         call: impl Future<Output = Result<R, E>>,
@@ -243,7 +245,7 @@ impl ActorObserver {
         }
     }
 
-    /// The kind and the key.
+    /// The server's kind, and its key if it is a keyed server.
     fn names(&self) -> (&str, Option<&str>) {
         let label = self.mailbox.label();
         match self.kind_length.and_then(|length| label.split_at_checked(length.into())) {
@@ -337,7 +339,7 @@ impl HandlerObserver for ActorObserver {
     }
 }
 
-/// A server that is killed ends its handler.
+/// Records the interrupted handler of a server that is killed.
 impl Drop for ActorObserver {
     fn drop(&mut self) {
         self.on_failure("killed", &"the server ended during the handler");
@@ -345,12 +347,12 @@ impl Drop for ActorObserver {
     }
 }
 
-/// Whether a span is that of a node. A process that has started before `Node::trace_calls` runs in it.
+/// Whether this is a node's span, in which processes started before `Node::trace_calls` run.
 fn is_of_node(span: &Metadata<'_>) -> bool {
     span.name() == "partisan" && span.target().starts_with("partisan_tokio")
 }
 
-/// Gives a span the status of an error.
+/// Marks a span as failed with this error.
 pub(crate) fn record_error(span: &Span, class: &'static str, error: &dyn fmt::Display) {
     if !span.is_disabled() {
         span.record("error.type", class);

@@ -13,38 +13,38 @@ use partisan_proto::{Instant, NodeId, Serial};
 use super::Caller;
 use crate::types::sync::Mutex;
 
-/// The number of tables for the calls of tasks to local processes.
+/// The number of sharded tables, which hold the calls from tasks to local processes.
 const SHARDS: u64 = 16;
 
-/// The numbers of those calls begin here. All other numbers begin at 1.
+/// The first request number in the sharded tables. All other calls are numbered from 1.
 const FIRST_SHARDED: u64 = 1 << 63;
 
-/// Each of those tables has a range of so many numbers.
-const NUMBERS: u64 = FIRST_SHARDED / SHARDS;
+/// The size of each sharded table's range of request numbers.
+const NUMBERS_PER_SHARD: u64 = FIRST_SHARDED / SHARDS;
 
-/// How soon the event loop starts a [`Deadline::After`].
+/// The maximum delay until the event loop starts the timer of a [`Deadline::After`].
 const TICK: Duration = Duration::from_millis(100);
 
-/// The open calls of a node.
+/// The pending calls of a node.
 ///
-/// The main table has all calls that the limits of [`CallConfig`] count. The calls of tasks to local
-/// processes are spread over further tables by their server, so that busy servers share no lock.
-/// Mailboxes bound those calls, and each needs a handle that the application holds.
+/// The main table holds all calls that count toward the limits of [`CallConfig`]. Calls from tasks
+/// to local processes are sharded by server into further tables, to reduce lock contention. Those
+/// need no limit, because mailboxes bound them and the application must hold a handle for each.
 #[derive(Debug)]
 pub(crate) struct CallTables {
     pub(super) main: Shard,
     shards: Box<[Shard; SHARDS as usize]>,
-    /// When the event loop must look at the deadlines, in nanoseconds. `u64::MAX` for never.
+    /// When the event loop must next check the deadlines, in nanoseconds. `u64::MAX` for never.
     wake_at: AtomicU64,
-    /// `wake_at` is at most a [`TICK`] ahead.
+    /// Whether `wake_at` is already at most one [`TICK`] ahead.
     is_ticking: AtomicBool,
-    /// The connections on which senders are held back, because frames of calls wait there.
+    /// The connections with blocked call frames, which other senders must not overtake.
     pub(super) blocked: Mutex<Vec<CallRoute>>,
-    /// Held while the calls that have waited for sessions leave, and until the routes of those are published.
+    /// Held while parked calls are sent on new sessions, until their routes are published.
     pub(super) resuming: Mutex<()>,
 }
 
-/// One table, on cache lines of its own.
+/// One call table, aligned to avoid false sharing.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(super) struct Shard {
@@ -56,7 +56,7 @@ impl CallTables {
     pub(crate) fn new(limits: CallConfig) -> Self {
         let shard = |limits, index| Shard {
             table: Mutex::new(CallTable::with_expiry(limits)),
-            next_number: AtomicU64::new(FIRST_SHARDED + index as u64 * NUMBERS),
+            next_number: AtomicU64::new(FIRST_SHARDED + index as u64 * NUMBERS_PER_SHARD),
         };
         let unlimited = || CallConfig { max_asked: usize::MAX, max_served: usize::MAX, ..limits };
         Self {
@@ -69,7 +69,7 @@ impl CallTables {
         }
     }
 
-    /// How many calls of this node wait for answers, and how many requests it has not answered.
+    /// The number of outgoing calls that await a reply, and of requests not yet replied to.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let counts = self.all().map(|shard| shard.table.lock().counts());
         counts.fold((0, 0), |sum, (made, served)| (sum.0 + made, sum.1 + served))
@@ -81,7 +81,7 @@ impl CallTables {
         sum
     }
 
-    /// Whether frames of calls wait for room or for a session.
+    /// Whether any call frames are waiting for queue capacity or for a session.
     pub(crate) fn has_unsent(&self) -> bool {
         self.main.table.lock().has_unsent()
     }
@@ -90,17 +90,17 @@ impl CallTables {
         self.main.table.lock().has_calls_with(peer)
     }
 
-    /// Whether frames of calls wait for the session with a node.
+    /// Whether any call frames are parked until a session with this peer opens.
     pub(crate) fn has_parked(&self, peer: NodeId) -> bool {
         self.main.table.lock().awaited_nodes().any(|node| node == peer)
     }
 
-    /// Ends all calls, because the node has stopped.
+    /// Drops all calls, because the node has stopped.
     pub(crate) fn clear(&self) {
         self.all().for_each(|shard| shard.table.lock().clear());
     }
 
-    /// When the event loop must look at the deadlines.
+    /// When the event loop must next check the deadlines.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         Some(self.wake_at.load(SeqCst)).filter(|at| *at != u64::MAX).map(Instant::from_nanos)
     }
@@ -109,7 +109,7 @@ impl CallTables {
         iter::once(&self.main).chain(&*self.shards)
     }
 
-    /// The table for the calls of tasks to this process.
+    /// The table for calls from tasks to this local process.
     #[inline]
     pub(super) fn of_server(&self, server: Serial) -> &Shard {
         &self.shards[(server.0 % SHARDS) as usize]
@@ -119,15 +119,17 @@ impl CallTables {
     #[inline]
     pub(super) fn of_request(&self, request: RequestId) -> &Shard {
         match request.number {
-            number @ FIRST_SHARDED.. => &self.shards[(number / NUMBERS % SHARDS) as usize],
+            number @ FIRST_SHARDED.. => {
+                &self.shards[(number / NUMBERS_PER_SHARD % SHARDS) as usize]
+            }
             _ => &self.main,
         }
     }
 
-    /// Notes the deadline of a call that is in its table. Returns whether the event loop must wake
-    /// sooner than it would.
+    /// Schedules a wake-up for the deadline of a call that is already in its table. Returns `true`
+    /// if the event loop must now wake earlier than planned.
     #[inline]
-    pub(super) fn note(&self, deadline: Deadline, now: impl FnOnce() -> Instant) -> bool {
+    pub(super) fn schedule_wake(&self, deadline: Deadline, now: impl FnOnce() -> Instant) -> bool {
         let at = match deadline {
             Deadline::At(at) => at.as_nanos(),
             Deadline::After(_) if self.is_ticking.load(SeqCst) => return false,
@@ -139,16 +141,16 @@ impl CallTables {
         at < self.wake_at.load(SeqCst) && at < self.wake_at.fetch_min(at, SeqCst)
     }
 
-    /// Forgets all deadlines. The event loop does this before it looks at the tables, so each call is
-    /// either seen there or noted afterwards.
-    pub(super) fn forget_deadlines(&self) {
+    /// Clears the scheduled wake-up. The event loop does this before it scans the tables, so a
+    /// concurrent call is either found by the scan or schedules its own wake-up afterwards.
+    pub(super) fn clear_wake_at(&self) {
         self.wake_at.store(u64::MAX, SeqCst);
         self.is_ticking.store(false, SeqCst);
     }
 }
 
 impl Shard {
-    /// A new number for a call in this table.
+    /// Allocates a request number in this table's range.
     #[inline]
     pub(super) fn number(&self) -> u64 {
         self.next_number.fetch_add(1, Relaxed)

@@ -8,23 +8,23 @@ use partisan_proto::wire::{self, AppHeader, Frame};
 use tokio::time::{Duration, Instant};
 
 /// Payloads of this many bytes or more are shared instead of copied.
-const SHARE_FROM: usize = 16 << 10;
-/// The most slices in one vectored write. The limit of Linux is 1,024.
+const MIN_SHARED_PAYLOAD: usize = 16 << 10;
+/// The maximum number of slices in one vectored write. Linux allows 1,024.
 pub(crate) const MAX_SLICES: usize = 64;
-/// The largest capacity, in bytes, that a buffer keeps while little is sent.
-const KEEP: usize = 256 << 10;
-/// A larger buffer is given back when it was not needed for this long.
-const UNUSED: Duration = Duration::from_secs(1);
+/// The maximum capacity, in bytes, that a buffer retains while traffic is low.
+const MAX_IDLE_CAPACITY: usize = 256 << 10;
+/// A larger buffer is freed once its capacity has not been needed for this long.
+const SHRINK_DELAY: Duration = Duration::from_secs(1);
 
 /// A payload to be sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Payload<'a> {
     /// Must be copied.
     Borrowed(&'a [u8]),
-    /// Must be copied, and may be appended to the record before it for the same destination. The receiver
-    /// finds the end of each.
+    /// Must be copied. May be coalesced into one frame with the previous record for the same
+    /// destination, because the receiver can find the record boundaries.
     Record(&'a [u8]),
-    /// Can be shared when it is long.
+    /// Is shared instead of copied if it is large.
     Shared(&'a Bytes),
 }
 
@@ -50,7 +50,7 @@ impl Payload<'_> {
 
 /// Encoded frames: one growing buffer, with shared payloads in between.
 ///
-/// What changes with every short message comes first: see [`Queue`](super::queue::Queue).
+/// The hot fields come first, for cache locality: see [`Queue`](super::queue::Queue).
 #[derive(Debug, Default)]
 #[repr(C)]
 pub(crate) struct Batch {
@@ -64,8 +64,8 @@ pub(crate) struct Batch {
     piece: usize,
     offset: usize,
     written: usize,
-    /// When the copied bytes last needed a large buffer.
-    filled: Option<Instant>,
+    /// When `copied` last held more than [`MAX_IDLE_CAPACITY`] bytes.
+    last_large_at: Option<Instant>,
     /// The last frame, if it is a hello that offers TLS.
     pub(crate) hello: Option<Box<wire::Hello>>,
     records: RecordFrame,
@@ -110,11 +110,11 @@ impl Batch {
         self.put_payload(Payload::Shared(encoded));
     }
 
-    /// Appends the payload of a frame, or a whole one.
+    /// Appends the payload of a frame, or a whole encoded frame.
     fn put_payload(&mut self, payload: Payload<'_>) {
         self.frames += 1;
         match payload {
-            Payload::Shared(bytes) if bytes.len() >= SHARE_FROM => {
+            Payload::Shared(bytes) if bytes.len() >= MIN_SHARED_PAYLOAD => {
                 self.shared.push((self.copied.len(), bytes.clone()));
                 self.shared_bytes += bytes.len();
                 self.records = RecordFrame::default();
@@ -143,36 +143,41 @@ impl Batch {
         self.frames as usize
     }
 
-    /// Removes everything. A large buffer is given back when no batch has needed it for a while. So a busy
-    /// connection keeps its buffer, and an idle one does not.
+    /// Empties the batch. Frees a large buffer that no batch has needed for a while, so that a busy
+    /// connection keeps its buffer and an idle one does not.
     pub(crate) fn clear(&mut self) {
-        if self.copied.capacity() > KEEP {
+        if self.copied.capacity() > MAX_IDLE_CAPACITY {
             let now = Instant::now();
-            if self.copied.len() > KEEP {
-                self.filled = Some(now);
-            } else if self.filled.is_none_or(|filled| now - filled > UNUSED) {
+            if self.copied.len() > MAX_IDLE_CAPACITY {
+                self.last_large_at = Some(now);
+            } else if self
+                .last_large_at
+                .is_none_or(|last_large_at| now - last_large_at > SHRINK_DELAY)
+            {
                 self.copied = Vec::new();
             }
         }
         self.copied.clear();
         self.shared.clear();
-        (self.shared_bytes, self.frames) = (0, 0);
+        self.shared_bytes = 0;
+        self.frames = 0;
         (self.piece, self.offset, self.written) = (0, 0, 0);
-        (self.hello, self.records) = Default::default();
+        self.hello = None;
+        self.records = RecordFrame::default();
     }
 
-    /// Even numbers are sections of `copied`, odd numbers are shared payloads.
+    /// Returns a piece by index. Even pieces are sections of `copied`, odd ones shared payloads.
     fn piece(&self, number: usize) -> &[u8] {
-        let place = number / 2;
+        let index = number / 2;
         if number % 2 == 1 {
-            return &self.shared[place].1;
+            return &self.shared[index].1;
         }
-        let start = place.checked_sub(1).map_or(0, |last| self.shared[last].0);
-        let end = self.shared.get(place).map_or(self.copied.len(), |next| next.0);
+        let start = index.checked_sub(1).map_or(0, |last| self.shared[last].0);
+        let end = self.shared.get(index).map_or(self.copied.len(), |next| next.0);
         &self.copied[start..end]
     }
 
-    /// What is left to write, if it is in one piece, as short frames are.
+    /// The unwritten bytes if they are contiguous, as they are when no payload is shared.
     pub(crate) fn rest(&self) -> Option<&[u8]> {
         self.shared.is_empty().then(|| &self.copied[self.offset..])
     }
@@ -231,8 +236,8 @@ mod tests {
     }
 
     #[test]
-    fn writes_of_any_size_give_the_same_bytes() {
-        let long = Bytes::from(vec![7; SHARE_FROM]);
+    fn partial_writes_of_any_size_produce_the_same_bytes() {
+        let long = Bytes::from(vec![7; MIN_SHARED_PAYLOAD]);
         let short = Bytes::from_static(b"short");
         for order in [[&long, &short, &long], [&short, &short, &long], [&long, &long, &short]] {
             let mut expected = Vec::new();
@@ -278,20 +283,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_batch_keeps_its_buffer_and_an_idle_one_frees_it() {
-        let long = vec![7; 2 * KEEP];
+        let long = vec![7; 2 * MAX_IDLE_CAPACITY];
         let mut batch = Batch::default();
         batch.put_app(&AppHeader::default(), Payload::Borrowed(&long));
         batch.clear();
         batch.clear();
         assert!(batch.copied.capacity() >= long.len(), "the next burst needs it");
-        tokio::time::advance(UNUSED + Duration::from_millis(1)).await;
+        tokio::time::advance(SHRINK_DELAY + Duration::from_millis(1)).await;
         batch.clear();
         assert_eq!(batch.copied.capacity(), 0);
     }
 
     #[test]
     fn a_batch_with_too_many_pieces_for_one_write_takes_several() {
-        let long = Bytes::from(vec![7; SHARE_FROM]);
+        let long = Bytes::from(vec![7; MIN_SHARED_PAYLOAD]);
         let mut batch = Batch::default();
         for _ in 0..MAX_SLICES {
             batch.put_app(&AppHeader::default(), Payload::Shared(&long));

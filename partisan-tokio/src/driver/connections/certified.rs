@@ -1,4 +1,5 @@
-//! Ends a connection with the certificate of its peer.
+//! Exchanges renewed certificates on a connection, and closes it when the peer's certificate is no
+//! longer valid.
 
 use std::sync::Arc;
 
@@ -11,8 +12,9 @@ use super::{Admit, Connection, Driver, Outgoing};
 use crate::io::tls::{Renewal, Session};
 use crate::types::watch;
 
-/// Watches the certificates of a connection until it ends, if this node has one. Returns where the
-/// peer's renewals go. This is a task of its own, so that it costs the messages nothing.
+/// Spawns a task that watches a connection's certificates until it closes, if this node has a
+/// certificate. Returns the sender for the peer's renewals. A separate task keeps this work off the
+/// message path.
 pub(super) fn watch(
     connection: &Arc<Connection>,
     session: Session,
@@ -27,10 +29,10 @@ pub(super) fn watch(
     let task = async move {
         let send = |renewal: RenewedCertificate| {
             let frame = Frame::Control(ControlMessage::Certificate(renewal.into()));
-            // This fails only for a connection that has ended or is stalled.
+            // This fails only if the connection is closed or stalled.
             _ = driver.enqueue(&connection, Outgoing::Frame(&frame), Admit::Always);
         };
-        connection.until_shaken().await;
+        connection.until_handshake_done().await;
         tokio::select! {
             biased;
             () = connection.ended() => {}

@@ -1,4 +1,9 @@
 //! One connection: the state that its task, the event loop and the senders share.
+//!
+//! Each connection has one task (`serve`), which runs a reader and a writer. Senders on any thread
+//! encode frames into the connection's `queue`, and the writer drains it in batches. The reader
+//! delivers messages only while the [`Gate`] is open: from when the core has established the
+//! connection until it is closed.
 
 mod batch;
 mod certified;
@@ -13,7 +18,7 @@ mod writer;
 
 pub(crate) use batch::Payload;
 pub(crate) use queue::{Admit, EnqueueError, Outgoing};
-pub(crate) use runs::MAX_IN_RUNS;
+pub(crate) use runs::MAX_QUEUED_RUN_MESSAGES;
 pub(crate) use serve::serve;
 
 use std::sync::OnceLock;
@@ -26,7 +31,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use crate::config::driver::DriverConfig;
 use crate::driver::Driver;
-use crate::driver::traffic::Amount;
+use crate::driver::traffic::TrafficCounter;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 use queue::Queue;
@@ -36,9 +41,9 @@ use queue::Queue;
 pub(crate) enum Phase {
     /// Read and write.
     Running,
-    /// Write what is queued, wait for the peer to close its side, then end.
+    /// Close gracefully: write what is queued, wait for the peer to close its side, then exit.
     Flushing,
-    /// End at once, or ended already.
+    /// Exit immediately, unless the task has already exited.
     Dropping,
 }
 
@@ -49,7 +54,7 @@ pub(crate) enum Gate {
     Handshaking,
     /// Yes.
     Open,
-    /// Never again.
+    /// No: the connection is closed for good.
     Closed,
 }
 
@@ -58,13 +63,13 @@ pub(crate) enum Gate {
 pub(crate) struct PeerLane {
     pub(crate) peer: NodeId,
     pub(crate) channel: ChannelId,
-    /// The session, if the peer understands flow control: then a full mailbox can ask it to pause.
+    /// The session, if the peer supports flow control, so that a full mailbox can ask it to pause.
     pub(crate) session: Option<Epoch>,
 }
 
-/// What was agreed with the peer for a lane.
+/// The parameters negotiated with the peer for a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub(crate) struct LaneParams {
     /// The longest frame that the peer accepts, in bytes without the length prefix.
     pub(crate) max_frame: u32,
     /// Whether frames to the peer are compressed.
@@ -72,12 +77,12 @@ pub(crate) struct Terms {
 }
 
 impl PeerLane {
-    /// The lane of a message whose sender cannot be asked to pause, or that came by no connection.
+    /// The lane for a message that is local, or whose sender cannot be asked to pause.
     pub(crate) const fn local(peer: NodeId, channel: ChannelId) -> Self {
         Self { peer, channel, session: None }
     }
 
-    /// The peer, as a mailbox knows it.
+    /// The peer's identity in a mailbox's flow control.
     pub(crate) const fn sender(self) -> Sender {
         Sender { node: self.peer, session: self.session }
     }
@@ -93,22 +98,21 @@ impl PeerLane {
 pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     pub(crate) queue: Queue,
-    pub(crate) sent: Amount,
-    pub(crate) received: Amount,
+    pub(crate) sent: TrafficCounter,
+    pub(crate) received: TrafficCounter,
     /// Locked while messages are delivered. So no message is delivered after [`Connection::end`]
     /// has returned, and an old connection cannot deliver after the new one that replaces it.
     gate: Mutex<Gate>,
-    lane: OnceLock<(PeerLane, Terms)>,
+    lane: OnceLock<(PeerLane, LaneParams)>,
     phase: watch::Sender<Phase>,
     /// An injected partition separates this node from the peer.
     cut: AtomicBool,
-    /// The connection has turned to TLS.
+    /// Whether the connection has been upgraded to TLS.
     encrypted: AtomicBool,
-    /// The number of the last frame that the core has handled.
+    /// The sequence number of the last frame that the core has handled.
     handled: AtomicU64,
     progress: Notify,
-    /// The permit that counts this connection among the accepted ones whose handshake is
-    /// unfinished.
+    /// The accept backlog permit that an inbound connection holds until its handshake completes.
     pending: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
@@ -121,8 +125,8 @@ impl Connection {
         Self {
             id,
             queue: Queue::new(config.queue_limits()),
-            sent: Amount::default(),
-            received: Amount::default(),
+            sent: TrafficCounter::default(),
+            received: TrafficCounter::default(),
             gate: Mutex::new(Gate::Handshaking),
             lane: OnceLock::new(),
             phase: watch::Sender::new(Phase::Running),
@@ -134,13 +138,13 @@ impl Connection {
         }
     }
 
-    /// The core has established this connection. From now on it may send on it.
-    pub(crate) fn assign(&self, lane: PeerLane, terms: Terms) {
+    /// Records that the core has established this connection as a lane, and may now send on it.
+    pub(crate) fn assign(&self, lane: PeerLane, params: LaneParams) {
         // Only the event loop calls this, each time with the same values.
-        let _ = self.lane.set((lane, terms));
+        let _ = self.lane.set((lane, params));
     }
 
-    /// From now on messages of this connection may be delivered.
+    /// Opens the gate, so that this connection's messages may be delivered.
     pub(crate) fn open(&self) {
         let mut gate = self.gate.lock();
         if *gate == Gate::Handshaking {
@@ -158,7 +162,7 @@ impl Connection {
 
     /// The longest frame that the peer accepts, in bytes without the length prefix.
     pub(crate) fn max_frame(&self) -> usize {
-        self.lane.get().map_or(0, |(_, terms)| terms.max_frame as usize)
+        self.lane.get().map_or(0, |(_, params)| params.max_frame as usize)
     }
 
     /// Whether an injected partition separates this node from the peer.
@@ -174,15 +178,15 @@ impl Connection {
         self.encrypted.load(Ordering::Relaxed)
     }
 
-    /// Whether the connection may wait for the peer to close its side. Refused strangers that stay
-    /// must leave half of the `backlog` to new connections.
+    /// Whether the connection may linger until the peer closes its side. Rejected peers that never
+    /// close must leave half of the accept `backlog` free for new connections.
     fn can_linger(&self, backlog: usize) -> bool {
         let pending = self.pending.lock();
         pending.as_ref().is_none_or(|permit| permit.semaphore().available_permits() >= backlog / 2)
     }
 
-    /// Waits until the handshake is over, in whichever way.
-    async fn until_shaken(&self) {
+    /// Waits until the handshake has completed or failed.
+    async fn until_handshake_done(&self) {
         loop {
             let progress = self.progress.notified();
             if *self.gate.lock() != Gate::Handshaking {
@@ -192,7 +196,7 @@ impl Connection {
         }
     }
 
-    /// Waits until the connection ends.
+    /// Waits until the connection starts to close.
     pub(crate) async fn ended(&self) {
         // This cannot fail: `self` holds the sender.
         _ = self.phase().wait_for(|phase| *phase != Phase::Running).await;
@@ -207,7 +211,8 @@ impl Connection {
         }
     }
 
-    /// Ends the connection. No message of it is delivered after this method has returned.
+    /// Closes the connection, after writing the queued frames if `flush` is set. It delivers no
+    /// message after this method has returned.
     pub(crate) fn end(&self, flush: bool) {
         *self.gate.lock() = Gate::Closed;
         self.queue.close();
@@ -222,14 +227,14 @@ impl Connection {
         self.progress.notify_waiters();
     }
 
-    /// The task of the connection has ended.
+    /// Called when the connection's task exits.
     pub(crate) fn finished(&self) {
         self.end(false);
         self.pending.lock().take();
     }
 
     /// What the task of this connection has to do now.
-    pub(crate) fn present_phase(&self) -> Phase {
+    pub(crate) fn current_phase(&self) -> Phase {
         *self.phase.borrow()
     }
 
@@ -237,20 +242,21 @@ impl Connection {
         self.phase.subscribe()
     }
 
-    /// The core has handled the frame with this number, and all resulting actions are performed.
+    /// Records that the core has handled the frame with this sequence number, actions included.
     pub(crate) fn on_handled(&self, number: u64) {
         self.handled.fetch_max(number, Ordering::Release);
         self.progress.notify_waiters();
     }
 
-    /// How far the event loop is with this connection.
+    /// How far the event loop has processed this connection's frames.
     fn progress(&self) -> Progress {
-        // Read before the gate, which opens before the frame that opens it counts as handled.
+        // Read this before the gate. The loop opens the gate before it marks the last handshake
+        // frame as handled, so the reverse order could see that frame handled but the gate shut.
         let handled = self.handled.load(Ordering::Acquire);
         Progress { handled, channel: self.while_open(|lane| lane.channel).ok() }
     }
 
-    /// Waits until the core has handled the frame with this number.
+    /// Waits until the core has handled the frame with this sequence number.
     async fn until_handled(&self, number: u64) {
         loop {
             let progress = self.progress.notified();

@@ -1,19 +1,19 @@
 //! Splits a burst of requests, so that callers and servers work at the same time.
 //!
-//! Callers that await their replies form a convoy: all requests arrive in one read, all replies leave in
-//! one write, and each node is idle while the other one works. So the reader yields within a burst, and
-//! the first replies leave before the last requests are handled.
+//! Callers that await their replies form a convoy: all requests arrive in one read, all replies
+//! leave in one write, and each node is idle while the other one works. So the reader yields within
+//! a burst, which lets the first replies leave before the last requests are handled.
 
 use std::time::Duration;
 
 use partisan_proto::Instant;
 
-use crate::types::scheduling::pass;
+use crate::types::scheduling::yield_once;
 
-/// The requests between two yields. Each batch of replies costs a system call on both nodes.
-const BATCH: usize = 24;
-/// How long a burst may keep yielding. On a busy runtime each yield waits for the whole run queue, and
-/// load shedding does not see that delay.
+/// The number of requests between yields. Each batch of replies costs a system call on both nodes.
+const REQUESTS_PER_YIELD: usize = 24;
+/// How long a burst may keep yielding. On a busy runtime each yield waits for the whole run queue,
+/// and load shedding does not see that delay.
 const MAX_DELAY: Duration = Duration::from_millis(1);
 
 /// The requests that a connection has received since it last waited for bytes.
@@ -24,18 +24,18 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Counts a request that more frames follow, and yields if it completes a batch.
+    /// Counts a request that is not the last frame of its read, and yields if it completes a batch.
     pub(super) async fn on_request(&mut self, clock: impl Fn() -> Instant) {
         self.requests += 1;
-        if self.requests < BATCH {
+        if self.requests < REQUESTS_PER_YIELD {
             return;
         }
         self.requests = 0;
-        // One turn for the servers, and one for the writer, which yields to gather their replies.
+        // Yield once for the servers, and once for the writer, which yields to batch their replies.
         for _ in 0..2 {
             let now = clock();
             if now.since(*self.first_yield.get_or_insert(now)) < MAX_DELAY {
-                pass().await;
+                yield_once().await;
             }
         }
     }
@@ -70,14 +70,14 @@ mod tests {
 
     #[test]
     fn a_burst_yields_after_each_batch_but_only_once_on_a_busy_runtime() {
-        assert_eq!(yields(BATCH - 1, Duration::ZERO), 0);
-        assert_eq!(yields(10 * BATCH, Duration::ZERO), 20);
-        assert_eq!(yields(10 * BATCH, MAX_DELAY), 1);
+        assert_eq!(yields(REQUESTS_PER_YIELD - 1, Duration::ZERO), 0);
+        assert_eq!(yields(10 * REQUESTS_PER_YIELD, Duration::ZERO), 20);
+        assert_eq!(yields(10 * REQUESTS_PER_YIELD, MAX_DELAY), 1);
     }
 
     #[tokio::test]
-    async fn a_server_starts_before_the_end_of_a_burst_and_gets_all_of_it_in_order() {
-        const BURST: usize = 2 * BATCH;
+    async fn a_server_starts_mid_burst_and_receives_all_requests_in_order() {
+        const BURST: usize = 2 * REQUESTS_PER_YIELD;
         let timeout = Duration::from_secs(20);
         let cluster = LocalCluster::builder(2).start().await.unwrap();
         cluster.join_all(timeout).await.unwrap();

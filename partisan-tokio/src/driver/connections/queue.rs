@@ -1,6 +1,10 @@
-//! The frames that wait to be written on one connection.
+//! The send queue of one connection.
 //!
-//! The sender compresses and encodes its frame, so that this work runs on many threads.
+//! Each sender compresses and encodes its own frame, which spreads that work over many threads.
+//!
+//! The queue's capacity is divided into *shares*, one for each class of traffic ([`Share`]). A full
+//! share applies backpressure: its senders wait in FIFO order, each with a [`Turn`], until the
+//! writer has drained enough.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -50,65 +54,67 @@ impl Outgoing<'_> {
     }
 }
 
-/// Whether a frame may be refused because its share is full.
+/// Whether a frame is rejected when its share of the queue is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admit {
+    /// Reject the frame if its share is full.
     IfRoom,
-    /// For frames that have had their [`Turn`], or that the core has admitted.
+    /// For frames that have reserved capacity with a [`Turn`], or that the core has admitted.
     Always,
 }
 
 /// Why a frame was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EnqueueError {
-    /// There is no room.
+    /// The queue is at capacity.
     Full,
     /// The connection is closed or being closed.
     Closed,
 }
 
 /// Two bounded queues: control frames, which are written first, and application frames. The writer
-/// takes everything that waits at once.
+/// takes all queued frames at once.
 ///
-/// Several threads change this with every message. The layout puts all that a short message changes
-/// into few cache lines: the first fields of the queue, of its state, of the shares and of the batch.
-/// Otherwise senders on two cores hinder each other.
+/// Several threads modify this for every message. To reduce cache contention between senders, the
+/// layout packs what a short message touches into few cache lines: the first fields of the queue,
+/// its state, the shares and the batch.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(crate) struct Queue {
     /// The bytes of application frames that are queued or being written. It changes only while the
     /// state is locked.
     load: AtomicUsize,
-    /// Frames of calls wait for room here. Other senders must not overtake them.
+    /// Call frames are blocked on this queue, and other senders must not overtake them.
     has_calls_waiting: AtomicBool,
-    /// The session ends by agreement, so the queue takes no messages. Read while the state is locked.
+    /// Whether the queue rejects messages because a session on demand is closing by agreement.
+    /// Read while the state is locked.
     is_sealed: AtomicBool,
     state: Mutex<State>,
     /// Wakes the writer.
     ready: Notify,
-    /// Wakes the task that tells the event loop of full shares.
+    /// Wakes the task that notifies the event loop when a share fills or drains.
     shares_changed: Notify,
     limit: usize,
-    /// Wakes the tasks that wait for room for signals.
+    /// Wakes the tasks that wait for capacity to send signals.
     signals_written: Notify,
 }
 
 #[derive(Debug)]
 #[repr(C)]
 struct State {
-    /// The writer found nothing to write and waits.
+    /// Whether the writer found the queue empty and must be woken.
     idle: bool,
     closed: bool,
-    /// Counts the frames with payloads, without signals. It wraps.
+    /// A wrapping count of the frames with payloads, excluding signals.
     frames: u32,
     shares: LaneShares,
     app: Batch,
     control: Batch,
     gauge: QueueGauge,
-    /// The senders that wait for each share, in the order of their arrival, with the length of their
-    /// frames. A share for which a sender waits is full.
-    line: OrderedMap<(Share, u64), (usize, Waker)>,
-    arrivals: u64,
+    /// The senders under backpressure, by share and arrival order, each with its frame length. A
+    /// share that has a waiter is always full.
+    waiters: OrderedMap<(Share, u64), (usize, Waker)>,
+    arrival_count: u64,
 }
 
 impl Queue {
@@ -121,8 +127,8 @@ impl Queue {
             app: Batch::default(),
             control: Batch::default(),
             gauge: QueueGauge::new(limits),
-            line: OrderedMap::new(),
-            arrivals: 0,
+            waiters: OrderedMap::new(),
+            arrival_count: 0,
         };
         Self {
             load: AtomicUsize::new(0),
@@ -141,7 +147,8 @@ impl Queue {
         self.load.load(Ordering::Relaxed)
     }
 
-    /// Whether a sender should wait for a [`Turn`]. A closed queue gives each turn at once, so it is never full.
+    /// Whether a sender should wait for a [`Turn`]. A closed queue is never full, because it
+    /// completes every wait immediately.
     pub(crate) fn is_full(&self, share: Share) -> bool {
         let state = self.state.lock();
         !state.closed && state.shares.is_full(share)
@@ -165,13 +172,13 @@ impl Queue {
         self.is_sealed.store(is_sealed, Ordering::Relaxed);
     }
 
-    /// A number that changes with each message and each frame of a call.
+    /// A counter that changes with each message or call frame that is queued.
     pub(crate) fn frames(&self) -> u64 {
         self.state.lock().frames.into()
     }
 
-    /// Queues a frame. Every frame that leaves the node passes here. Returns whether there is a
-    /// [`Queue::report`].
+    /// Queues a frame. Every outgoing frame passes through here. Returns whether a
+    /// [`Queue::report`] is pending for the core.
     pub(crate) fn enqueue(&self, frame: Outgoing<'_>, admit: Admit) -> Result<bool, EnqueueError> {
         let share = frame.share();
         let mut state = self.state.lock();
@@ -219,12 +226,12 @@ impl Queue {
         Ok(has_report)
     }
 
-    /// Waits until a frame of this length may be queued, behind the senders that wait for its share.
+    /// Waits for capacity for a frame of this length, in FIFO order among the share's senders.
     pub(crate) const fn turn(&self, share: Share, bytes: usize) -> Turn<'_> {
-        Turn { queue: self, share, bytes, place: None }
+        Turn { queue: self, share, bytes, position: None }
     }
 
-    /// Changes the shares. Then gives their room to the senders that have waited longest.
+    /// Applies `change` to the shares, then grants any free capacity to waiters in FIFO order.
     pub(crate) fn update(&self, change: impl FnOnce(&mut LaneShares)) {
         self.update_locked(self.state.lock(), change);
     }
@@ -234,23 +241,24 @@ impl Queue {
         mut state: MutexGuard<'_, State>,
         change: impl FnOnce(&mut LaneShares),
     ) {
-        let State { shares, line, .. } = &mut *state;
+        let State { shares, waiters, .. } = &mut *state;
         let had_full_calls = shares.is_full(Share::Calls);
         change(shares);
-        // Calls ask the queue and not the core, so they may wait for a share that was never reported.
+        // Calls check this queue directly instead of the core, so they may be blocked on a share
+        // that was never reported as full. They still need a wake-up when it drains.
         let has_changed = shares.has_report() || had_full_calls != shares.is_full(Share::Calls);
         let mut woken = Vec::new();
-        let mut next = line.keys().next().copied();
-        while let Some(place @ (share, _)) = next {
+        let mut next = waiters.keys().next().copied();
+        while let Some(position @ (share, _)) = next {
             let mut after = (share, u64::MAX);
             if !shares.is_full(share)
-                && let Some((bytes, waker)) = line.remove(&place)
+                && let Some((bytes, waker)) = waiters.remove(&position)
             {
                 shares.reserve(share, bytes);
                 woken.push(waker);
-                after = place;
+                after = position;
             }
-            next = line.range(after..).next().map(|(place, _)| *place);
+            next = waiters.range(after..).next().map(|(position, _)| *position);
         }
         let has_changed = has_changed || shares.has_report();
         drop(state);
@@ -260,7 +268,7 @@ impl Queue {
         }
     }
 
-    /// Waits until a share has filled or got room.
+    /// Waits until a share has become full or has regained capacity.
     pub(crate) async fn shares_changed(&self) {
         self.shares_changed.notified().await;
     }
@@ -270,8 +278,8 @@ impl Queue {
         self.state.lock().shares.report()
     }
 
-    /// Moves everything to the writer's batches, which must be empty. Returns `false` if nothing
-    /// waits.
+    /// Moves all queued frames to the writer's batches, which must be empty. Returns `false` if
+    /// there are none.
     pub(crate) fn take(&self, control: &mut Batch, app: &mut Batch) -> bool {
         let mut state = self.state.lock();
         if state.control.is_empty() && state.app.is_empty() {
@@ -289,7 +297,7 @@ impl Queue {
         true
     }
 
-    /// Waits until there is room for signals between processes, or until the connection closes.
+    /// Waits until there is capacity for process signals, or until the connection closes.
     pub(crate) async fn signal_room(&self) {
         loop {
             let mut written = std::pin::pin!(self.signals_written.notified());
@@ -309,8 +317,8 @@ impl Queue {
         self.ready.notified().await;
     }
 
-    /// How many bytes the writer writes before it releases their room.
-    pub(crate) const fn portion(&self) -> usize {
+    /// How many bytes the writer writes before it releases their capacity to senders.
+    pub(crate) const fn release_threshold(&self) -> usize {
         self.limit / 4
     }
 
@@ -322,44 +330,44 @@ impl Queue {
         });
     }
 
-    /// Accepts no more frames, and ends the wait of senders. Queued frames can still be written.
+    /// Rejects further frames and wakes all waiting senders. Queued frames can still be written.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        let line = std::mem::take(&mut state.line);
+        let waiters = std::mem::take(&mut state.waiters);
         drop(state);
-        line.into_values().for_each(|(_, waker)| waker.wake());
+        waiters.into_values().for_each(|(_, waker)| waker.wake());
         self.signals_written.notify_waiters();
     }
 }
 
-/// A place in the line for a share. Once it is ready, its room is reserved or the connection is closed.
-/// Dropping it gives up the place or the room.
+/// A future that waits in FIFO order for capacity in a share. When it completes, the capacity is
+/// reserved or the connection is closed. Dropping it cancels the wait or releases the capacity.
 #[derive(Debug)]
 pub(crate) struct Turn<'a> {
     queue: &'a Queue,
     share: Share,
     bytes: usize,
-    place: Option<u64>,
+    position: Option<u64>,
 }
 
 impl Future for Turn<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let Self { queue, share, bytes, place } = &mut *self;
+        let Self { queue, share, bytes, position } = &mut *self;
         let mut state = queue.state.lock();
-        if let Some(place) = *place {
-            let Some((_, waker)) = state.line.get_mut(&(*share, place)) else {
+        if let Some(position) = *position {
+            let Some((_, waker)) = state.waiters.get_mut(&(*share, position)) else {
                 return Poll::Ready(());
             };
             waker.clone_from(cx.waker());
             return Poll::Pending;
         }
-        state.arrivals += 1;
-        let place = *place.insert(state.arrivals);
+        state.arrival_count += 1;
+        let position = *position.insert(state.arrival_count);
         if state.shares.is_full(*share) && !state.closed {
-            state.line.insert((*share, place), (*bytes, cx.waker().clone()));
+            state.waiters.insert((*share, position), (*bytes, cx.waker().clone()));
             return Poll::Pending;
         }
         queue.update_locked(state, |shares| shares.reserve(*share, *bytes));
@@ -369,22 +377,22 @@ impl Future for Turn<'_> {
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let Some(place) = self.place else { return };
+        let Some(position) = self.position else { return };
         let mut state = self.queue.state.lock();
-        if state.line.remove(&(self.share, place)).is_none() {
+        if state.waiters.remove(&(self.share, position)).is_none() {
             self.queue.update_locked(state, |shares| shares.release(self.share, self.bytes));
         }
     }
 }
 
 impl Connection {
-    /// As [`Queue::enqueue`]. The frame is compressed if the peer agreed to that and if it becomes shorter.
+    /// Like [`Queue::enqueue`], but compresses the frame if that was negotiated and saves bytes.
     pub(crate) fn compress_and_enqueue(
         &self,
         outgoing: Outgoing<'_>,
         admit: Admit,
     ) -> Result<bool, EnqueueError> {
-        let agreed = self.lane.get().is_some_and(|(_, terms)| terms.compressed);
+        let agreed = self.lane.get().is_some_and(|(_, params)| params.compressed);
         if agreed && let Some(encoded) = compressed(&outgoing) {
             return self.queue.enqueue(Outgoing::Encoded(&encoded, outgoing.share()), admit);
         }
@@ -402,7 +410,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
     if bytes < COMPRESS_FROM {
         return None;
     }
-    // A frame of the core does not count its length field.
+    // For `Outgoing::Frame`, `bytes` excludes the length prefix.
     let mut encoded = Vec::with_capacity(FRAME_PREFIX + bytes);
     let mut out = Vec::new();
     match outgoing {
@@ -414,7 +422,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
         Outgoing::Encoded(..) => {}
     }
     let shorter = wire::compress_frame(&encoded, &mut out);
-    // It was allocated for the longest possible result.
+    // `out` was allocated for the worst case.
     out.shrink_to_fit();
     shorter.then(|| out.into())
 }
@@ -422,7 +430,7 @@ fn compressed(outgoing: &Outgoing<'_>) -> Option<Bytes> {
 #[cfg(test)]
 mod tests {
     use super::super::batch::MAX_SLICES;
-    use super::super::{PeerLane, Terms};
+    use super::super::{LaneParams, PeerLane};
     use super::*;
     use crate::config::driver::DriverConfig;
     use bytes::BytesMut;
@@ -448,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_refuses_frames_until_some_are_written() {
+    fn a_full_queue_rejects_frames_until_some_are_written() {
         let queue = Queue::new(LIMITS);
         let message = Bytes::from(vec![0; 250]);
         for _ in 0..4 {
@@ -485,20 +493,20 @@ mod tests {
     }
 
     #[test]
-    fn waiting_senders_get_room_in_order_and_may_cancel_safely() {
+    fn blocked_senders_get_capacity_in_fifo_order_and_can_cancel() {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let sizes = [900, 500, 124, 10];
-        let mut turns = sizes.map(|bytes| Box::pin(queue.turn(Share::Messages, bytes)));
-        assert!(turns.iter_mut().all(|turn| poll(turn.as_mut()).is_pending()));
-        let [mut first, canceled, mut third, mut last] = turns;
+        let mut waits = sizes.map(|bytes| Box::pin(queue.turn(Share::Messages, bytes)));
+        assert!(waits.iter_mut().all(|wait| poll(wait.as_mut()).is_pending()));
+        let [mut first, canceled, mut third, mut last] = waits;
         drop(canceled);
         queue.written(1024);
         assert!(poll(third.as_mut()).is_ready() && poll(first.as_mut()).is_ready());
         assert!(poll(last.as_mut()).is_pending());
         assert_eq!(enqueue(&queue, &Bytes::new()), Err(EnqueueError::Full));
         drop(first);
-        assert!(poll(last.as_mut()).is_ready(), "the room of a canceled sender is free again");
+        assert!(poll(last.as_mut()).is_ready(), "a canceled sender releases its capacity");
     }
 
     #[test]
@@ -535,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn signals_have_their_own_limit_and_processes_wait_at_half_of_it() {
+    fn signals_have_their_own_limit_with_backpressure_at_half_of_it() {
         let queue = Queue::new(LIMITS);
         let monitor = MonitorId { owner: Serial(1), number: 1 };
         let seen = ProcessMessage::DownSeen { monitor };
@@ -561,7 +569,7 @@ mod tests {
         let id = ConnectionId::accepted(1);
         let connection = Connection::new(id, &DriverConfig::default(), None);
         let lane = PeerLane::local(NodeId::from_u64(1), ChannelId::DEFAULT);
-        connection.assign(lane, Terms { max_frame: 1 << 20, compressed });
+        connection.assign(lane, LaneParams { max_frame: 1 << 20, compressed });
         let payload = Bytes::from(vec![7; length]);
         let header = AppHeader::default();
         let message = Outgoing::App { header: &header, payload: Payload::Shared(&payload) };

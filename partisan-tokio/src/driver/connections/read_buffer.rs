@@ -1,23 +1,24 @@
-//! The memory into which one connection reads. Long runs of messages keep it until they are dropped.
+//! The read buffer of one connection. Long runs of messages share its memory instead of copying it,
+//! and so keep it allocated until they are dropped.
 
 use bytes::{Buf, BufMut, BytesMut};
 
-/// How much memory is allocated at once for a frame of an established peer, before it arrives.
-const EAGER: usize = 1 << 20;
+/// The maximum bytes to preallocate for an established peer's frame before it has arrived.
+const MAX_PREALLOCATION: usize = 1 << 20;
 
-/// How many earlier buffers a busy connection keeps.
-pub(super) const SPARES: usize = 4;
+/// How many used buffers a busy connection keeps for reuse.
+pub(super) const MAX_SPARES: usize = 4;
 
-/// Memory for reading begins at a multiple of this, a cache line. Allocators return long pieces a few bytes
-/// behind the start of a page. The data in the kernel often begins at the start of one, and some processors
-/// take twice as long to copy between such addresses.
+/// Read buffers are aligned to a cache line. Allocators place large blocks a few bytes past a page
+/// boundary, while the kernel's data is often page-aligned, and some processors take twice as long
+/// to copy between such addresses.
 const ALIGNMENT: usize = 64;
 
 /// A read of fewer bytes shows that the connection is not busy.
-const BUSY: usize = 4 << 10;
+const MIN_BUSY_READ: usize = 4 << 10;
 
-/// The room behind a whole number of long frames, because their headers vary in length, and short frames
-/// may come between them.
+/// Extra bytes in a buffer that is sized for a whole number of long frames. They allow for headers
+/// of varying length and for short frames in between.
 const SLACK: usize = 128;
 
 /// The bytes that are not decoded yet, and memory for later reads.
@@ -28,12 +29,12 @@ pub(super) struct ReadBuffer {
     pub(super) size: usize,
     /// The last read filled the buffer, so the next one should ask for more.
     pub(super) filled: bool,
-    /// The length of the last frame that did not arrive at once. The next one may be as long.
+    /// The length of the last frame that spanned several reads, as an estimate for the next one.
     length: usize,
-    /// Earlier buffers of a busy connection. Each is used again once all messages in it are dropped. An
-    /// allocator may give that much memory back to the system, and the next read then waits for new pages.
+    /// Used buffers of a busy connection, each reusable once all its messages are dropped. If they
+    /// were freed, the allocator might return them to the OS, and the next read would page-fault.
     spares: Vec<BytesMut>,
-    /// The buffer has grown for a long frame, so it is not kept.
+    /// The buffer has grown for a long frame, so it is not kept as a spare.
     grown: bool,
     /// Whether reads begin at a multiple of [`ALIGNMENT`].
     is_aligned: bool,
@@ -46,28 +47,28 @@ impl ReadBuffer {
 
     /// Reserves memory for the next read. For a peer that is not established, the buffer grows only
     /// to twice what has arrived, so an announced length alone allocates nothing. For an
-    /// established peer, memory for the whole frame is reserved at once (up to `EAGER`), so that it
-    /// is not copied while it arrives.
-    pub(super) fn make_room(&mut self, missing: usize, chunk: usize, established: bool) {
-        let here = self.bytes.len();
+    /// established peer, memory for the whole frame is reserved at once (up to
+    /// `MAX_PREALLOCATION`), so that it is not copied while it arrives.
+    pub(super) fn reserve_for_read(&mut self, missing: usize, chunk: usize, established: bool) {
+        let buffered = self.bytes.len();
         let mut wanted = chunk / 4;
-        if here > 0 {
-            let max = if established { here.max(EAGER) } else { here };
+        if buffered > 0 {
+            let max = if established { buffered.max(MAX_PREALLOCATION) } else { buffered };
             wanted = wanted.max(missing.min(max));
-            self.length = here + missing;
+            self.length = buffered + missing;
         } else if self.length <= 4 * chunk {
             wanted = wanted.max(self.length);
         }
         let is_long = established && (chunk / 4..=4 * chunk).contains(&self.length);
         // A short read is cheaper than moving the start of a long frame.
-        let needed = if is_long && here > 0 { missing.min(wanted) } else { wanted };
-        if self.bytes.capacity() - here >= needed {
+        let needed = if is_long && buffered > 0 { missing.min(wanted) } else { wanted };
+        if self.bytes.capacity() - buffered >= needed {
             return;
         }
         let mut more = wanted.max(if self.filled { 4 * chunk } else { chunk });
         if is_long {
-            // Frames of equal length, as those of a stream, then end where the buffer does. Otherwise each
-            // buffer would end with a part of one, which must be copied to the next.
+            // Size the buffer so that equal-length frames, as in a stream, end where it ends.
+            // Otherwise each buffer would end in a partial frame that must be copied to the next.
             more = more.next_multiple_of(self.length.max(1)) + SLACK;
         }
         self.renew(more);
@@ -77,34 +78,34 @@ impl ReadBuffer {
         }
     }
 
-    /// Decides about memory after a read of `count` bytes. `within_frame`: the start of a frame had
-    /// arrived before.
+    /// Updates the sizing heuristics after a read of `count` bytes. `within_frame` says that the
+    /// read continued a partial frame.
     pub(super) fn on_read(&mut self, count: usize, within_frame: bool) {
         self.filled = self.bytes.len() == self.bytes.capacity();
-        // The last bytes of a long frame are few on a busy connection, too.
-        if count < BUSY && !within_frame {
+        // A short read that continues a long frame does not mean that the connection is idle.
+        if count < MIN_BUSY_READ && !within_frame {
             self.spares.clear();
             self.length = 0;
         }
     }
 
-    /// Makes room for `more` bytes behind those in the buffer, in memory that no message uses.
+    /// Provides capacity for `more` bytes after the buffered ones, in memory that no message uses.
     fn renew(&mut self, more: usize) {
-        let here = self.bytes.len();
+        let buffered = self.bytes.len();
         if self.bytes.try_reclaim(more + ALIGNMENT) {
-            return if here == 0 && self.is_aligned {
+            return if buffered == 0 && self.is_aligned {
                 align(&mut self.bytes)
             };
         }
-        if here > more {
+        if buffered > more {
             self.grown = true;
             return self.bytes.reserve(more);
         }
-        // The one that was used last is the most likely to be in the cache.
-        let needed = here + more + ALIGNMENT;
+        // Prefer the most recently used spare, which is the most likely to be in the CPU cache.
+        let needed = buffered + more + ALIGNMENT;
         let free = self.spares.iter_mut().rposition(|spare| spare.try_reclaim(needed));
         let mut next = match free {
-            Some(place) => self.spares.remove(place),
+            Some(position) => self.spares.remove(position),
             None => BytesMut::with_capacity(needed),
         };
         if self.is_aligned {
@@ -115,7 +116,7 @@ impl ReadBuffer {
         let mut last = std::mem::replace(&mut self.bytes, next);
         if !std::mem::take(&mut self.grown) {
             last.clear();
-            if self.spares.len() == SPARES {
+            if self.spares.len() == MAX_SPARES {
                 self.spares.remove(0);
             }
             self.spares.push(last);
@@ -140,22 +141,22 @@ mod tests {
     const CHUNK: usize = 1024;
 
     fn read(buffer: &mut ReadBuffer) -> Bytes {
-        buffer.make_room(0, CHUNK, true);
+        buffer.reserve_for_read(0, CHUNK, true);
         buffer.bytes.put_bytes(7, CHUNK);
         buffer.bytes.split().freeze()
     }
 
     #[test]
-    fn a_busy_reader_uses_memory_again_once_its_messages_are_dropped() {
+    fn a_busy_reader_reuses_a_buffer_once_its_messages_are_dropped() {
         let mut buffer = ReadBuffer::new(true);
         let first = read(&mut buffer);
         let second = read(&mut buffer);
-        let place = first.as_ptr();
+        let position = first.as_ptr();
         drop(first);
-        // This would take the place of the first buffer if that had been given back.
+        // This allocation would reuse the first buffer's address if that had been freed.
         let other = vec![0_u8; CHUNK];
         let third = read(&mut buffer);
-        assert_eq!(third.as_ptr(), place);
+        assert_eq!(third.as_ptr(), position);
         assert!(second.iter().all(|byte| *byte == 7) && other.len() == CHUNK);
     }
 
@@ -163,7 +164,7 @@ mod tests {
     fn reads_begin_at_a_cache_line() {
         let mut buffer = ReadBuffer::new(true);
         for _ in 0..10 {
-            buffer.make_room(0, CHUNK, true);
+            buffer.reserve_for_read(0, CHUNK, true);
             assert_eq!(buffer.bytes.as_ptr().align_offset(ALIGNMENT), 0);
             buffer.bytes.put_bytes(7, CHUNK);
             drop(buffer.bytes.split());
@@ -174,26 +175,26 @@ mod tests {
     fn unaligned_reads_have_the_same_size_at_any_address() {
         let mut buffers = [(); 32].map(|()| ReadBuffer::new(false));
         for buffer in &mut buffers {
-            buffer.make_room(0, CHUNK, true);
+            buffer.reserve_for_read(0, CHUNK, true);
             assert_eq!(buffer.bytes.capacity(), CHUNK + ALIGNMENT);
         }
     }
 
     #[test]
-    fn a_frame_as_long_as_the_last_one_finds_room_at_once() {
+    fn the_buffer_is_sized_for_another_frame_as_long_as_the_last() {
         let mut buffer = ReadBuffer::new(true);
-        buffer.make_room(0, CHUNK, true);
+        buffer.reserve_for_read(0, CHUNK, true);
         buffer.bytes.put_bytes(7, CHUNK);
-        buffer.make_room(100, CHUNK, true);
-        let place = buffer.bytes.as_ptr();
+        buffer.reserve_for_read(100, CHUNK, true);
+        let position = buffer.bytes.as_ptr();
         buffer.bytes.put_bytes(7, 100);
         let _first = buffer.bytes.split();
-        buffer.make_room(0, CHUNK, true);
-        assert!(buffer.bytes.capacity() >= CHUNK + 100 && buffer.bytes.as_ptr() != place);
+        buffer.reserve_for_read(0, CHUNK, true);
+        assert!(buffer.bytes.capacity() >= CHUNK + 100 && buffer.bytes.as_ptr() != position);
     }
 
     #[test]
-    fn only_a_short_frame_shows_that_a_connection_is_quiet() {
+    fn spares_are_freed_only_after_a_short_read_at_a_frame_boundary() {
         let mut buffer = ReadBuffer::new(true);
         let _messages = (read(&mut buffer), read(&mut buffer));
         buffer.on_read(10, true);
@@ -207,7 +208,7 @@ mod tests {
         let mut buffer = ReadBuffer::new(true);
         let first = read(&mut buffer);
         while buffer.bytes.len() < 64 * CHUNK {
-            buffer.make_room(CHUNK, CHUNK, false);
+            buffer.reserve_for_read(CHUNK, CHUNK, false);
             buffer.bytes.put_bytes(7, CHUNK);
         }
         let long = buffer.bytes.split().freeze();
@@ -224,14 +225,14 @@ mod tests {
             let mut frames = Vec::new();
             let mut copies = 0;
             while frames.len() < 50 {
-                let here = buffer.bytes.len();
-                let place = buffer.bytes.as_ptr();
-                buffer.make_room(FRAME - here, CHUNK, true);
-                copies += usize::from(buffer.bytes.as_ptr() != place && here > SLACK);
+                let buffered = buffer.bytes.len();
+                let position = buffer.bytes.as_ptr();
+                buffer.reserve_for_read(FRAME - buffered, CHUNK, true);
+                copies += usize::from(buffer.bytes.as_ptr() != position && buffered > SLACK);
                 assert!(copies <= 1, "the first incomplete frame tells the length");
-                let count = max_read.min(buffer.bytes.capacity() - here);
+                let count = max_read.min(buffer.bytes.capacity() - buffered);
                 buffer.bytes.put_bytes(7, count);
-                buffer.on_read(BUSY, here > 0);
+                buffer.on_read(MIN_BUSY_READ, buffered > 0);
                 while buffer.bytes.len() >= FRAME {
                     frames.push(buffer.bytes.split_to(FRAME));
                 }

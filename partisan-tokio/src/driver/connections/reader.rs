@@ -1,5 +1,9 @@
-//! Reads one connection. Plain messages go to their mailboxes and calls to their table; all other
-//! frames go to the event loop. The core's [`ReceiveOrder`] decides which, and keeps the order.
+//! Reads one connection.
+//!
+//! Plain messages and calls take the fast path, directly to their mailbox or call table. All other
+//! frames go to the event loop. The core's [`ReceiveOrder`] chooses the path for each frame, so
+//! that the two paths never reorder messages. When a mailbox or the event loop is full, the reader
+//! waits, which applies backpressure to the peer through TCP.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -20,9 +24,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Duration, Instant, Sleep, sleep_until};
 
 use super::pipelining::Pipeline;
-use super::read_buffer::{ReadBuffer, SPARES};
-use super::runs::{hand_over_broadcasts, hand_over_run, take_broadcasts, take_run};
-use super::scattered::{ends_scattered, sort_by_forwarder};
+use super::read_buffer::{MAX_SPARES, ReadBuffer};
+use super::runs::{forward_broadcasts, forward_run, take_broadcasts, take_run};
+use super::scattered::{ends_interleaved, sort_by_forwarder};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 use crate::driver::messaging::mailbox::MailboxQueue;
@@ -37,31 +41,31 @@ const LONG_BURST: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Reader {
     buffer: ReadBuffer,
-    /// What has arrived since this connection last waited for more.
+    /// What has arrived since the reader last had to wait for the socket.
     burst: Burst,
     /// Complete frames that are not decoded yet.
     frames: Frames,
     /// Messages that are not delivered yet.
     arrived: VecDeque<Arrived>,
-    /// The reads whose messages wait for those of the next one: see [`scattered`](super::scattered).
+    /// How many reads' messages are held back for batching: see [`scattered`](super::scattered).
     reads_ahead: usize,
     order: ReceiveOrder,
-    /// Messages that the core does not see have arrived since it was last told that the peer is
-    /// alive.
-    unseen: bool,
-    /// When the core was last told that the peer is alive.
+    /// Whether fast-path messages have arrived since the last liveness report to the core.
+    has_unreported_traffic: bool,
+    /// When the reader last reported to the core that the peer is alive.
     reported: Instant,
-    /// The last frame of the handshake has arrived. Before that, long frames are not allowed.
-    shaken: bool,
-    /// The hello of the peer, if the connection may turn to TLS.
+    /// Whether the last handshake frame has arrived. Until then, long frames are rejected.
+    is_handshake_done: bool,
+    /// The peer's hello, if the connection may be upgraded to TLS.
     greeting: Option<Box<Hello>>,
-    /// Takes the renewed certificates of the peer, if this node has a certificate.
+    /// Forwards the peer's renewed certificates to their watcher, if this node has a certificate.
     pub(super) renewals: Option<watch::Sender<Renewal>>,
+    /// Limits how long a full mailbox may block this connection.
     patience: Patience,
-    /// The origin of the time of `patience`.
+    /// The zero point of the clock that `patience` uses.
     started: Instant,
-    /// Ends the wait for a full mailbox. A receiver at work makes room very often, so one timer serves
-    /// all waits: moving its deadline is cheaper than a new one.
+    /// The timeout of the wait for a full mailbox. All waits share one timer, because they are very
+    /// frequent with a busy receiver, and resetting a timer is cheaper than creating one.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -74,8 +78,8 @@ struct Burst {
 }
 
 impl Burst {
-    /// Whether the receivers should run before more is read. A single message is no reason: a receiver
-    /// that answers it would have to wait for the connection.
+    /// Whether to yield to the receivers before reading more. A single message never qualifies,
+    /// because the receiver's reply would then have to wait for this task to run again.
     const fn is_long(self) -> bool {
         self.messages > 1 && self.bytes >= LONG_BURST
     }
@@ -90,9 +94,9 @@ impl Reader {
             arrived: VecDeque::new(),
             reads_ahead: 0,
             order: ReceiveOrder::default(),
-            unseen: false,
+            has_unreported_traffic: false,
             reported: Instant::now(),
-            shaken: false,
+            is_handshake_done: false,
             greeting: None,
             renewals: None,
             patience: Patience::default(),
@@ -101,8 +105,8 @@ impl Reader {
         }
     }
 
-    /// Reads until the connection ends, and returns the reason. `Ok` when the acceptor's hello has
-    /// arrived, after which the connection turns to TLS. The core has not seen that hello yet.
+    /// Reads until the connection closes, and returns the reason. Returns `Ok` when the acceptor's
+    /// hello has arrived and the TLS upgrade must follow. The core has not seen that hello yet.
     pub(crate) async fn run(
         &mut self,
         connection: &Arc<Connection>,
@@ -115,15 +119,15 @@ impl Reader {
                 return Ok(());
             }
             let established = connection.lane().is_some();
-            if established && (self.unseen || !self.buffer.bytes.is_empty()) {
+            if established && (self.has_unreported_traffic || !self.buffer.bytes.is_empty()) {
                 self.report_heard(connection, driver);
             }
             if self.burst.is_long() && self.arrived.is_empty() {
-                // The receivers get their messages while these are in the cache, and before there are more.
+                // Let receivers handle the messages while they are in the CPU cache.
                 self.burst = Burst::default();
                 tokio::task::yield_now().await;
             }
-            self.buffer.make_room(missing, driver.limits.read_chunk, established);
+            self.buffer.reserve_for_read(missing, driver.limits.read_chunk, established);
             let within_frame = !self.buffer.bytes.is_empty();
             let read = match self.read_ahead(connection, from, driver).await? {
                 Poll::Ready(read) => read,
@@ -141,7 +145,8 @@ impl Reader {
         }
     }
 
-    /// Reads what has arrived behind messages that are not delivered yet. If nothing has, it delivers them.
+    /// Tries to read more without blocking while messages are held back for batching. If no data is
+    /// ready, delivers those messages.
     async fn read_ahead(
         &mut self,
         connection: &Connection,
@@ -159,7 +164,7 @@ impl Reader {
         Ok(read)
     }
 
-    /// Reads once. A wait ends the burst, since the receivers can run meanwhile.
+    /// Reads once. Having to wait ends the burst, because the receivers can run in the meantime.
     async fn read(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
         let mut reading = pin!(from.read_buf(&mut self.buffer.bytes));
         poll_fn(|context| {
@@ -172,7 +177,7 @@ impl Reader {
         .await
     }
 
-    /// The peer's hello, when the connection turns to TLS. Nothing may have followed it.
+    /// Takes the peer's hello for the TLS upgrade. Fails if any plaintext has followed it.
     pub(crate) fn take_greeting(&mut self) -> Result<Box<Hello>, CloseReason> {
         let greeting = self.greeting.take().filter(|_| self.buffer.bytes.is_empty());
         greeting.ok_or(CloseReason::Tls(TlsError::Corrupt))
@@ -188,12 +193,13 @@ impl Reader {
         self.pass_to_loop(connection, Frame::Hello(greeting), driver).await
     }
 
-    /// Tells the core from time to time that bytes arrive which it does not see itself.
+    /// Periodically reports to the core that the peer is alive, for traffic that bypasses the core.
     fn report_heard(&mut self, connection: &Connection, driver: &Driver) {
         if self.reported.elapsed() >= HEARD_EVERY {
-            // If the event loop is busy, a later read tells it.
+            // If the event queue is full, a later read tries again.
             if driver.events.try_send(LoopEvent::Heard(connection.id)).is_ok() {
-                (self.reported, self.unseen) = (Instant::now(), false);
+                self.reported = Instant::now();
+                self.has_unreported_traffic = false;
             }
         }
     }
@@ -220,7 +226,7 @@ impl Reader {
     ) -> Result<usize, CloseReason> {
         let mut frames = 0;
         let missing = loop {
-            if self.frames.is_empty() && self.shaken {
+            if self.frames.is_empty() && self.is_handshake_done {
                 let limit = driver.config.connections.max_frame;
                 let size = self.buffer.size;
                 self.frames = Frames::take_detached(&mut self.buffer.bytes, limit, size);
@@ -228,31 +234,33 @@ impl Reader {
             if !driver.interception.is_active() {
                 if let Some(run) = take_run(&mut self.frames) {
                     frames += run.count;
-                    self.hand_over_run(connection, run, driver).await?;
+                    self.forward_run(connection, run, driver).await?;
                     continue;
                 }
                 if let Some(run) = take_broadcasts(&mut self.frames) {
                     frames += run.count;
-                    hand_over_broadcasts(connection, run, driver).await?;
+                    forward_broadcasts(connection, run, driver).await?;
                     continue;
                 }
             }
             match self.next_frame(driver.config.connections.max_frame) {
-                Ok(Decoded::Frame(Frame::Hello(hello))) if driver.tls.is_some() && !self.shaken => {
-                    let waits = connection.id.is_dialled() && hello.begins_tls();
+                Ok(Decoded::Frame(Frame::Hello(hello)))
+                    if driver.tls.is_some() && !self.is_handshake_done =>
+                {
+                    let needs_tls_first = connection.id.is_dialled() && hello.begins_tls();
                     connection.received.add(0, 1);
                     self.greeting = Some(hello.clone());
-                    if waits {
+                    if needs_tls_first {
                         return Ok(0);
                     }
                     self.pass_to_loop(connection, Frame::Hello(hello), driver).await?;
                 }
-                // The most frequent frame needs neither a decision nor a wait.
+                // Shortcut for the most common frame, when there is nothing that it could overtake.
                 Ok(Decoded::Frame(Frame::App { destination, payload }))
                     if self.order.is_clear() && !driver.interception.is_active() =>
                 {
                     frames += 1;
-                    self.keep(Arrived { destination, payload });
+                    self.buffer_message(Arrived { destination, payload });
                 }
                 Ok(Decoded::Frame(Frame::Control(ControlMessage::Certificate(renewal))))
                     if self.renewals.is_some() =>
@@ -274,35 +282,35 @@ impl Reader {
             }
         };
         connection.received.add(0, frames);
-        let has_more = missing.is_ok() && self.buffer.filled && self.reads_ahead < SPARES;
-        match has_more && ends_scattered(&self.arrived) {
+        let has_more = missing.is_ok() && self.buffer.filled && self.reads_ahead < MAX_SPARES;
+        match has_more && ends_interleaved(&self.arrived) {
             true => self.reads_ahead += 1,
             false => self.deliver(connection, driver).await?,
         }
         missing
     }
 
-    /// Passes acknowledged messages to the core. They must not overtake plain messages, nor the other
-    /// way round.
-    async fn hand_over_run(
+    /// Passes a run of acknowledged messages to the core, in order with the plain messages before
+    /// and after it.
+    async fn forward_run(
         &mut self,
         connection: &Arc<Connection>,
         run: ReliableRun,
         driver: &Driver,
     ) -> Result<(), CloseReason> {
         self.deliver(connection, driver).await?;
-        hand_over_run(connection, run, self.order.number_run(), driver).await
+        forward_run(connection, run, self.order.number_run(), driver).await
     }
 
-    /// Keeps an application message until all frames of the read are decoded.
-    fn keep(&mut self, message: Arrived) {
+    /// Buffers an application message until all frames of the read are decoded.
+    fn buffer_message(&mut self, message: Arrived) {
         self.burst.messages += 1;
         self.burst.bytes += message.payload.len();
         self.arrived.push_back(message);
-        self.unseen = true;
+        self.has_unreported_traffic = true;
     }
 
-    /// Sends a frame on its way: by the fast path if it may take that, or else to the event loop.
+    /// Routes a frame to the fast path if ordering allows that, and otherwise to the event loop.
     async fn route(
         &mut self,
         connection: &Arc<Connection>,
@@ -316,16 +324,16 @@ impl Reader {
             }
         };
         if is_fast && let Frame::App { destination, payload } = frame {
-            self.keep(Arrived { destination, payload });
+            self.buffer_message(Arrived { destination, payload });
             return Ok(());
         }
         if (ReceiveOrder::is_ordered(&frame) || self.reads_ahead > 0) && !self.arrived.is_empty() {
             self.deliver(connection, driver).await?;
         }
-        self.unseen |= is_fast;
+        self.has_unreported_traffic |= is_fast;
         let is_request = matches!(frame, Frame::Request { .. });
-        let left = if is_fast { driver.on_call_frame(connection, frame) } else { Some(frame) };
-        match left {
+        let unhandled = if is_fast { driver.on_call_frame(connection, frame) } else { Some(frame) };
+        match unhandled {
             Some(frame) => self.pass_to_loop(connection, frame, driver).await,
             None if is_request && !self.frames.is_empty() => {
                 self.burst.pipeline.on_request(|| driver.clock()).await;
@@ -335,8 +343,8 @@ impl Reader {
         }
     }
 
-    /// Shows a frame to the interposers, and routes what they leave of it. A delayed frame has lost
-    /// its place in the order, and goes to the event loop.
+    /// Runs the interposers on a frame, and routes the resulting frames. A delayed frame is exempt
+    /// from ordering, and goes to the event loop.
     async fn intercept(
         &mut self,
         connection: &Arc<Connection>,
@@ -352,12 +360,13 @@ impl Reader {
             }
             Some((passage, Some(delay))) => {
                 let connection = Arc::clone(connection);
-                let own = Arc::clone(driver);
+                let task_driver = Arc::clone(driver);
                 driver.interception.spawn(async move {
                     if delay.passes(&connection).await {
                         for frame in passage.into_frames() {
+                            let unordered = 0;
                             // This fails when the node has stopped.
-                            _ = send_to_loop(&connection, frame, 0, &own).await;
+                            _ = send_to_loop(&connection, frame, unordered, &task_driver).await;
                         }
                     }
                 });
@@ -371,7 +380,7 @@ impl Reader {
         if let Some(decoded) = self.frames.next() {
             return decoded;
         }
-        if !self.shaken {
+        if !self.is_handshake_done {
             return wire::decode(&mut self.buffer.bytes, MIN_FRAME_LIMIT);
         }
         wire::missing(&self.buffer.bytes, max_frame).map(Decoded::Incomplete)
@@ -384,15 +393,15 @@ impl Reader {
         driver: &Driver,
     ) -> Result<(), CloseReason> {
         if matches!(&frame, Frame::Control(message) if message.is_handshake()) {
-            self.shaken = true;
+            self.is_handshake_done = true;
             self.greeting = None;
         }
         let number = self.order.number(&frame);
         send_to_loop(connection, frame, number, driver).await
     }
 
-    /// Delivers the messages that have arrived. Waits while a mailbox is full, which delays only
-    /// this connection.
+    /// Delivers the buffered messages. Waits while a mailbox is full, which applies backpressure to
+    /// this connection only.
     async fn deliver(
         &mut self,
         connection: &Connection,
@@ -406,15 +415,15 @@ impl Reader {
                 |lane| driver.mailboxes.deliver(lane, &mut self.arrived, || driver.clock());
             match connection.while_open(deliver) {
                 Ok(Ok(())) => {}
-                Ok(Err(full)) => self.wait_for_room(&full).await,
+                Ok(Err(full)) => self.wait_for_capacity(&full).await,
                 Err(_) => return Err(CloseReason::Stopped),
             }
         }
         Ok(())
     }
 
-    /// Waits for room in a full mailbox, as long as the patience of this connection lasts.
-    async fn wait_for_room(&mut self, full: &MailboxQueue) {
+    /// Waits for capacity in a full mailbox, at most until the deadline that [`Patience`] sets.
+    async fn wait_for_capacity(&mut self, full: &MailboxQueue) {
         let Self { patience, started, timer, .. } = self;
         let now = || partisan_proto::Instant::ZERO + started.elapsed();
         let Some(deadline) = full.update(|full, _| patience.begin(now(), full)) else {
@@ -431,7 +440,7 @@ impl Reader {
     }
 }
 
-/// Gives a frame to the event loop, once its receiver admits it and the loop has room for its payload.
+/// Sends a frame to the event loop, after waiting for capacity in its receiver and in the loop.
 async fn send_to_loop(
     connection: &Arc<Connection>,
     frame: Frame,
@@ -450,7 +459,7 @@ async fn send_to_loop(
         None => {}
     }
     let room = match frame.has_payload() {
-        true => Some(driver.room_in_loop(frame.payload_frame_len()).await?),
+        true => Some(driver.reserve_loop_capacity(frame.payload_frame_len()).await?),
         false => None,
     };
     let event = LoopEvent::Frame { connection: Arc::clone(connection), frame, number, room };

@@ -1,9 +1,10 @@
-//! Acknowledged messages or broadcasts that arrive one after the other go to the event loop together.
-//! So their connection asks for room once for many of them.
+//! Batches received frames for the event loop. A *run* is a sequence of consecutive acknowledged
+//! messages, or of consecutive broadcasts. The reader acquires capacity once for the whole run.
 //!
-//! The event loop decodes them. Each header then gets the memory of the one before it, and is freed
-//! by the thread that allocated it. Compressed messages, and all while there are interposers, go one
-//! by one. Without runs, an acknowledged message takes 1.3 to 1.5 times the CPU time.
+//! The event loop decodes the run, so each header reuses the previous one's allocation and is freed
+//! by the thread that allocated it. Compressed messages are not batched, and nothing is while
+//! interposers are installed. Without runs, an acknowledged message takes 1.3 to 1.5 times the CPU
+//! time.
 
 use std::sync::Arc;
 
@@ -14,17 +15,18 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
 
-/// How many messages of runs may wait for the event loop. A mailbox or a subscription accepts a run
-/// before it counts the messages, so it may exceed its limit by this many.
-pub(crate) const MAX_IN_RUNS: usize = 1024;
+/// The maximum number of messages that may be queued for the event loop in runs. A mailbox or
+/// subscription admits a run before it counts the messages, so it may exceed its limit by this
+/// many.
+pub(crate) const MAX_QUEUED_RUN_MESSAGES: usize = 1024;
 
-/// The next frames, if they are acknowledged messages.
+/// Takes the next frames as a run, if they are acknowledged messages.
 pub(super) fn take_run(frames: &mut Frames) -> Option<ReliableRun> {
     frames.take_reliable(Frames::RUN_FRAMES_MAX, Frames::RUN_BYTES_MAX)
 }
 
-/// Passes a run to the event loop, when that and the mailbox have room.
-pub(super) async fn hand_over_run(
+/// Sends a run to the event loop, once both the loop and the mailbox have capacity.
+pub(super) async fn forward_run(
     connection: &Arc<Connection>,
     run: ReliableRun,
     number: u64,
@@ -33,20 +35,20 @@ pub(super) async fn hand_over_run(
     if let Some(lane) = connection.lane() {
         driver.mailboxes.admit(lane, &run.destination).await;
     }
-    let room = room_for(run.bytes, run.count, driver).await?;
+    let room = reserve_capacity(run.bytes, run.count, driver).await?;
     let connection = Arc::clone(connection);
     let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Reliable { connection, run, number, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
 }
 
-/// The next frames, if they are broadcasts.
+/// Takes the next frames as a run, if they are broadcasts.
 pub(super) fn take_broadcasts(frames: &mut Frames) -> Option<BroadcastRun> {
     frames.take_broadcasts(Frames::RUN_FRAMES_MAX, Frames::RUN_BYTES_MAX)
 }
 
-/// Passes broadcasts to the event loop, when that and their subscribers have room.
-pub(super) async fn hand_over_broadcasts(
+/// Sends a run of broadcasts to the event loop, once the loop and the subscribers have capacity.
+pub(super) async fn forward_broadcasts(
     connection: &Arc<Connection>,
     run: BroadcastRun,
     driver: &Driver,
@@ -55,20 +57,20 @@ pub(super) async fn hand_over_broadcasts(
     if let Some(lane) = connection.lane().filter(|lane| !lane.is_membership()) {
         driver.subscriptions.admit(lane, run.handler).await;
     }
-    let room = room_for(run.bytes, run.count, driver).await?;
+    let room = reserve_capacity(run.bytes, run.count, driver).await?;
     let connection = connection.id;
     let run = Box::new(run);
     let sent = driver.events.send(LoopEvent::Broadcasts { connection, run, room }).await;
     sent.map_err(|_| CloseReason::Stopped)
 }
 
-async fn room_for(
+async fn reserve_capacity(
     bytes: usize,
     frames: usize,
     driver: &Driver,
 ) -> Result<[OwnedSemaphorePermit; 2], CloseReason> {
-    let for_bytes = driver.room_in_loop(bytes).await?;
-    let for_frames = Arc::clone(&driver.run_room).acquire_many_owned(frames as u32).await;
+    let for_bytes = driver.reserve_loop_capacity(bytes).await?;
+    let for_frames = Arc::clone(&driver.run_capacity).acquire_many_owned(frames as u32).await;
     Ok([for_bytes, for_frames.map_err(|_| CloseReason::Stopped)?])
 }
 
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_malformed_message_in_a_run_closes_the_connection_behind_the_earlier_ones() {
+    async fn a_malformed_message_in_a_run_closes_the_connection_after_earlier_ones_are_delivered() {
         let deadline = Duration::from_secs(20);
         let cluster = LocalCluster::builder(2).start().await.unwrap();
         cluster.join_all(deadline).await.unwrap();
@@ -99,7 +101,7 @@ mod tests {
 
         let mut bytes = Vec::new();
         reliable(1, "before", &mut bytes);
-        // Behind the length of the header and its two numbers.
+        // The tag follows the header's length and its `sequence` and `floor` fields.
         let tag_of_causal = bytes.len() + FRAME_PREFIX + 4;
         reliable(2, "malformed", &mut bytes);
         bytes[tag_of_causal] = 7;

@@ -11,10 +11,10 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use super::batch::{Batch, MAX_SLICES};
 use super::{Connection, Driver};
 use crate::driver::event_loop::LoopEvent;
-use crate::types::scheduling::pass;
+use crate::types::scheduling::yield_once;
 
-/// After this many batches of a single frame, others get the chance to add theirs.
-const MOSTLY_ALONE: u8 = 16;
+/// After this many single-frame batches, the writer yields once so that senders can fill a batch.
+const MAX_SINGLE_FRAME_BATCHES: u8 = 16;
 
 /// The state of writing one connection. [`Writer::run`] is cancel safe: nothing is lost.
 #[derive(Debug, Default)]
@@ -23,23 +23,24 @@ pub(crate) struct Writer {
     app: Batch,
     /// How many frames the last batch had.
     last_frames: usize,
-    /// How many batches of a single frame were written since others could last add theirs.
-    alone: u8,
-    /// A hello is written after which the connection turns to TLS.
-    greeted: bool,
+    /// How many single-frame batches were written since the writer last yielded.
+    single_frame_batches: u8,
+    /// Whether the writer has taken a hello that the TLS upgrade must follow.
+    is_tls_due: bool,
     /// The hello of this node, if it offers TLS.
     pub(super) hello: Option<Box<Hello>>,
 }
 
 impl Writer {
-    /// Writes frames as they are queued, until writing fails or the connection turns to TLS.
+    /// Writes frames as they are queued, until a write fails or the TLS upgrade is due.
     pub(crate) async fn run(
         &mut self,
         connection: &Connection,
         to: &mut (impl AsyncWrite + Unpin),
         driver: &Driver,
     ) -> io::Result<()> {
-        // The writing may wait for the peer, and the event loop must learn of full shares meanwhile.
+        // Report concurrently, because the event loop must learn of full shares while a write
+        // blocks.
         let report = async {
             loop {
                 connection.queue.shares_changed().await;
@@ -61,20 +62,25 @@ impl Writer {
     ) -> io::Result<()> {
         loop {
             self.flush(connection, to).await?;
-            if mem::take(&mut self.greeted) {
+            if mem::take(&mut self.is_tls_due) {
                 return Ok(());
             }
             connection.queue.ready().await;
-            // A single sender has nothing to add, and would wait for another thread to go on here.
-            self.alone = if self.last_frames > 1 { MOSTLY_ALONE } else { self.alone + 1 };
-            if self.alone >= MOSTLY_ALONE {
-                self.alone = 0;
-                pass().await;
+            // Yield so that concurrent senders can fill the batch. With a single sender, yield only
+            // rarely, because it has nothing to add and the yield would only increase its latency.
+            self.single_frame_batches = if self.last_frames > 1 {
+                MAX_SINGLE_FRAME_BATCHES
+            } else {
+                self.single_frame_batches + 1
+            };
+            if self.single_frame_batches >= MAX_SINGLE_FRAME_BATCHES {
+                self.single_frame_batches = 0;
+                yield_once().await;
             }
         }
     }
 
-    /// Writes all queued frames, but nothing behind a hello after which the connection turns to TLS.
+    /// Writes all queued frames, but stops after a hello that starts the TLS upgrade.
     pub(crate) async fn flush(
         &mut self,
         connection: &Connection,
@@ -83,16 +89,16 @@ impl Writer {
         loop {
             write(&mut self.control, to, usize::MAX, |_| {}).await?;
             let written = |bytes| connection.queue.written(bytes);
-            write(&mut self.app, to, connection.queue.portion(), written).await?;
-            if self.greeted || !connection.queue.take(&mut self.control, &mut self.app) {
-                // An encrypted connection may still have a part of the last record.
+            write(&mut self.app, to, connection.queue.release_threshold(), written).await?;
+            if self.is_tls_due || !connection.queue.take(&mut self.control, &mut self.app) {
+                // A TLS stream may still buffer part of the last record.
                 return to.flush().await;
             }
             let bytes = self.control.bytes() + self.app.bytes();
             self.last_frames = self.control.frames() + self.app.frames();
             connection.sent.add(bytes, self.last_frames);
             if let Some(hello) = self.control.hello.take() {
-                self.greeted = hello.begins_tls();
+                self.is_tls_due = hello.begins_tls();
                 self.hello = Some(hello);
             }
             if self.app.is_empty() {
@@ -104,12 +110,12 @@ impl Writer {
     }
 }
 
-/// Writes the rest of a batch and empties it. Calls `written` with the bytes written: after each
-/// `portion` of bytes, when the peer is slower, and at the end.
+/// Writes the rest of a batch and empties it. Reports the written bytes to `written` after every
+/// `release_threshold` bytes, whenever the socket would block, and at the end.
 async fn write(
     batch: &mut Batch,
     to: &mut (impl AsyncWrite + Unpin),
-    portion: usize,
+    release_threshold: usize,
     written: impl Fn(usize),
 ) -> io::Result<()> {
     let mut bytes = 0;
@@ -136,7 +142,7 @@ async fn write(
         }
         batch.advance(count);
         bytes += count;
-        if bytes >= portion {
+        if bytes >= release_threshold {
             written(bytes);
             bytes = 0;
         }

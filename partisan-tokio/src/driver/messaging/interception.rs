@@ -1,4 +1,4 @@
-//! The lock around the interposers of a node, and the tasks of the frames that they delay.
+//! Runs a node's interposers (message hooks) under a lock, and spawns tasks for delayed frames.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(crate) struct Interception {
     interposers: Mutex<Interposers>,
     /// One permit for each message that may be delayed at a time.
     delays: Arc<Semaphore>,
-    /// How many verdicts could not be applied: there was no room to delay the message, its new
+    /// How many verdicts could not be applied: too many messages were already delayed, the new
     /// payload was too long, or an interposer panicked.
     refused: AtomicU64,
     /// Needed since senders may run on threads outside of any runtime.
@@ -84,7 +84,7 @@ impl Interception {
         self.active.load(Ordering::Acquire)
     }
 
-    /// Shows a frame to the interposers, and queues what they leave of it.
+    /// Runs the interposers on an outgoing frame, and queues the resulting frames.
     pub(crate) fn outgoing(
         &self,
         connection: &Arc<Connection>,
@@ -113,7 +113,7 @@ impl Interception {
                 let connection = Arc::clone(connection);
                 self.spawn(async move {
                     if delay.passes(&connection).await {
-                        // This fails when the connection has closed, which loses any frame.
+                        // This fails if the connection has closed, which loses queued frames too.
                         _ = enqueue(&connection, passage);
                     }
                 });
@@ -122,7 +122,7 @@ impl Interception {
         }
     }
 
-    /// Shows a frame that has arrived to the interposers. `None` if they drop it.
+    /// Runs the interposers on a received frame. Returns `None` if they drop it.
     pub(crate) fn incoming(
         &self,
         connection: &Connection,
@@ -148,7 +148,7 @@ impl Interception {
     }
 
     fn fate(&self, connection: &Connection, side: Side, shown: Option<(Kind<'_>, &[u8])>) -> Fate {
-        // Frames of the handshake are not shown.
+        // Interposers do not see handshake frames.
         let (Some((kind, payload)), Some(lane)) = (shown, connection.lane()) else {
             return Fate::UNTOUCHED;
         };
@@ -156,7 +156,7 @@ impl Interception {
         let at = Instant::from_nanos(nanos);
         let passing = Passing { at, side, peer: lane.peer, channel: lane.channel, kind, payload };
         let mut interposers = self.interposers.lock();
-        // This is code of the application. Its panic must not end the node.
+        // Interposers are application code, so their panics must not crash the node.
         catch_unwind(AssertUnwindSafe(|| interposers.judge(&passing))).unwrap_or_else(|_| {
             tracing::error!(?side, ?kind, "an interposer panicked; the message passes as it is");
             self.refused.fetch_add(1, Ordering::Relaxed);
@@ -183,7 +183,7 @@ impl Interception {
 }
 
 impl Delay {
-    /// Waits for the delay. Returns `false` if the connection has ended in the meantime.
+    /// Sleeps for the delay. Returns `false` if the connection closes first.
     pub(crate) async fn passes(&self, connection: &Connection) -> bool {
         tokio::select! {
             biased;

@@ -1,7 +1,8 @@
 //! The queue of messages for one receiver.
 //!
-//! The core's [`Admission`] decides what the queue accepts and which sender waits. This file adds
-//! the entries, the lock and the wakers.
+//! The core's [`Admission`] decides what the queue accepts and which senders get backpressure. This
+//! module adds the storage, the lock and the wakers. To lock less often, the receiver takes all
+//! queued entries at once into a private batch (`taken`), and receives from that.
 
 mod entry;
 mod flow;
@@ -49,8 +50,8 @@ pub struct Message {
     /// Whether the message was forwarded by other nodes: see
     /// [`SendOptions::relay`](crate::SendOptions::relay).
     pub relayed: bool,
-    /// The content. It may share memory with messages that arrived together with it, so copy what you
-    /// keep for long.
+    /// The content. It may share a buffer with messages that arrived in the same read, so copy it
+    /// if you keep it for long.
     pub payload: Bytes,
 }
 
@@ -72,7 +73,7 @@ pub struct Mailbox {
     /// The registered name; `None` for the inbox.
     name: Option<Box<str>>,
     registry: Weak<Mailboxes>,
-    /// Entries that were taken from the queue together and are not received yet.
+    /// The current batch: entries taken from the shared queue but not yet received.
     taken: VecDeque<Entry>,
 }
 
@@ -100,7 +101,7 @@ impl Mailbox {
         }
     }
 
-    /// The next message, if one waits.
+    /// The next message, if one is queued.
     pub fn try_recv(&mut self) -> Option<Message> {
         if self.taken.is_empty() {
             self.queue.take(&mut self.taken, Load::default(), None);
@@ -144,9 +145,9 @@ pub(crate) struct MailboxQueue {
     label: OnceLock<Cow<'static, str>>,
     /// Set if the receiver is the forwarder of a topic.
     direct: OnceLock<Arc<dyn DirectDelivery>>,
-    /// About how many entries the receiver has taken together and not received.
+    /// Approximately how many entries are left in the receiver's current batch.
     taken: AtomicUsize,
-    /// The publications of the runs among those entries, beyond one for each run.
+    /// The additional publications in that batch: a run of `n` is one entry, and adds `n - 1` here.
     taken_in_runs: AtomicUsize,
     /// The [backlog](partisan_proto::processes::Actor::backlog) of the receiver.
     backlog: AtomicUsize,
@@ -155,21 +156,22 @@ pub(crate) struct MailboxQueue {
 #[derive(Debug)]
 struct State {
     entries: VecDeque<Entry>,
-    /// The publications of the runs among them, beyond one for each run.
+    /// The additional publications in `entries`: a run of `n` is one entry, and adds `n - 1` here.
     in_runs: usize,
     /// Counts the entries, and the inputs that the receiver has skipped and still holds.
     admission: Admission,
-    /// The receiver, if it found nothing and waits.
+    /// The receiver's waker, while it waits for an entry.
     receiver: Option<Waker>,
-    /// The receiver searches all entries each time it is woken, and only a signal can let it go on.
+    /// Only a signal can unblock the receiver. Other entries do not wake it, as it would rescan
+    /// all.
     waits_for_signal: bool,
-    /// False if the last search found no signal at all, and none has come since.
+    /// False if the last scan found no signal, and none has arrived since.
     may_have_signal: bool,
-    /// A task waits for room.
-    is_awaited: bool,
-    /// The line of the senders that wait for room, once there has been one.
-    line: Option<Arc<tokio::sync::Mutex<()>>>,
-    /// The mailboxes of the processes that get [`Offer::ROOM`].
+    /// Whether a sender is waiting for capacity.
+    has_blocked_sender: bool,
+    /// A fair mutex that queues the senders waiting for capacity. Allocated on first use.
+    waiters: Option<Arc<tokio::sync::Mutex<()>>>,
+    /// The mailboxes of the processes to notify with [`Offer::ROOM`] when there is capacity.
     offerers: Vec<Weak<MailboxQueue>>,
 }
 
@@ -177,14 +179,14 @@ impl State {
     /// Adds an entry without counting it.
     #[inline]
     fn append(&mut self, entry: Entry) {
-        // A queue would start with room for four entries, but most processes get one at a time.
+        // `VecDeque` would allocate four entries, but most processes get one at a time.
         if self.entries.capacity() == 0 {
             self.entries.reserve_exact(1);
         }
         self.entries.push_back(entry);
     }
 
-    /// Adds an entry with a payload of `bytes`, even if there is no room.
+    /// Adds an entry with a payload of `bytes`, even if the mailbox is full.
     #[inline]
     fn push(&mut self, bytes: usize, entry: Entry, mut flow: &NodeFlow) {
         if self.admission.add(bytes, &mut flow) {
@@ -200,9 +202,9 @@ impl State {
         self.push(payload.len(), Entry::Message(Message { from, channel, relayed, payload }), flow);
     }
 
-    /// Whether tasks wait for room, and may go on now. They are then no longer awaited.
+    /// Whether waiting senders can proceed now. If so, clears the flag that says they are waiting.
     fn releases_senders(&mut self) -> bool {
-        self.admission.admits_local() && mem::take(&mut self.is_awaited)
+        self.admission.admits_local() && mem::take(&mut self.has_blocked_sender)
     }
 }
 
@@ -235,8 +237,8 @@ impl MailboxQueue {
             receiver: None,
             waits_for_signal: false,
             may_have_signal: false,
-            is_awaited: false,
-            line: None,
+            has_blocked_sender: false,
+            waiters: None,
             offerers: Vec::new(),
         });
         let (label, direct, taken, taken_in_runs, backlog) = Default::default();
@@ -253,8 +255,8 @@ impl MailboxQueue {
         }
     }
 
-    /// Takes messages from the front of `arrived`, as long as they have the same destination as the
-    /// first one. Returns `false` if the mailbox does not admit the next one.
+    /// Moves messages from the front of `arrived` into this mailbox, as long as they have the same
+    /// destination as the first one. Returns `false` if the mailbox does not admit the next one.
     pub(crate) fn push_run(&self, lane: PeerLane, arrived: &mut VecDeque<Arrived>) -> bool {
         let mut state = self.state.lock();
         let mut flow = &*self.flow;
@@ -275,7 +277,7 @@ impl MailboxQueue {
         is_admitted
     }
 
-    /// Adds a message of this node. Returns it if there is no room, or if the process has ended.
+    /// Adds a local message. Returns the payload if the mailbox is full or its process has exited.
     pub(crate) fn push_local(&self, lane: PeerLane, payload: Bytes) -> Result<(), Bytes> {
         let mut state = self.state.lock();
         let has_ended = state.admission.is_closed() && self.owner.is_some();
@@ -287,14 +289,14 @@ impl MailboxQueue {
         Ok(())
     }
 
-    /// Adds a message even if there is no room, because its sender has waited for room.
+    /// Adds a message even if the mailbox is full, because its sender already waited for capacity.
     pub(crate) fn push_waited(&self, lane: PeerLane, relayed: bool, payload: Bytes) {
         let mut state = self.state.lock();
         state.push_message(lane, relayed, payload, &self.flow);
         self.wake(state);
     }
 
-    /// Calls `change` with the rules of this mailbox, and wakes the senders that may go on then.
+    /// Calls `change` on the admission state, then wakes waiting senders if there is capacity.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Admission, &mut &NodeFlow) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state.admission, &mut &*self.flow);
@@ -305,7 +307,7 @@ impl MailboxQueue {
         result
     }
 
-    /// Adds a request if there is room, and if the process has not ended.
+    /// Adds a request. Fails if the mailbox is full or its process has exited.
     #[inline]
     pub(crate) fn push_request(&self, reply_to: ReplyTo, payload: Bytes) -> Result<(), Failure> {
         let mut state = self.state.lock();
@@ -320,12 +322,13 @@ impl MailboxQueue {
         Ok(())
     }
 
-    /// Adds a signal even if there is no room.
+    /// Adds a signal, even if the mailbox is full.
     pub(crate) fn push_signal(&self, signal: Signal) {
         let mut state = self.state.lock();
         if !state.admission.is_closed() {
             state.append(Entry::Signal(Box::new(signal)));
-            (state.waits_for_signal, state.may_have_signal) = (false, true);
+            state.waits_for_signal = false;
+            state.may_have_signal = true;
         }
         self.wake(state);
     }
@@ -333,18 +336,18 @@ impl MailboxQueue {
     /// Wakes the receiver if it waits and there is an entry for it.
     #[inline]
     fn wake(&self, mut state: MutexGuard<'_, State>) {
-        let has_news = !state.entries.is_empty() && !state.waits_for_signal;
-        let receiver = if has_news { state.receiver.take() } else { None };
+        let has_work = !state.entries.is_empty() && !state.waits_for_signal;
+        let receiver = if has_work { state.receiver.take() } else { None };
         drop(state);
         if let Some(receiver) = receiver {
             receiver.wake();
         }
     }
 
-    /// Waits until there is room, behind the tasks that wait already. Only the first of them is woken.
+    /// Waits for capacity, in FIFO order. Only the first waiter is woken.
     pub(crate) async fn room(&self) {
-        let line = Arc::clone(self.state.lock().line.get_or_insert_default());
-        let _first = line.lock().await;
+        let waiters = Arc::clone(self.state.lock().waiters.get_or_insert_default());
+        let _first = waiters.lock().await;
         loop {
             let mut room = std::pin::pin!(self.room.notified());
             room.as_mut().enable();
@@ -353,14 +356,14 @@ impl MailboxQueue {
                 if state.admission.admits_local() {
                     return;
                 }
-                state.is_awaited = true;
+                state.has_blocked_sender = true;
             }
             room.await;
         }
     }
 
-    /// Gives another mailbox [`Offer::ROOM`] when this one has room or is closed.
-    pub(super) fn tell_of_room(&self, offerer: &Arc<Self>) {
+    /// Sends [`Offer::ROOM`] to `offerer` once this mailbox has capacity or is closed.
+    pub(super) fn notify_on_capacity(&self, offerer: &Arc<Self>) {
         let mut state = self.state.lock();
         let new = Arc::downgrade(offerer);
         if state.admission.admits_local() {
@@ -369,7 +372,7 @@ impl MailboxQueue {
         }
         state.offerers.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&new));
         state.offerers.push(new);
-        state.is_awaited = true;
+        state.has_blocked_sender = true;
     }
 
     fn on_room(&self) {
@@ -378,7 +381,7 @@ impl MailboxQueue {
         offerers.iter().filter_map(Weak::upgrade).for_each(|it| it.push_signal(Offer::ROOM));
     }
 
-    /// Takes what there is. Returns `false` when no more can come.
+    /// Refills the receiver's batch. Returns `false` once the mailbox is closed and empty.
     #[inline]
     pub(crate) fn poll_refill(
         &self,
@@ -386,7 +389,7 @@ impl MailboxQueue {
         held: Load,
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
-        // Lets other tasks run, even if there is always something to take.
+        // Yield cooperatively, so that a mailbox that is never empty cannot starve other tasks.
         let budget = ready!(coop::poll_proceed(cx));
         let taken = self.take(taken, held, Some(cx.waker()));
         if taken == Taken::Nothing {
@@ -396,8 +399,9 @@ impl MailboxQueue {
         Poll::Ready(taken == Taken::Some)
     }
 
-    /// Takes all entries; `taken` must be empty. If there are none, the receiver is woken once there is
-    /// one. `held` is the load of inputs that the receiver has skipped. They still count as waiting.
+    /// Moves all entries into `taken`, which must be empty. If there are none, registers `receiver`
+    /// to be woken by the next one. `held` is the load of the inputs that the receiver has skipped,
+    /// which still count against the mailbox's limits.
     pub(crate) fn take(
         &self,
         taken: &mut VecDeque<Entry>,
@@ -443,17 +447,17 @@ impl MailboxQueue {
         taken.into_iter().rev().for_each(|entry| state.entries.push_front(entry));
     }
 
-    /// What waits, without signals.
+    /// The number and size of the queued entries, excluding signals.
     pub(crate) fn load(&self) -> Load {
         self.state.lock().admission.load()
     }
 
-    /// How many messages and requests wait.
+    /// How many messages and requests are queued.
     pub(crate) fn len(&self) -> usize {
         self.load().messages
     }
 
-    /// Accepts no more messages. Those that wait can still be received.
+    /// Rejects further messages. Queued ones can still be received.
     pub(crate) fn close(&self) {
         let mut state = self.state.lock();
         state.admission.close(&mut &*self.flow);

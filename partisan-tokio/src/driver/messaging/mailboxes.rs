@@ -40,7 +40,7 @@ pub(crate) struct Mailboxes {
     pub(crate) directory: RwLock<Directory<Arc<MailboxQueue>>>,
     closed: AtomicBool,
     flow: Arc<NodeFlow>,
-    /// Messages for a name that is not registered, or for a process that has ended.
+    /// Counts messages for an unregistered name, or for a process that has exited.
     pub(crate) undeliverable: AtomicU64,
 }
 
@@ -67,7 +67,7 @@ impl Mailboxes {
         self.birth
     }
 
-    /// How many messages and bytes a mailbox holds at most.
+    /// The capacity of a mailbox, in messages and in bytes.
     pub(crate) const fn limits(&self) -> (usize, usize) {
         (self.max.messages, self.max.bytes)
     }
@@ -77,8 +77,8 @@ impl Mailboxes {
         &self.flow
     }
 
-    /// Called some time after the start. If the application has not opened the inbox, senders stop
-    /// waiting for it.
+    /// Called when the grace period after startup expires. If the application has not opened the
+    /// inbox, it stops applying backpressure and drops what does not fit.
     pub(crate) fn abandon_inbox(&self) {
         self.inbox.update(|inbox, flow| inbox.abandon(flow));
     }
@@ -120,7 +120,7 @@ impl Mailboxes {
             return self.inbox_taken.store(false, Ordering::Release);
         };
         self.directory.write().close(name);
-        // Connections may be waiting for room that this queue will never have.
+        // Closing releases the connections that are waiting for capacity in this queue.
         queue.close();
     }
 
@@ -153,7 +153,7 @@ impl Mailboxes {
         self.inbox.count(Receiver::Inbox, &self.directory.read(), all);
     }
 
-    /// The mailbox of the process with this number, if it belongs to this incarnation of the node.
+    /// The mailbox of the process with this serial, if `birth` is this node's start incarnation.
     fn numbered(&self, birth: Incarnation, process: Serial) -> Option<Arc<MailboxQueue>> {
         self.directory.read().process(ProcessAt { birth, serial: process }).cloned()
     }
@@ -200,7 +200,7 @@ impl Mailboxes {
         Ok(())
     }
 
-    /// Passes publications to their subscribers, if the core can do that without their forwarder.
+    /// Delivers publications directly to their subscribers, if their forwarder can be bypassed.
     fn deliver_directly(&self, now: Instant, lane: PeerLane, message: &mut Arrived) -> bool {
         let directory = self.directory.read();
         let direct = directory.find(&message.destination).and_then(|it| it.direct_delivery());
@@ -209,7 +209,7 @@ impl Mailboxes {
         direct.is_some_and(|it| it.try_deliver(now, &mailboxes, from, &mut message.payload))
     }
 
-    /// Delivers a message of this node without waiting. Fails with the mailbox to wait for if it is full.
+    /// Delivers a local message without waiting. If the mailbox is full, returns it to wait on.
     pub(crate) fn deliver_local(
         &self,
         lane: PeerLane,
@@ -220,7 +220,7 @@ impl Mailboxes {
             if mailbox.push_local(lane, payload).is_ok() {
                 return Ok(());
             }
-            // The wait for a closed mailbox ends at once, so its sender would try again and again.
+            // Waiting on a closed mailbox returns immediately, so the sender would spin on retries.
             if !mailbox.update(|admission, _| admission.is_closed()) {
                 return Err(mailbox);
             }
@@ -229,7 +229,7 @@ impl Mailboxes {
         Ok(())
     }
 
-    /// Delivers a message that an actor passes on. Returns `false` if the mailbox is full.
+    /// Delivers a message that an actor forwards. Returns `false` if the mailbox is full.
     #[inline]
     pub(crate) fn offer(&self, Offer { to, from, channel, payload, wake, .. }: Offer) -> bool {
         let at = |serial| Destination::Process(ProcessAt { birth: self.birth(), serial });
@@ -237,14 +237,14 @@ impl Mailboxes {
             return true;
         };
         if let Some(offerer) = wake.and_then(|serial| self.find(&at(serial))) {
-            full.tell_of_room(&offerer);
+            full.notify_on_capacity(&offerer);
         }
         false
     }
 
-    /// Delivers a message whose connection has waited for room, even if there is none now. Returns
-    /// `false` if the destination does not exist.
-    pub(crate) fn deliver_waited(&self, lane: PeerLane, relayed: bool, arrived: Arrived) -> bool {
+    /// Delivers a message even if the mailbox is full, because its connection already waited for
+    /// capacity. Returns `false` if the destination does not exist.
+    pub(crate) fn deliver_admitted(&self, lane: PeerLane, relayed: bool, arrived: Arrived) -> bool {
         let mailbox = self.find(&arrived.destination);
         if let Some(mailbox) = &mailbox {
             mailbox.push_waited(lane, relayed, arrived.payload);
@@ -324,7 +324,7 @@ impl Receivers for Mailboxes {
     }
 }
 
-/// The error for a name that the directory has refused.
+/// The error for a name that the directory has rejected.
 pub(crate) fn name_error(name: &str, refused: NameRefused) -> NodeError {
     match (refused, ProcessName::new(name)) {
         (NameRefused::Reserved, _) => NodeError::ReservedName(name.to_owned()),
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_find_their_mailboxes_in_order() {
+    fn messages_reach_their_mailboxes_in_fifo_order() {
         let all = mailboxes(10, 1000);
         let mut inbox = all.inbox().unwrap();
         let mut named = all.register("n").unwrap();
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_mailbox_leaves_the_rest_of_the_batch() {
+    fn a_full_mailbox_leaves_the_rest_of_the_batch_undelivered() {
         for all in [mailboxes(2, 1000), mailboxes(1000, 2)] {
             let mut inbox = all.inbox().unwrap();
             let mut batch = arrived(&[("", "1"), ("", "2"), ("", "3")]);
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_a_dropped_inbox_had_taken_go_to_the_next_one() {
+    fn unreceived_messages_survive_dropping_and_reopening_the_inbox() {
         let all = mailboxes(10, 1000);
         let mut inbox = all.inbox().unwrap();
         all.deliver(lane(), &mut arrived(&[("", "1"), ("", "2")]), Instant::default).unwrap();
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dropping_a_full_named_mailbox_ends_the_wait_for_it() {
+    async fn dropping_a_full_named_mailbox_releases_blocked_senders() {
         let all = mailboxes(1, 1000);
         let named = all.register("n").unwrap();
         let mut batch = arrived(&[("n", "1"), ("n", "2")]);
@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_local_sender_does_not_wait_for_a_process_that_has_ended_and_is_still_listed() {
+    fn a_local_sender_does_not_block_on_an_exited_process_that_is_still_registered() {
         let all = mailboxes(10, 1000);
         let serial = Serial(1);
         let queue = Arc::new(MailboxQueue::new(Some(serial), all.limits(), Arc::default()));
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_mailbox_ends_after_its_last_message() {
+    async fn a_closed_mailbox_returns_none_after_its_last_message() {
         let all = mailboxes(10, 1000);
         let mut inbox = all.inbox().unwrap();
         all.deliver(lane(), &mut arrived(&[("", "1")]), Instant::default).unwrap();

@@ -1,4 +1,4 @@
-//! The queues in which messages wait for their receivers, and the interposers before them.
+//! Mailboxes, and the interposers that see messages before they are sent or delivered.
 
 pub(crate) mod interception;
 pub(crate) mod mailbox;

@@ -1,5 +1,9 @@
-//! The operations of processes, and of handles that call and monitor them, in one order for the
-//! event loop.
+//! The FIFO queue through which processes, and handles that call or monitor them, send operations
+//! to the event loop.
+//!
+//! Messages on the fast path bypass this queue, so they could overtake an operation such as a
+//! monitor. To prevent that, such an operation acts as a *fence* until it has been performed: see
+//! [`order`](super::order).
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -11,14 +15,14 @@ use partisan_proto::messaging::fast_path::Fence;
 use partisan_proto::{Answer, Command, CommandError, ProcessAct, ProcessName, Serial};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use super::order::{Sender, UnderWay};
+use super::order::{InFlight, Sender};
 use super::spawn::Spawn;
 use crate::driver::calls::Caller;
 use crate::driver::event_loop::EventLoop;
 use crate::types::entrance::Entrance;
 use crate::types::error::NodeError;
 
-/// How many bytes one operation counts in addition to its payload.
+/// The bytes that each operation is charged in addition to its payload.
 const OPERATION_BYTES: usize = 256;
 
 /// An operation that a process performs or requests.
@@ -30,13 +34,13 @@ pub(crate) enum Operation {
     Spawn(Box<Spawn>),
     Register(Serial, ProcessName, oneshot::Sender<Result<(), NodeError>>),
     Unregister(ProcessName, oneshot::Sender<Result<(), NodeError>>),
-    /// The call of a task to a built-in function.
+    /// A task's call to a built-in function.
     Call(Box<Call>, Caller),
     /// A step of an actor.
     Run(Job),
-    /// Causes a turn of the event loop, because the calls need one.
+    /// Does nothing but wake the event loop, so that it checks for work outside its queues.
     Wake,
-    /// Answered when all operations before it are done.
+    /// Completes when all earlier operations are done.
     Barrier(oneshot::Sender<()>),
 }
 
@@ -49,34 +53,34 @@ impl fmt::Debug for Job {
     }
 }
 
-/// An operation, and what is held until it and all resulting actions are done.
+/// An operation, with the resources that it holds until it and all resulting actions are done.
 #[derive(Debug)]
 pub(crate) struct QueuedOperation {
     pub(crate) operation: Operation,
     pub(crate) reservation: Reservation,
 }
 
-/// What an operation holds until it is done.
+/// The event loop capacity and the fence that an operation holds until it is done.
 #[derive(Debug, Default)]
 pub(crate) struct Reservation {
     _room: Option<OwnedSemaphorePermit>,
-    /// Present if its sender must wait for it before it sends anything straight.
-    _under_way: Option<UnderWay>,
+    /// Present if the sender must not use the fast path until the operation is done.
+    _in_flight: Option<InFlight>,
 }
 
 impl Reservation {
-    /// Room for a payload.
+    /// A reservation that holds only capacity for a payload.
     pub(crate) const fn room(room: OwnedSemaphorePermit) -> Self {
-        Self { _room: Some(room), _under_way: None }
+        Self { _room: Some(room), _in_flight: None }
     }
 }
 
 /// Sends operations to the event loop.
 ///
-/// The queue has no limit of its own. Instead, each operation must reserve room first, from the
-/// same room as the payloads that arrive. The exceptions are operations that end something (a
-/// process, a call, a monitor): there cannot be more of them than of what they end. An actor that finds no
-/// room waits for the event loop after its step.
+/// The channel is unbounded. Backpressure comes from a byte semaphore instead, which operations
+/// share with received payloads. Operations that terminate a process, a call or a monitor need no
+/// permit, because their number is bounded by the things that they terminate. An actor that gets no
+/// permit sends anyway, and waits for the event loop after its step.
 #[derive(Clone, Debug)]
 pub(crate) struct OperationSender(Arc<Inner>);
 
@@ -86,11 +90,11 @@ struct Inner {
     entrance: Entrance,
     room: Arc<Semaphore>,
     max_bytes: usize,
-    /// Counts the monitors, links and exit signals that the event loop has not performed yet. An
-    /// application may set a monitor with one handle and send with another, so all handles wait for them.
+    /// Counts the monitors, links and exit signals that the event loop has not performed yet. They
+    /// fence all handles, because an application may monitor with one handle and send with another.
     signals: Sender,
-    /// The event loop holds this during a step whose messages others must not act on yet. Code of the
-    /// application may run in that step and look up a name.
+    /// The event loop holds this during a step whose messages others must not act on yet. It is
+    /// reentrant because application code may run in that step and look up a name.
     step: AssertUnwindSafe<ReentrantMutex<()>>,
 }
 
@@ -110,26 +114,27 @@ impl OperationSender {
         u32::try_from(bytes).unwrap_or(u32::MAX)
     }
 
-    /// Waits for room for an operation with a payload of this many bytes.
+    /// Waits for event loop capacity for an operation with a payload of this many bytes.
     pub(crate) async fn room(&self, payload: usize) -> LoopPermit<'_> {
-        // This fails when the event loop has ended; then the operation is refused.
+        // This fails if the event loop has exited. Sending the operation then fails too.
         let permit = Arc::clone(&self.0.room).acquire_many_owned(self.bytes(payload)).await.ok();
         if permit.is_none() {
-            // A closed semaphore never makes a task give way.
+            // A closed semaphore never yields, so a caller that retries could starve other tasks.
             tokio::task::coop::consume_budget().await;
         }
         LoopPermit { operations: self, permit }
     }
 
-    /// As [`OperationSender::room`], without a wait. The result may be [overdrawn](LoopPermit::is_overdrawn).
+    /// Like [`OperationSender::room`], but does not wait. The result may be
+    /// [overdrawn](LoopPermit::is_overdrawn).
     pub(crate) fn room_now(&self, payload: usize) -> LoopPermit<'_> {
         let permit = Arc::clone(&self.0.room).try_acquire_many_owned(self.bytes(payload)).ok();
         LoopPermit { operations: self, permit }
     }
 
-    /// Runs code in the event loop, for an actor that waits for it and so needs no room.
+    /// Runs an actor's job in the event loop. It needs no permit, because the actor awaits it.
     pub(crate) fn run(&self, job: impl FnOnce(&mut EventLoop) + Send + 'static) {
-        // This fails when the event loop has ended. It drops the job, which its actor notices.
+        // If the event loop has exited, this drops the job, which its actor notices.
         let _ = self.enqueue(Operation::Run(Job(Box::new(job))), Reservation::default());
     }
 
@@ -138,28 +143,28 @@ impl OperationSender {
         (self.0.step.lock(), self.0.signals.begin())
     }
 
-    /// Waits until the event loop has performed the rest of a step, before a look at the names.
+    /// Blocks until the event loop has finished any fenced step. Call it before a name lookup.
     pub(crate) fn await_step(&self) {
         if self.has_signals() {
             drop(self.0.step.lock());
         }
     }
 
-    /// As [`OperationSender::await_step`], before messages of a peer are delivered.
+    /// The async form of [`OperationSender::await_step`], used before delivering a peer's messages.
     pub(crate) async fn after_step(&self) {
         if self.has_signals() && self.0.step.is_locked() {
-            // This fails when the node has stopped; then there is no order to keep.
+            // This fails only if the node has stopped, and then ordering no longer matters.
             _ = Box::pin(self.ask(Operation::Barrier)).await;
         }
     }
 
-    /// Sends an operation that ends something, and so needs no room.
+    /// Sends an operation that terminates a process, call or monitor, and so needs no permit.
     pub(crate) fn end(&self, process: Serial, act: ProcessAct) {
-        // This fails when the event loop has ended; then there is nothing left to end.
+        // This fails only if the event loop has exited, and then nothing is left to terminate.
         let _ = self.enqueue(Operation::Act(process, Box::new(act)), Reservation::default());
     }
 
-    /// Sends what a process does, in order with what the sender does next.
+    /// Sends a process's operation, fenced so that the sender's later messages cannot overtake it.
     pub(crate) async fn act(
         &self,
         sender: &Sender,
@@ -173,18 +178,18 @@ impl OperationSender {
         self.room(payload).await.act(sender, process, act)
     }
 
-    /// Whether a monitor, a link or an exit signal of this node is under way.
+    /// Whether a monitor, link or exit signal is still waiting for the event loop.
     pub(crate) fn has_signals(&self) -> bool {
         self.0.signals.is_behind()
     }
 
-    /// Causes a turn of the event loop.
+    /// Wakes the event loop for a turn.
     pub(crate) fn wake(&self) {
-        // This fails when the event loop has ended; then there are no calls.
+        // This fails only if the event loop has exited, and then there is nothing to wake.
         let _ = self.enqueue(Operation::Wake, Reservation::default());
     }
 
-    /// Sends an operation and waits for its answer.
+    /// Sends an operation and waits for its reply.
     pub(crate) async fn ask<T>(
         &self,
         operation: impl FnOnce(oneshot::Sender<T>) -> Operation,
@@ -212,8 +217,8 @@ impl From<Stopped> for NodeError {
     }
 }
 
-/// Reserved room for one operation. Sending with reserved room does not wait, so it cannot be
-/// canceled half way.
+/// Event loop capacity reserved for one operation. Sending with it does not wait, so it cannot be
+/// canceled halfway.
 #[derive(Debug)]
 pub(crate) struct LoopPermit<'a> {
     operations: &'a OperationSender,
@@ -221,7 +226,7 @@ pub(crate) struct LoopPermit<'a> {
 }
 
 impl LoopPermit<'_> {
-    /// Whether there was no room.
+    /// Whether no capacity could be reserved, so that sending exceeds the limit.
     pub(crate) const fn is_overdrawn(&self) -> bool {
         self.permit.is_none()
     }
@@ -230,27 +235,27 @@ impl LoopPermit<'_> {
         self.send(operation, None)
     }
 
-    /// Sends an operation, in order with what the sender does next.
+    /// Sends an operation, fenced so that the sender's later messages cannot overtake it.
     pub(crate) fn in_order(self, sender: &Sender, operation: Operation) -> Result<(), Stopped> {
         self.send(operation, Some(sender.begin()))
     }
 
-    /// Sends what a process does, in order with what the sender does next.
+    /// Sends a process's operation, with the [`Fence`] that this kind of operation requires.
     pub(crate) fn act(
         self,
         sender: &Sender,
         process: Serial,
         act: ProcessAct,
     ) -> Result<(), Stopped> {
-        let under_way = Fence::of(&act).map(|fence| match fence {
+        let in_flight = Fence::of(&act).map(|fence| match fence {
             Fence::Node => self.operations.0.signals.begin(),
             Fence::Sender => sender.begin(),
         });
-        self.send(Operation::Act(process, Box::new(act)), under_way)
+        self.send(Operation::Act(process, Box::new(act)), in_flight)
     }
 
-    fn send(self, operation: Operation, under_way: Option<UnderWay>) -> Result<(), Stopped> {
-        let reservation = Reservation { _room: self.permit, _under_way: under_way };
+    fn send(self, operation: Operation, in_flight: Option<InFlight>) -> Result<(), Stopped> {
+        let reservation = Reservation { _room: self.permit, _in_flight: in_flight };
         self.operations.enqueue(operation, reservation)
     }
 }

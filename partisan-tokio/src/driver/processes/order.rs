@@ -1,22 +1,23 @@
 //! Counts the operations that senders must not overtake on the fast path.
 //!
-//! [`Fence`](partisan_proto::messaging::fast_path::Fence) says which operations these are, and which
-//! senders wait for them. Each handle has a counter, and `OperationSender` has one for the whole node.
+//! [`Fence`](partisan_proto::messaging::fast_path::Fence) defines which operations these are, and
+//! which senders wait for them. Each handle has a counter, and `OperationSender` has one for the
+//! whole node.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Counts the operations of one handle of a node that the event loop has not performed yet. A process
-/// has a handle of its own. A clone begins with none, because it is another sender.
+/// Counts one handle's operations that the event loop has not performed yet. Each process has its
+/// own handle. A clone starts at zero, because it is a separate sender.
 #[derive(Debug, Default)]
 pub(crate) struct Order(OnceLock<Sender>);
 
-/// The process or the handle that an [`Order`] belongs to.
+/// The shared counter of one sender's in-flight operations. A sender is a process or a handle.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sender(Arc<AtomicUsize>);
 
 impl Order {
-    /// Whether the event loop still has to perform something for this sender.
+    /// Whether this sender has operations in flight.
     pub(crate) fn is_behind(&self) -> bool {
         self.0.get().is_some_and(Sender::is_behind)
     }
@@ -32,9 +33,9 @@ impl Sender {
     }
 
     /// Counts an operation until the result is dropped.
-    pub(crate) fn begin(&self) -> UnderWay {
+    pub(crate) fn begin(&self) -> InFlight {
         self.0.fetch_add(1, Ordering::Relaxed);
-        UnderWay(Arc::clone(&self.0))
+        InFlight(Arc::clone(&self.0))
     }
 }
 
@@ -44,11 +45,11 @@ impl Clone for Order {
     }
 }
 
-/// An operation that the event loop has not performed yet.
+/// A guard that counts an operation as in flight until it is dropped.
 #[derive(Debug)]
-pub(crate) struct UnderWay(Arc<AtomicUsize>);
+pub(crate) struct InFlight(Arc<AtomicUsize>);
 
-impl Drop for UnderWay {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Release);
     }
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sender_is_behind_while_one_of_its_operations_is_under_way() {
+    fn a_sender_is_behind_while_any_of_its_operations_is_in_flight() {
         let order = Order::default();
         assert!(!order.is_behind());
         let one = order.sender().begin();

@@ -27,12 +27,12 @@ use crate::io::{NodeActivity, TaskKind};
 use crate::types::error::NodeError;
 use crate::types::id_hasher::BuildIdHasher;
 
-/// A process that has not ended.
+/// A live process.
 pub(crate) struct ProcessEntry {
     pub(crate) state: Arc<ProcessState>,
     /// `None` for a process without a task.
     task: Option<AbortHandle>,
-    /// Present while the process waits for its permission to start.
+    /// The task of a remotely spawned process, until the requesting node allows it to start.
     held: Option<Box<(Task, RemoteSpawn)>>,
 }
 
@@ -40,9 +40,9 @@ pub(crate) struct ProcessEntry {
 #[derive(Default)]
 pub(crate) struct Processes {
     pub(crate) entries: OrderedMap<Serial, ProcessEntry>,
-    /// The open commands of processes.
+    /// The pending commands of processes.
     pending: HashMap<Ticket, Reply, BuildIdHasher>,
-    /// The processes that other nodes have asked for while the present actions were performed.
+    /// Remote spawn requests, deferred until the current actions have been performed.
     pub(crate) requested: Vec<Spawn>,
     tasks: JoinSet<()>,
     barriers: Vec<oneshot::Sender<()>>,
@@ -50,17 +50,17 @@ pub(crate) struct Processes {
 }
 
 impl Processes {
-    /// When the present phase of the stop ends, once the processes of the node are asked to end.
+    /// The deadline of the current shutdown phase, once processes have been asked to exit.
     pub(crate) fn stops_at(&self) -> Option<Instant> {
         Some(self.stopping.as_ref()?.stop.as_ref()?.wake_at())
     }
 
-    /// The state of a process that has not ended.
+    /// The state of a live process.
     pub(crate) fn state(&self, process: Serial) -> Option<Arc<ProcessState>> {
         self.entries.get(&process).map(|entry| Arc::clone(&entry.state))
     }
 
-    /// Removes a task that has ended.
+    /// Waits for a process's task to finish, and removes it.
     pub(crate) async fn reap(&mut self) -> bool {
         self.tasks.join_next().await.is_some()
     }
@@ -69,20 +69,20 @@ impl Processes {
         !self.tasks.is_empty()
     }
 
-    /// Aborts all processes, and waits until they have ended, but not for longer than `grace`.
+    /// Aborts all processes, and waits up to `grace` for their tasks to finish.
     pub(crate) async fn end_tasks(&mut self, grace: Duration) {
         end_tasks(mem::take(&mut self.tasks), grace).await;
     }
 
-    /// Reports to waiting tasks that all operations before the end of this turn are done.
-    pub(crate) fn pass_barriers(&mut self) {
+    /// Completes this turn's barriers. Call it once all earlier operations are done.
+    pub(crate) fn complete_barriers(&mut self) {
         for barrier in self.barriers.drain(..) {
             // The task may have stopped waiting.
             let _ = barrier.send(());
         }
     }
 
-    /// Ends all waits for signals, since none will come.
+    /// Fails all waits for signals, because the node has stopped.
     pub(crate) fn close(&mut self) {
         for entry in self.entries.values() {
             entry.state.stop();
@@ -90,7 +90,7 @@ impl Processes {
     }
 }
 
-/// Aborts tasks, and waits until they have ended, but not for longer than `grace`.
+/// Aborts tasks, and waits up to `grace` for them to finish.
 pub(crate) async fn end_tasks(mut tasks: JoinSet<()>, grace: Duration) {
     tasks.abort_all();
     let all = async { while tasks.join_next().await.is_some() {} };
@@ -101,21 +101,21 @@ pub(crate) async fn end_tasks(mut tasks: JoinSet<()>, grace: Duration) {
 
 impl EventLoop {
     /// Creates the process on whose behalf handles make calls and set monitors.
-    pub(crate) fn spawn_own(&mut self) {
+    pub(crate) fn spawn_node_process(&mut self) {
         let own = Arc::clone(&self.driver.own);
         if let Err(error) = self.add_process(&own, SpawnOptions::default(), None) {
             tracing::error!(%error, "the node has no process of its own");
         }
     }
 
-    /// Performs an operation of a process. Replies may fail, since the caller may have stopped waiting.
+    /// Performs an operation. Failed replies are ignored: the caller may have stopped waiting.
     pub(crate) fn on_operation(
         &mut self,
         QueuedOperation { operation, reservation }: QueuedOperation,
     ) {
         self.reservations.push(reservation);
         if matches!(operation, Operation::Spawn(_) | Operation::Register(..) | Operation::Run(_)) {
-            // The ends of processes free their names.
+            // Perform pending exits first, because they free names that this operation may claim.
             self.perform_all();
         }
         match operation {
@@ -141,7 +141,7 @@ impl EventLoop {
         }
     }
 
-    /// Gives the core an act of a process.
+    /// Passes a process's operation to the core, and updates the directory if an alias changes.
     pub(crate) fn act(&mut self, process: Serial, act: Box<ProcessAct>) {
         if let ProcessAct::Ended(reason) = &*act {
             self.on_process_ended(process, reason);
@@ -152,7 +152,7 @@ impl EventLoop {
         alias.inspect(|alias| self.update_name(alias));
     }
 
-    /// Spawns a process after the present actions are performed.
+    /// Spawns a process after the current actions have been performed.
     pub(crate) fn spawn_later(&mut self, spawn: Spawn) {
         self.processes.requested.push(spawn);
     }
@@ -185,7 +185,7 @@ impl EventLoop {
         }
     }
 
-    /// Adds a process that does not run yet. The supervisor ends it when the node stops.
+    /// Registers a process without starting it. On shutdown, its `supervisor` stops it.
     pub(crate) fn add_process(
         &mut self,
         state: &Arc<ProcessState>,
@@ -212,7 +212,7 @@ impl EventLoop {
         Ok(spawned.inspect_err(|_| self.on_process_ended(process, &ExitReason::NoProcess))?)
     }
 
-    /// Runs the task of a process. Drops it if the process was refused or has ended.
+    /// Spawns a process's task, or drops it if the process was rejected or has already exited.
     pub(crate) fn run_process(&mut self, serial: Serial, task: Task) {
         let Some(entry) = self.processes.entries.get_mut(&serial) else {
             caught(|| drop(task));
@@ -235,20 +235,19 @@ impl EventLoop {
         Ok(done?)
     }
 
-    /// Handles the core's answer to a command of a process.
+    /// Forwards the core's reply to the process that sent the command.
     pub(crate) fn on_reply(&mut self, ticket: Ticket, result: Result<Answer, CommandError>) {
         _ = self.processes.pending.remove(&ticket).map(|reply| reply.send(result));
     }
 
-    /// Copies to the directory which process has a name or an alias.
+    /// Syncs the directory with the core's current owner of a name or alias.
     fn update_name(&self, name: &ProcessName) {
         let holder = self.core.whereis(name).map(|process| process.serial);
         self.driver.mailboxes.directory.write().update(name, holder);
         self.driver.machine.observe(NodeActivity::Named(name, holder));
     }
 
-    /// Removes a process that has ended: messages do not reach it any more, and its task is
-    /// aborted.
+    /// Removes a process that has exited: it receives no more messages, and its task is aborted.
     pub(crate) fn on_process_ended(&mut self, process: Serial, reason: &ExitReason) {
         let Some(entry) = self.processes.entries.remove(&process) else { return };
         if let Some(Stopping { stop: Some(stop), .. }) = &mut self.processes.stopping {

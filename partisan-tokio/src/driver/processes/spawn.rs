@@ -1,4 +1,4 @@
-//! How processes start, and how they end.
+//! Spawning processes, and reporting their exits.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -41,7 +41,7 @@ pub(crate) enum Start {
     Task(Task, oneshot::Sender<Result<(), NodeError>>),
     /// Return the notifier to the caller, which is the process.
     Attach(ExitNotifier, oneshot::Sender<Result<ExitNotifier, NodeError>>),
-    /// Run this task for another node, when that node permits it.
+    /// Run this task for a remote spawn, once the requesting node allows it.
     For(Task, RemoteSpawn),
 }
 
@@ -58,8 +58,8 @@ impl fmt::Debug for Start {
 /// The task of a process.
 pub(crate) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Tells the event loop that a process has ended, when this is dropped. That happens exactly once,
-/// in whichever way the code of the process ends.
+/// Reports a process's exit to the event loop when dropped. That happens exactly once, whether the
+/// process returns, panics or is aborted.
 #[derive(Debug)]
 pub(crate) struct ExitNotifier {
     operations: OperationSender,
@@ -96,7 +96,7 @@ impl KillOnDrop {
         Self { operations: driver.operations.clone(), process: Some(process) }
     }
 
-    /// Lets the process go on.
+    /// Disarms the guard, so that the process keeps running.
     pub(crate) const fn release(&mut self) {
         self.process = None;
     }
@@ -111,20 +111,20 @@ impl Drop for KillOnDrop {
     }
 }
 
-/// The code of a process, which returns the reason of its end.
-pub(crate) type CodeOfProcess = Pin<Box<dyn Future<Output = ExitReason> + Send>>;
+/// The body of a process, which returns its exit reason.
+pub(crate) type ProcessBody = Pin<Box<dyn Future<Output = ExitReason> + Send>>;
 
-/// The task that runs this code. A panic ends only this process.
-pub(crate) fn task((id, operations): (ProcessId, OperationSender), code: CodeOfProcess) -> Task {
-    // The reason if this is dropped before the code returns: then the task was aborted.
+/// Wraps a process's body in a task. A panic terminates only this process.
+pub(crate) fn task((id, operations): (ProcessId, OperationSender), code: ProcessBody) -> Task {
+    // `Killed` applies if the task is aborted, and so dropped before the body returns.
     let exit_notifier = ExitNotifier::new(operations, id.serial, ExitReason::Killed);
     Box::pin(Running { code, id, exit_notifier })
 }
 
-/// A process that runs. An `async` block would take more than twice the memory.
+/// The future of a running process. An `async` block would take more than twice the memory.
 struct Running {
-    /// Dropped before the event loop is told of the end.
-    code: CodeOfProcess,
+    /// Declared first, so that it is dropped before `exit_notifier` reports the exit.
+    code: ProcessBody,
     id: ProcessId,
     exit_notifier: ExitNotifier,
 }

@@ -22,10 +22,10 @@ pub(crate) struct ProcessState {
     pub(crate) id: ProcessId,
     pub(crate) mailbox: Arc<MailboxQueue>,
     numbers: AtomicU64,
-    /// The same as an error in `expected`, but cheap enough to read for every call.
+    /// Mirrors whether `expected` is an error, so that each call can check it without the lock.
     is_gone: AtomicBool,
     is_actor: AtomicBool,
-    /// The node stops and has asked this actor, which does not trap exits, to end.
+    /// Set when a node shutdown asks this actor, which does not trap exits, to exit.
     must_end: AtomicBool,
     /// The number of the actor's running handler plus one, or zero if none runs.
     running_handler: AtomicU64,
@@ -35,7 +35,7 @@ pub(crate) struct ProcessState {
 /// Why a process receives no more signals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gone {
-    /// It has ended.
+    /// The process has exited.
     Ended(Serial),
     /// Its node has stopped.
     Stopped,
@@ -81,7 +81,7 @@ impl ProcessState {
         self.is_actor.store(true, Ordering::Relaxed);
     }
 
-    /// Asks an actor to end once its output has left. Returns `false` if the process is none.
+    /// Asks an actor to exit once its output is sent. Returns `false` if this is not an actor.
     pub(crate) fn end_if_actor(&self) -> bool {
         self.must_end.store(true, Ordering::Release);
         self.is_actor.load(Ordering::Relaxed)
@@ -101,7 +101,7 @@ impl ProcessState {
         self.running_handler.load(Ordering::Acquire).checked_sub(1)
     }
 
-    /// A number that this process has not used before.
+    /// Allocates a number that identifies one of this process's calls, monitors or timers.
     pub(crate) fn number(&self) -> u64 {
         self.numbers.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -116,7 +116,7 @@ impl ProcessState {
         self.expected.lock().as_ref().err().copied()
     }
 
-    /// Whether this process has ended or its node has stopped.
+    /// Whether this process has exited or its node has stopped.
     pub(crate) fn is_gone(&self) -> bool {
         self.is_gone.load(Ordering::Acquire)
     }
@@ -126,8 +126,8 @@ impl ProcessState {
         self.add(number, Expected::InMailbox)
     }
 
-    /// Expects the signal with this number at the returned receiver, which fails when the process
-    /// ends.
+    /// Routes the signal with this number to the returned receiver instead of the mailbox. The
+    /// receiver fails if the process exits.
     pub(crate) fn expect_here(&self, number: u64) -> Result<oneshot::Receiver<Signal>, Gone> {
         let (sender, receiver) = oneshot::channel();
         self.add(number, Expected::Here(sender))?;
@@ -140,7 +140,7 @@ impl ProcessState {
         let mut expected = self.expected.lock();
         let was = expected.as_mut().is_ok_and(|expected| expected.remove(&number).is_some());
         drop(expected);
-        // A signal that was still expected has not come, and the mailbox may be long.
+        // Skip the scan of a possibly long mailbox if the signal has not arrived yet.
         if !was {
             self.mailbox.retain(|entry| !entry.is_signal(number));
         }
@@ -148,7 +148,7 @@ impl ProcessState {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        // Locked until the signal is in the mailbox, so that `forget` finds it there.
+        // Hold the lock until the signal is in the mailbox, or a concurrent `forget` could miss it.
         let mut expected = self.expected.lock();
         let Ok(known) = expected.as_mut() else { return };
         match signal.number().map(|number| known.remove(&number)) {
@@ -159,12 +159,12 @@ impl ProcessState {
         }
     }
 
-    /// Ends the process: its mailbox, and its waits for signals.
+    /// Marks the process as exited: closes its mailbox, and fails its waits for signals.
     pub(crate) fn end(&self) {
         self.close(Gone::Ended(self.id.serial));
     }
 
-    /// Ends all waits, because the node has stopped.
+    /// Closes the mailbox and fails all waits, because the node has stopped.
     pub(crate) fn stop(&self) {
         self.close(Gone::Stopped);
     }

@@ -1,4 +1,7 @@
-//! Performs the orderly stop of a node, whose order the core's [`Stop`] decides.
+//! Performs the graceful shutdown of a node.
+//!
+//! The node first hands off its shards. The core's [`Stop`] then decides when each process is asked
+//! to exit, when it is killed, and when the node says goodbye to its peers.
 
 use std::sync::atomic::Ordering;
 
@@ -9,12 +12,12 @@ use tokio::sync::oneshot;
 use super::OperationSender;
 use crate::driver::event_loop::{EventLoop, Reply};
 
-/// A stop in progress, and the callers that wait for it.
+/// A graceful shutdown in progress, and the callers that wait for it.
 #[derive(Debug)]
 pub(crate) struct Stopping {
     /// `None` until the node has handed over its shards.
     pub(crate) stop: Option<Stop>,
-    /// The callers that wait for the leave of a node that retires.
+    /// The callers of `retire`, which wait for the node to leave the cluster.
     leaves: Vec<Reply>,
     replies: Vec<Reply>,
     /// Whether functions were running in the previous turn of the event loop.
@@ -22,7 +25,7 @@ pub(crate) struct Stopping {
 }
 
 impl EventLoop {
-    /// Begins to stop the node.
+    /// Starts a graceful shutdown.
     pub(crate) fn stop(&mut self, reply: Reply) {
         if let Some(stopping) = &mut self.processes.stopping {
             return stopping.replies.push(reply);
@@ -38,7 +41,7 @@ impl EventLoop {
         });
     }
 
-    /// Begins to stop the node for good.
+    /// Starts a graceful shutdown that also leaves the cluster.
     pub(crate) fn retire(&mut self, reply: Reply) {
         self.stop(oneshot::channel().0);
         if let Some(stopping) = &mut self.processes.stopping {
@@ -46,9 +49,9 @@ impl EventLoop {
         }
     }
 
-    /// Performs the steps of the stop that are due.
+    /// Performs the shutdown steps that are due.
     pub(crate) fn continue_stop(&mut self) {
-        // No process reaches another before that one is asked to end too.
+        // Fence the fast path, so that one process cannot reach another before both are signaled.
         let operations = self.processes.stopping.as_ref().map(|_| self.driver.operations.clone());
         let _fence = operations.as_ref().map(OperationSender::fence);
         if let Some(Stopping { stop: stop @ None, .. }) = &mut self.processes.stopping
@@ -59,7 +62,7 @@ impl EventLoop {
             *stop = Some(Stop::of_all(now, grace, &self.driver.mailboxes.directory.read()));
         }
         let Some(stopping) = &mut self.processes.stopping else { return };
-        // The answer of a function that has just ended may still be queued for the next turn.
+        // Wait one more turn after the last function returns, because its reply may be queued.
         let is_running = self.driver.functions.has_running();
         let has_functions =
             std::mem::replace(&mut stopping.had_functions, is_running) || is_running;
@@ -91,7 +94,7 @@ impl EventLoop {
     }
 
     fn poll_stop(&mut self, has_functions: bool) -> Option<StopStep> {
-        // The stop is taken out while it reads the other processes.
+        // Move `stop` out temporarily, because `observe` needs to borrow `self.processes`.
         let mut stop = self.processes.stopping.as_mut()?.stop.take()?;
         let now = self.driver.clock();
         stop.observe(now, has_functions, |process| {
@@ -106,7 +109,7 @@ impl EventLoop {
     fn ask_to_end(&mut self, process: Serial) {
         match (self.core.shutdown_signal(process), self.processes.state(process)) {
             (Some(signal), _) => self.signal(process, signal),
-            // This signal only wakes the actor, which ends when its handler and its output are done.
+            // This signal only wakes the actor. It exits once its handler and its output are done.
             (None, Some(state)) if state.end_if_actor() => {
                 state.signal(Signal::Exit { from: state.id, reason: ExitReason::Shutdown });
             }

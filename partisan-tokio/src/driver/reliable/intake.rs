@@ -1,4 +1,4 @@
-//! The acknowledged messages that senders have begun and the event loop has not taken yet.
+//! The queue of outgoing acknowledged messages, from their senders to the event loop.
 
 use std::mem;
 use std::task::{Context, Poll, Waker, ready};
@@ -12,54 +12,54 @@ use super::outcome::{DeliveryHandle, OutcomeSender, Outcomes};
 use crate::types::error::SendError;
 use crate::types::sync::Mutex;
 
-/// Senders wait for room for this many messages at once. With room for one, each of many senders
-/// would be woken for every message.
-const PORTION: usize = 64;
+/// One permit grants capacity for this many messages. With a permit per message, each of many
+/// senders would be woken for every message.
+const MESSAGES_PER_PERMIT: usize = 64;
 
-/// How many portions may wait for the event loop.
-const PORTIONS: usize = 4;
+/// The queue's capacity, in permits of [`MESSAGES_PER_PERMIT`] messages each.
+const MAX_PERMITS: usize = 4;
 
 /// A message, and where its outcome goes.
-pub(crate) type Begun = (SendReliable, OutcomeSender);
+pub(crate) type QueuedSend = (SendReliable, OutcomeSender);
 
 /// A bounded queue that the event loop empties in one step.
 #[derive(Debug)]
 pub(crate) struct Intake {
     state: Mutex<State>,
-    /// One permit for each portion. Senders get them in the order in which they asked.
-    room: Semaphore,
+    /// Applies backpressure to senders, which get their permits in FIFO order.
+    capacity: Semaphore,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    messages: Vec<Begun>,
-    /// How many permits senders have taken for `messages`. All senders share their room.
-    portions: usize,
+    messages: Vec<QueuedSend>,
+    /// How many permits have been taken for `messages`. Any sender may use their capacity.
+    permits_taken: usize,
     outcomes: Outcomes,
-    /// The event loop, if it found nothing and waits.
+    /// The event loop's waker, while it waits for a message.
     event_loop: Option<Waker>,
     closed: bool,
 }
 
 impl Intake {
     pub(crate) fn new() -> Self {
-        Self { state: Mutex::default(), room: Semaphore::new(PORTIONS) }
+        Self { state: Mutex::default(), capacity: Semaphore::new(MAX_PERMITS) }
     }
 
-    /// Waits for room for one message. Cancel safe.
+    /// Waits for capacity for one message. Cancel safe.
     pub(crate) async fn reserve(&self) -> Result<Reserved<'_>, SendError> {
-        // A task that never gave way would keep its messages from being written.
+        // Yield cooperatively, or a fast sender would starve the tasks that write its messages.
         coop::consume_budget().await;
         let mut permit = None;
         loop {
             if let Some(reserved) = self.try_reserve(permit.take())? {
                 return Ok(reserved);
             }
-            permit = coop::unconstrained(self.room.acquire()).await.ok();
+            permit = coop::unconstrained(self.capacity.acquire()).await.ok();
         }
     }
 
-    /// Uses the permit only if no other sender has made room meanwhile.
+    /// Reserves a slot. Consumes the permit only if no other sender has added capacity meanwhile.
     fn try_reserve(
         &self,
         permit: Option<SemaphorePermit<'_>>,
@@ -68,17 +68,17 @@ impl Intake {
         if state.closed {
             return Err(SendError::Stopped);
         }
-        if state.messages.len() == state.portions * PORTION {
+        if state.messages.len() == state.permits_taken * MESSAGES_PER_PERMIT {
             let Some(permit) = permit else { return Ok(None) };
             permit.forget();
-            state.portions += 1;
+            state.permits_taken += 1;
         }
         Ok(Some(Reserved(state)))
     }
 
     /// Ready with the number of messages, once there are any.
     pub(crate) fn poll_waiting(&self, cx: &mut Context<'_>) -> Poll<usize> {
-        // Lets other tasks run, even if there is always something to take.
+        // Yield cooperatively, so that a queue that is never empty cannot starve other tasks.
         let budget = ready!(coop::poll_proceed(cx));
         let mut state = self.state.lock();
         if state.messages.is_empty() {
@@ -90,24 +90,24 @@ impl Intake {
     }
 
     /// Takes all messages; `taken` must be empty.
-    pub(crate) fn take(&self, taken: &mut Vec<Begun>) {
+    pub(crate) fn take(&self, taken: &mut Vec<QueuedSend>) {
         let mut state = self.state.lock();
         mem::swap(&mut state.messages, taken);
-        let portions = mem::take(&mut state.portions);
+        let permits_taken = mem::take(&mut state.permits_taken);
         drop(state);
-        self.room.add_permits(portions);
+        self.capacity.add_permits(permits_taken);
     }
 
-    /// Accepts no more messages. Those that wait fail, and so do the senders that wait for room.
+    /// Rejects further messages, and fails the queued ones and the waiting senders.
     pub(crate) fn close(&self) {
         let closed = State { closed: true, ..State::default() };
         let waiting = mem::replace(&mut *self.state.lock(), closed);
-        self.room.close();
+        self.capacity.close();
         drop(waiting);
     }
 }
 
-/// Room for one message. The queue is locked until it is used.
+/// A reserved slot for one message. The queue stays locked until the slot is used or dropped.
 pub(crate) struct Reserved<'a>(MutexGuard<'a, State>);
 
 impl Reserved<'_> {
@@ -134,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    const MOST: u64 = (PORTIONS * PORTION) as u64;
+    const CAPACITY: u64 = (MAX_PERMITS * MESSAGES_PER_PERMIT) as u64;
 
     async fn add(intake: &Intake, number: u64) -> Result<DeliveryHandle, SendError> {
         Ok(intake.reserve().await?.add(SendReliable::new(NodeId::from_u64(number), "")))
@@ -142,7 +142,8 @@ mod tests {
 
     fn full() -> (Intake, Vec<DeliveryHandle>) {
         let intake = Intake::new();
-        let added = (0..MOST).map(|number| add(&intake, number).now_or_never().unwrap().unwrap());
+        let added =
+            (0..CAPACITY).map(|number| add(&intake, number).now_or_never().unwrap().unwrap());
         let handles = added.collect();
         (intake, handles)
     }
@@ -154,31 +155,31 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_waits_at_the_limit_until_the_messages_are_taken() {
+    fn a_full_queue_applies_backpressure_until_it_is_drained() {
         let (intake, _handles) = full();
-        let mut waiting = pin!(add(&intake, MOST));
+        let mut waiting = pin!(add(&intake, CAPACITY));
         assert!((&mut waiting).now_or_never().is_none());
-        assert!(take(&intake).into_iter().eq(0..MOST));
+        assert!(take(&intake).into_iter().eq(0..CAPACITY));
         assert!(waiting.now_or_never().unwrap().is_ok());
-        assert_eq!(take(&intake), [MOST]);
+        assert_eq!(take(&intake), [CAPACITY]);
     }
 
     #[test]
-    fn no_room_is_lost_to_senders_that_cancel_or_send_one_message() {
+    fn no_capacity_leaks_when_senders_cancel_or_send_one_message() {
         let (intake, _handles) = full();
         let mut waiting: Vec<_> = (0..20).map(|number| Box::pin(add(&intake, number))).collect();
         waiting.iter_mut().for_each(|sender| assert!(sender.now_or_never().is_none()));
         take(&intake);
         drop(waiting.remove(0));
         waiting.into_iter().for_each(|sender| assert!(sender.now_or_never().is_some()));
-        assert!(take(&intake).into_iter().eq(1..20), "they share one portion");
-        assert_eq!(intake.room.available_permits(), PORTIONS);
+        assert!(take(&intake).into_iter().eq(1..20), "they share one permit");
+        assert_eq!(intake.capacity.available_permits(), MAX_PERMITS);
     }
 
     #[test]
     fn closing_fails_messages_and_senders() {
         let (intake, handles) = full();
-        let mut waiting = pin!(add(&intake, MOST));
+        let mut waiting = pin!(add(&intake, CAPACITY));
         assert!((&mut waiting).now_or_never().is_none());
         intake.close();
         for handle in handles {

@@ -3,6 +3,6 @@
 pub(crate) mod intake;
 pub(crate) mod outcome;
 
-pub(crate) use intake::{Begun, Intake};
+pub(crate) use intake::{Intake, QueuedSend};
 pub use outcome::DeliveryHandle;
 pub(crate) use outcome::OutcomeSender;

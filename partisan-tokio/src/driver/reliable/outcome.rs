@@ -1,7 +1,7 @@
-//! How the event loop tells a sender the outcome of an acknowledged message.
+//! Reports the outcome of an acknowledged message from the event loop to its sender.
 //!
-//! Tens of thousands of messages may be on their way. With a channel for each, every outcome would
-//! cost an allocation and two cache misses. So consecutive messages share one block of memory.
+//! Tens of thousands of messages may be in flight. A oneshot channel for each would cost an
+//! allocation and two cache misses per outcome, so consecutive messages share one block of slots.
 
 use std::fmt;
 use std::mem;
@@ -17,20 +17,20 @@ const BLOCK: usize = 32;
 
 type Block = Mutex<[Outcome; BLOCK]>;
 
-/// A message on its way, from [`Node::begin_reliable`](crate::Node::begin_reliable). Await it to
-/// learn of its end: `Ok` when the message is in its mailbox. Dropping it does not take the
-/// message back.
+/// An in-flight message from [`Node::begin_reliable`](crate::Node::begin_reliable). Await it for
+/// the outcome, which is `Ok` once the message is in its mailbox. Dropping it does not cancel the
+/// message.
 #[derive(Debug)]
 #[must_use = "only this tells whether the message has arrived"]
-pub struct DeliveryHandle(Place);
+pub struct DeliveryHandle(Slot);
 
 impl Future for DeliveryHandle {
     type Output = Result<(), SendError>;
 
-    // This takes nothing from the budget of the task, which has paid for beginning the message.
-    // Paying again would halve the number of messages in each write.
+    // This spends no cooperative budget, because the task already did when it sent the message.
+    // Spending twice would halve the number of messages in each write.
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Place { block, index } = &self.0;
+        let Slot { block, index } = &self.0;
         match &mut block.lock()[*index] {
             Outcome::Open(waker) => {
                 *waker = Some(cx.waker().clone());
@@ -42,36 +42,36 @@ impl Future for DeliveryHandle {
     }
 }
 
-/// The event loop's side of a [`DeliveryHandle`]. Dropping it tells that the node has stopped.
+/// The event loop's side of a [`DeliveryHandle`]. Dropping it reports that the node has stopped.
 #[derive(Debug)]
-pub(crate) struct OutcomeSender(Option<Place>);
+pub(crate) struct OutcomeSender(Option<Slot>);
 
 impl OutcomeSender {
     pub(crate) fn send(mut self, result: Result<(), SendError>) {
-        if let Some(place) = self.0.take() {
-            place.fill(result);
+        if let Some(slot) = self.0.take() {
+            slot.fill(result);
         }
     }
 }
 
 impl Drop for OutcomeSender {
     fn drop(&mut self) {
-        if let Some(place) = self.0.take() {
-            place.fill(Err(SendError::Stopped));
+        if let Some(slot) = self.0.take() {
+            slot.fill(Err(SendError::Stopped));
         }
     }
 }
 
-/// Makes the two sides for one message after the other.
+/// Allocates a sender and a handle for each message, from consecutive slots.
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
-    /// The first unused place, if the last block has one.
-    next: Option<Place>,
+    /// The next free slot, if the current block has one.
+    next: Option<Slot>,
 }
 
 impl Outcomes {
     pub(super) fn open(&mut self) -> (OutcomeSender, DeliveryHandle) {
-        let next = self.next.get_or_insert_with(Place::in_new_block);
+        let next = self.next.get_or_insert_with(Slot::in_new_block);
         let sender = OutcomeSender(Some(next.clone()));
         let handle = DeliveryHandle(next.clone());
         next.index += 1;
@@ -82,20 +82,20 @@ impl Outcomes {
 
 #[derive(Debug)]
 enum Outcome {
-    /// The message is on its way. Contains the task that waits for it.
+    /// The message is in flight. Holds the waker of the task that awaits it.
     Open(Option<Waker>),
     Acknowledged,
     Failed(Box<SendError>),
 }
 
-/// Where the outcome of one message stands.
+/// The slot that stores one message's outcome.
 #[derive(Clone)]
-struct Place {
+struct Slot {
     block: Arc<Block>,
     index: usize,
 }
 
-impl Place {
+impl Slot {
     fn in_new_block() -> Self {
         Self { block: Arc::new(Mutex::new([const { Outcome::Open(None) }; BLOCK])), index: 0 }
     }
@@ -113,7 +113,7 @@ impl Place {
 }
 
 /// Shows only the outcome of its own message.
-impl fmt::Debug for Place {
+impl fmt::Debug for Slot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.block.lock()[self.index].fmt(f)
     }
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_handle_tells_the_outcome_of_its_own_message() {
+    fn each_handle_reports_the_outcome_of_its_own_message() {
         let expected = |number: usize| match number % 3 {
             0 => Ok(()),
             1 => Err(CommandError::TooManyOutstanding { limit: number }.into()),

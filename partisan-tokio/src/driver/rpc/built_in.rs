@@ -13,7 +13,7 @@ use crate::driver::event_loop::EventLoop;
 use crate::driver::processes::{Spawn, Start};
 
 impl EventLoop {
-    /// Runs a built-in function. Requests for all other servers do not come this way.
+    /// Runs a built-in function. Requests for other servers never reach this method.
     pub(crate) fn serve(&mut self, Request { reply_to, servant, payload }: Request) {
         let Servant::Function(name) = servant else { return };
         let waiting = |process| self.processes.state(process).map_or(0, |it| it.mailbox.len());
@@ -33,7 +33,7 @@ impl EventLoop {
                     Err(failure) => Err(failure),
                 }
             }
-            // The driver has functions of its own under reserved names.
+            // The core does not know the name, but the driver registers reserved functions too.
             Err(Failure::NoFunction) => {
                 match self.driver.functions.run(&name, payload, reply_to, &self.driver) {
                     Ok(()) => return,
@@ -45,7 +45,7 @@ impl EventLoop {
         self.feedback.push(built_in::reply(reply_to, result));
     }
 
-    /// Spawns a process for another node. Unless this fails, the answer follows later.
+    /// Spawns a process for another node. If this returns `Ok`, the reply is sent later.
     fn spawn_for(&mut self, reply_to: ReplyTo, request: &SpawnRequest) -> Result<(), Failure> {
         let code = self.driver.functions.code(&request.spawnable, &request.argument)?;
         let spawn = RemoteSpawn::new(reply_to, request);
@@ -61,7 +61,7 @@ impl EventLoop {
     }
 }
 
-/// The function that takes an overview. It runs in a task, because it may take long.
+/// The function that collects an overview. It runs in a task, because it may take a long time.
 fn overview_of(driver: &Arc<Driver>, name: &ProcessName) -> Function {
     let driver = Arc::clone(driver);
     let name = name.clone();

@@ -1,4 +1,4 @@
-//! What a node offers to other nodes by name: functions to call, and processes to spawn.
+//! The RPC registry: the functions that other nodes can call and the processes they can spawn.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -26,31 +26,31 @@ use crate::driver::processes::spawn::Task;
 use crate::types::error::NodeError;
 use crate::types::sync::Mutex;
 
-/// The bytes of the arguments of all functions that run.
-const ARGUMENT_BYTES: u64 = 256 << 20;
+/// The limit on the total size of the arguments of all running functions, in bytes.
+const MAX_ARGUMENT_BYTES: u64 = 256 << 20;
 
 type ByName<T> = HashMap<ProcessName, T, RandomState>;
 
-/// A running function, which returns its answer.
+/// The future of a running function, which resolves to its reply.
 pub(crate) type Running = Pin<Box<dyn Future<Output = Result<Bytes, Failure>> + Send>>;
 pub(crate) type Function = Arc<dyn Fn(Bytes) -> Running + Send + Sync>;
 
-/// Makes the task of a process that another node spawns, from the parts of its handle.
+/// Builds the task of a remotely spawned process from the components of its handle.
 pub(crate) type Code =
     Box<dyn FnOnce(Arc<Driver>, mpsc::Sender<LoopRequest>, Arc<ProcessState>) -> Task + Send>;
 pub(crate) type Factory = Arc<dyn Fn(&[u8]) -> Result<Code, postcard::Error> + Send + Sync>;
 
-/// What a node offers to other nodes by name.
+/// The registered functions and spawnable processes, by name.
 pub(crate) struct Functions {
-    /// Each with its kind in the metrics, once it was called.
+    /// Each function has the ID of its metrics, assigned on its first call.
     functions: Mutex<ByName<(Function, Option<KindId>)>>,
     factories: Mutex<ByName<Factory>>,
-    /// One permit for each function that may run; a long argument takes several. Closed when the node
-    /// has stopped.
+    /// Limits concurrency: a running function holds one permit, or several if its argument is
+    /// large. Closed when the node has stopped.
     permits: Arc<Semaphore>,
-    permits_max: u64,
+    max_permits: u64,
     runners: Runners,
-    /// Whether peers and this node may still call the application's functions. A shutdown ends both.
+    /// Whether remote and local calls to application functions are allowed. Shutdown clears both.
     allows_remote: AtomicBool,
     allows_local: AtomicBool,
 }
@@ -67,7 +67,7 @@ impl Functions {
             functions: Mutex::default(),
             factories: Mutex::default(),
             permits: Arc::new(Semaphore::new(permits)),
-            permits_max: permits as u64,
+            max_permits: permits as u64,
             runners: Runners::new(),
             allows_remote: AtomicBool::new(true),
             allows_local: AtomicBool::new(true),
@@ -78,8 +78,8 @@ impl Functions {
         self.offer(&self.functions, name, (function, None))
     }
 
-    /// Adds a function of the library under a reserved name, which the application can neither take
-    /// nor remove. A function that has the name already stays.
+    /// Adds a library function under a reserved name, which the application can neither register
+    /// nor remove. Does nothing if the name already has a function.
     pub(crate) fn add_reserved(&self, name: ProcessName, function: Function) {
         let mut functions = self.functions.lock();
         if !self.permits.is_closed() {
@@ -102,12 +102,12 @@ impl Functions {
     /// The code of a process, if it is registered and the argument can be decoded.
     pub(crate) fn code(&self, name: &ProcessName, argument: &[u8]) -> Result<Code, Failure> {
         let factory = self.factories.lock().get(name).cloned().ok_or(Failure::NoFunction)?;
-        // The application's `Deserialize` reads the bytes of a peer here, in the event loop.
+        // Catch panics, because this runs the application's `Deserialize` in the event loop.
         catch_as_failure(catch_panic, || factory(argument).map_err(|_| Failure::NotUnderstood))
     }
 
-    /// Runs a function in another task, which answers the request, if the function exists and not too
-    /// many are running.
+    /// Runs a function in another task, which replies to the request. Fails if the function does
+    /// not exist, too many are running, or the node is shutting down.
     pub(crate) fn run(
         &self,
         name: &ProcessName,
@@ -141,8 +141,8 @@ impl Functions {
         driver: &Arc<Driver>,
     ) -> Result<(), Failure> {
         let share =
-            (payload.len() as u64).saturating_mul(self.permits_max).div_ceil(ARGUMENT_BYTES);
-        let need = u32::try_from(share.min(self.permits_max).max(1)).unwrap_or(u32::MAX);
+            (payload.len() as u64).saturating_mul(self.max_permits).div_ceil(MAX_ARGUMENT_BYTES);
+        let need = u32::try_from(share.min(self.max_permits).max(1)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.permits).try_acquire_many_owned(need);
         let permit = permit.map_err(|_| Failure::Overloaded)?;
         self.runners.run(Job {
@@ -164,10 +164,10 @@ impl Functions {
     }
 
     pub(crate) fn has_running(&self) -> bool {
-        (self.permits.available_permits() as u64) < self.permits_max
+        (self.permits.available_permits() as u64) < self.max_permits
     }
 
-    /// Aborts all functions, and waits until they have ended, but not for longer than `grace`.
+    /// Aborts all functions, and waits up to `grace` for them to finish.
     pub(crate) async fn end_tasks(&self, grace: Duration) {
         self.runners.end_tasks(grace).await;
     }
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_application_neither_takes_nor_removes_a_function_of_the_library() {
+    async fn the_application_cannot_replace_or_remove_a_library_function() {
         let functions = Functions::new(1);
         let name = "partisan.store";
         let function = typed(|()| async { Ok::<_, ()>(()) });
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_panic_over_the_argument_of_a_spawn_reaches_only_the_caller() {
+    async fn a_panic_while_decoding_a_spawn_argument_fails_only_that_call() {
         let functions = Functions::new(1);
         functions.add_factory("worker", Arc::new(|_| panic!("bad argument"))).unwrap();
         let failure = functions.code(&"worker".parse().unwrap(), &[]).err();

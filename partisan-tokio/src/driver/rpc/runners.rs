@@ -1,8 +1,7 @@
-//! The tasks that run functions for callers.
+//! The pool of worker tasks that run RPC functions.
 //!
-//! A task runs one function at a time, so a function that waits delays no other. When the
-//! function has ended, its task waits for the next one: a new task would take a fifth of the
-//! instructions of a short call.
+//! A worker runs one function at a time, so a function that waits delays no other. Workers are
+//! reused, because spawning a task would account for a fifth of the instructions of a short call.
 
 use std::mem;
 use std::panic::AssertUnwindSafe;
@@ -26,7 +25,7 @@ use crate::driver::processes::{Sender, catch_panic, end_tasks};
 use crate::io::TaskKind;
 use crate::types::sync::Mutex;
 
-/// How many tasks wait for a function at most. The others end.
+/// The maximum number of idle workers. Any further worker exits after its job.
 const MAX_IDLE: usize = 64;
 
 tokio::task_local! {
@@ -43,17 +42,17 @@ pub(crate) struct Job {
     pub(crate) payload: Bytes,
     pub(crate) reply_to: ReplyTo,
     pub(crate) driver: Arc<Driver>,
-    /// Counts the function as running until it has answered.
+    /// Counts the function as running until it has replied.
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
-/// The tasks that wait. The last one has waited for the shortest time.
+/// The stack of idle workers, with the most recently used on top.
 type Idle = Mutex<Vec<oneshot::Sender<Job>>>;
 
 pub(crate) struct Runners {
     idle: Arc<Idle>,
     tasks: Mutex<JoinSet<()>>,
-    /// The runtime and the span of the node. A caller may have others.
+    /// The node's runtime and span, which may differ from the caller's.
     runtime: Handle,
     span: AssertUnwindSafe<Span>,
 }
@@ -65,7 +64,7 @@ impl Runners {
         Self { idle: Arc::default(), tasks: Mutex::default(), runtime, span }
     }
 
-    /// Gives a job to a task that waits, or else to a new one.
+    /// Passes a job to an idle worker, or spawns a new one.
     pub(crate) fn run(&self, job: Job) {
         let idle = self.idle.lock().pop();
         let job = match idle {
@@ -82,13 +81,13 @@ impl Runners {
         }
     }
 
-    /// Aborts all functions, and waits until they have ended, but not for longer than `grace`.
+    /// Aborts all functions, and waits up to `grace` for them to finish.
     pub(crate) async fn end_tasks(&self, grace: Duration) {
         let tasks = mem::take(&mut *self.tasks.lock());
         end_tasks(tasks, grace).await;
     }
 
-    /// Ends the tasks that wait.
+    /// Makes the idle workers exit.
     pub(crate) fn close(&self) {
         self.idle.lock().clear();
     }
@@ -156,7 +155,7 @@ mod tests {
     const DEADLINE: Duration = Duration::from_secs(20);
 
     #[tokio::test]
-    async fn a_task_runs_one_function_after_the_other_even_if_one_panics() {
+    async fn a_worker_is_reused_even_after_a_function_panics() {
         let cluster = LocalCluster::builder(1).start().await.unwrap();
         let node = cluster.node(0);
         let task = async |panics: bool| {
@@ -171,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_few_tasks_stay_after_a_burst_and_none_after_the_node() {
+    async fn idle_workers_are_capped_after_a_burst_and_exit_on_shutdown() {
         const BURST: usize = 3 * MAX_IDLE;
         let alive = || Handle::current().metrics().num_alive_tasks();
         let cluster = LocalCluster::builder(1).start().await.unwrap();

@@ -1,10 +1,10 @@
-//! Stores and oracles that answer, fail, panic and block.
+//! Tests with stores and oracles that respond, fail, panic or block.
 
 use partisan_proto::{Incarnation, NodeId};
 
 use super::*;
 
-/// A store that treats each message as its payload says.
+/// A store whose behavior for each message is selected by the message's payload.
 struct ScriptedStore;
 
 impl BroadcastHandler for ScriptedStore {
@@ -69,17 +69,17 @@ fn exchange(number: u64) -> Question {
     Question::Exchange { exchange: ExchangeId(number), handler: handler(), peer: origin() }
 }
 
-struct Asked {
-    answerers: Arc<Answerers>,
+struct Fixture {
+    answerers: Arc<QueryHandlers>,
     events: mpsc::Sender<LoopEvent>,
     answers: mpsc::Receiver<LoopEvent>,
 }
 
-impl Asked {
+impl Fixture {
     fn new() -> Self {
         let (events, answers) = mpsc::channel(16);
         Self {
-            answerers: Arc::new(Answerers::new(
+            answerers: Arc::new(QueryHandlers::new(
                 Duration::from_secs(5),
                 &BroadcastConfig::default(),
             )),
@@ -88,7 +88,7 @@ impl Asked {
         }
     }
 
-    fn keep(&self) -> Option<Registration> {
+    fn register_store(&self) -> Option<Registration> {
         self.answerers.add_store(handler(), "scripted", ScriptedStore, self.events.clone())
     }
 
@@ -105,9 +105,9 @@ impl Asked {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_panics_fails_or_blocks_is_asked_again() {
-    let mut asked = Asked::new();
-    let registration = asked.keep().unwrap();
+async fn a_store_stays_in_use_after_a_panic_error_or_timeout() {
+    let mut fixture = Fixture::new();
+    let registration = fixture.register_store().unwrap();
     let expected = [
         ("new", Merged::New),
         ("panic", Merged::Failed),
@@ -118,47 +118,47 @@ async fn a_store_that_panics_fails_or_blocks_is_asked_again() {
         ("new", Merged::New),
     ];
     for (text, merged) in expected {
-        assert_eq!(asked.ask(merge(text)).await, Response::Merge(merged), "{text}");
+        assert_eq!(fixture.ask(merge(text)).await, Response::Merge(merged), "{text}");
     }
     drop(registration);
 }
 
 #[tokio::test]
-async fn every_question_calls_its_method() {
-    let mut asked = Asked::new();
-    let _registration = asked.keep().unwrap();
+async fn each_query_calls_the_matching_store_method() {
+    let mut fixture = Fixture::new();
+    let _registration = fixture.register_store().unwrap();
     let id = MessageId { origin: origin(), sequence: 1 };
     let stale = |key: &'static str| Question::IsStale { handler: handler(), id, key: key.into() };
-    assert_eq!(asked.ask(stale("stale")).await, Response::IsStale(true));
-    assert_eq!(asked.ask(stale("")).await, Response::IsStale(false));
+    assert_eq!(fixture.ask(stale("stale")).await, Response::IsStale(true));
+    assert_eq!(fixture.ask(stale("")).await, Response::IsStale(false));
     let fetch = |key: &'static str| Question::Fetch { handler: handler(), id, key: key.into() };
-    assert_eq!(asked.ask(fetch("here")).await, Response::Fetch(Fetched::Found("here".into())));
-    assert_eq!(asked.ask(fetch("")).await, Response::Fetch(Fetched::Missing));
+    assert_eq!(fixture.ask(fetch("here")).await, Response::Fetch(Fetched::Found("here".into())));
+    assert_eq!(fixture.ask(fetch("")).await, Response::Fetch(Fetched::Missing));
     let done = Response::ExchangeEnded(ExchangeResult::Done);
-    assert_eq!(asked.ask(exchange(1)).await, done);
+    assert_eq!(fixture.ask(exchange(1)).await, done);
 }
 
 #[tokio::test]
-async fn exchanges_run_beside_other_questions_until_they_are_ended() {
-    let mut asked = Asked::new();
-    let _registration = asked.keep().unwrap();
-    assert!(asked.answerers.ask(QuestionId(8), exchange(3)).is_none());
-    assert_eq!(asked.ask(merge("new")).await, Response::Merge(Merged::New));
-    asked.answerers.exchange_over(handler(), ExchangeId(3));
+async fn exchanges_run_concurrently_with_other_queries_until_canceled() {
+    let mut fixture = Fixture::new();
+    let _registration = fixture.register_store().unwrap();
+    assert!(fixture.answerers.ask(QuestionId(8), exchange(3)).is_none());
+    assert_eq!(fixture.ask(merge("new")).await, Response::Merge(Merged::New));
+    fixture.answerers.on_exchange_ended(handler(), ExchangeId(3));
     let failed = Response::ExchangeEnded(ExchangeResult::Failed);
-    assert_eq!(asked.ask(exchange(2)).await, failed, "a panic is a failure");
+    assert_eq!(fixture.ask(exchange(2)).await, failed, "a panic is a failure");
 }
 
 #[tokio::test]
-async fn without_a_registered_store_the_answer_comes_at_once() {
-    let mut asked = Asked::new();
-    assert_eq!(asked.ask(merge("new")).await, Response::Merge(Merged::Failed));
+async fn queries_get_default_responses_without_a_registered_store() {
+    let mut fixture = Fixture::new();
+    assert_eq!(fixture.ask(merge("new")).await, Response::Merge(Merged::Failed));
     let ignored = Response::ExchangeEnded(ExchangeResult::Ignored);
-    assert_eq!(asked.ask(exchange(1)).await, ignored);
-    let registration = asked.keep().unwrap();
-    assert!(asked.keep().is_none(), "one at a time");
+    assert_eq!(fixture.ask(exchange(1)).await, ignored);
+    let registration = fixture.register_store().unwrap();
+    assert!(fixture.register_store().is_none(), "one at a time");
     drop(registration);
-    assert!(asked.keep().is_some());
+    assert!(fixture.register_store().is_some());
 }
 
 struct Oracle;
@@ -174,17 +174,17 @@ impl CostOracle for Oracle {
 }
 
 #[tokio::test]
-async fn an_oracle_tells_costs_and_is_asked_again_after_a_panic() {
-    let mut asked = Asked::new();
+async fn an_oracle_reports_costs_and_stays_in_use_after_a_panic() {
+    let mut fixture = Fixture::new();
     let cost = |name: &str| {
         let name = partisan_proto::NodeName::new(name).unwrap();
         let channels = partisan_proto::Channels::default();
         let spec = NodeSpec::new(name, vec![], &channels, vec![]).unwrap();
         Question::Cost { node: spec.id(), spec: Arc::new(spec) }
     };
-    assert_eq!(asked.ask(cost("a@h")).await, Response::Cost(None), "no oracle yet");
-    let _registration = asked.answerers.add_oracle(Oracle, asked.events.clone()).unwrap();
-    assert_eq!(asked.ask(cost("a@h")).await, Response::Cost(Some(3)));
-    assert_eq!(asked.ask(cost("panic@h")).await, Response::Cost(None));
-    assert_eq!(asked.ask(cost("unknown@h")).await, Response::Cost(None));
+    assert_eq!(fixture.ask(cost("a@h")).await, Response::Cost(None), "no oracle yet");
+    let _registration = fixture.answerers.add_oracle(Oracle, fixture.events.clone()).unwrap();
+    assert_eq!(fixture.ask(cost("a@h")).await, Response::Cost(Some(3)));
+    assert_eq!(fixture.ask(cost("panic@h")).await, Response::Cost(None));
+    assert_eq!(fixture.ask(cost("unknown@h")).await, Response::Cost(None));
 }

@@ -1,4 +1,4 @@
-//! What waits in a mailbox.
+//! The entries of a mailbox.
 
 use bytes::Bytes;
 use partisan_proto::driver::services::EventRun;
@@ -13,7 +13,7 @@ pub(crate) enum Entry {
     Message(Message),
     Request(ReplyTo, Bytes),
     Signal(Box<Signal>),
-    /// Publications. The receiver gets them as messages: see [`runs`](super::runs).
+    /// A batch of publications. The receiver gets them as messages: see [`runs`](super::runs).
     Run((NodeId, ChannelId), EventRun),
 }
 

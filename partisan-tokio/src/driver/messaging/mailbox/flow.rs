@@ -1,4 +1,4 @@
-//! The lock around the flow control of a node, and the way of its events to the event loop.
+//! Shares a node's flow control between threads, and forwards its events to the event loop.
 
 use std::sync::OnceLock;
 
@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 
 use crate::types::sync::Mutex;
 
-/// What the mailboxes and subscriptions of a node share.
+/// The flow control state that all mailboxes and subscriptions of a node share.
 #[derive(Debug, Default)]
 pub(crate) struct NodeFlow {
     control: Mutex<FlowControl>,
@@ -36,7 +36,7 @@ impl SharedFlow for &NodeFlow {
         let mut control = self.control.lock();
         let result = change(&mut control);
         while let Some(event) = control.next_event() {
-            // This fails when the event loop has ended; then no peer is left to tell.
+            // This fails only if the event loop has exited, and then no peer is left to notify.
             let _ = self.events.get().map(|events| events.send(event));
         }
         result

@@ -1,7 +1,8 @@
-//! What a mailbox tells an overview.
+//! A mailbox's statistics for the node overview.
 //!
-//! A receiver takes all entries at once, and a busy server puts them aside. So the queue of a receiver
-//! that is far behind can be empty. The receiver therefore notes what it still has.
+//! A receiver takes all entries at once, and a busy server defers them, so the shared queue can be
+//! empty while the receiver is far behind. The receiver therefore publishes how many it still
+//! holds.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -14,12 +15,12 @@ use partisan_proto::processes::overview::{Mailboxes, Receiver};
 use super::runs::message;
 use super::{Entry, MailboxQueue};
 
-/// A receiver with more entries than this notes their number only at its multiples. Each note competes
-/// with the senders for the memory of the queue.
+/// A receiver with more entries than this publishes its count only at multiples of it, because each
+/// update contends with the senders for the queue's cache lines.
 const STEP: usize = 16;
 
 impl MailboxQueue {
-    /// Removes the next of the entries that the receiver has taken. That is never a run.
+    /// Pops the next entry of the receiver's batch. A run is returned one message at a time.
     #[inline]
     pub(crate) fn pop(&self, taken: &mut VecDeque<Entry>) -> Option<Entry> {
         match self.pop_event(taken, |from, event, memory| message(from, memory.slice_ref(event))) {

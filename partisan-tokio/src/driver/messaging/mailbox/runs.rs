@@ -1,7 +1,7 @@
-//! Publications that wait in a mailbox as one entry.
+//! Runs of publications: consecutive topic messages that a mailbox stores as one entry.
 //!
-//! Each counts as a message against the limits, and the receiver gets it as one. A
-//! [`Subscriber`](crate::Subscriber) decodes them where they are.
+//! Each publication counts as one message against the limits, and the receiver gets it as one. A
+//! [`Subscriber`](crate::Subscriber) decodes them in place.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,13 +23,14 @@ impl MailboxQueue {
         self.direct.get_or_init(|| direct);
     }
 
-    /// The way around this mailbox, if its receiver has one and has handled all its inputs.
+    /// The fast path that bypasses this mailbox, if its receiver provides one and is idle.
     pub(crate) fn direct_delivery(&self) -> Option<&dyn DirectDelivery> {
         self.direct.get().filter(|_| self.is_idle()).map(Arc::as_ref)
     }
 
-    /// An empty queue proves nothing, because the receiver takes all entries at once. It leaves its waker
-    /// only after the last of them, unless it is full and waits for a signal.
+    /// Whether the receiver has handled all its inputs. An empty queue does not prove that, because
+    /// the receiver takes all entries at once. A registered waker does, unless the receiver is at
+    /// capacity and waits for a signal.
     fn is_idle(&self) -> bool {
         let state = self.state.lock();
         state.receiver.is_some() && !state.waits_for_signal && !state.admission.is_closed()
@@ -39,7 +40,7 @@ impl MailboxQueue {
         self.state.lock().admission.has_room_for(load)
     }
 
-    /// Adds a run even if there is no room. Returns `false` if the process has ended.
+    /// Adds a run, even if the mailbox is full. Returns `false` if the process has exited.
     pub(crate) fn push_events(&self, from: (NodeId, ChannelId), run: EventRun) -> bool {
         let mut state = self.state.lock();
         let load = run.load();
@@ -55,8 +56,8 @@ impl MailboxQueue {
         true
     }
 
-    /// Removes the next publication, if the next of the taken entries is a run. `read` gets its sender, the
-    /// event, and the memory of which that is a part.
+    /// Pops the next publication, if the first entry of `taken` is a run. `read` gets the sender,
+    /// the publication, and the buffer that contains it.
     #[inline]
     pub(crate) fn pop_event<T>(
         &self,
@@ -64,9 +65,9 @@ impl MailboxQueue {
         read: impl FnOnce((NodeId, ChannelId), &[u8], &Bytes) -> T,
     ) -> Option<T> {
         let Some(Entry::Run(from, run)) = taken.front_mut() else { return None };
-        // `read` comes last, since it may panic.
+        // Update the counts before calling `read`, because it may panic.
         if run.load().messages > 1 {
-            // Only the receiver writes this number.
+            // A load and a store suffice, because only the receiver writes this counter.
             self.taken_in_runs.store(self.taken_in_runs.load(Relaxed) - 1, Relaxed);
             return run.next_event().map(|(event, memory)| read(*from, event, memory));
         }
@@ -83,7 +84,7 @@ mod tests {
     use crate::driver::connections::PeerLane;
 
     #[test]
-    fn a_receiver_is_idle_only_once_it_has_found_nothing_more_to_take() {
+    fn a_receiver_is_idle_only_after_polling_an_empty_queue() {
         let queue = MailboxQueue::new(None, (8, 8), Arc::default());
         let take = || queue.take(&mut VecDeque::new(), Load::default(), Some(Waker::noop()));
         take();

@@ -1,4 +1,4 @@
-//! The mailbox of an actor that takes no new work.
+//! Lets an actor that is at capacity receive urgent signals while its other inputs stay queued.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -9,8 +9,8 @@ use partisan_proto::processes::host::{Queued, urgent_signal};
 use super::{Entry, MailboxQueue};
 
 impl MailboxQueue {
-    /// Waits for a signal that passes the work in `taken` and in the mailbox, and moves it to the
-    /// front of `taken`. Returns `false` when no more can come.
+    /// Waits for a signal that may overtake the work in `taken` and in the mailbox, and moves it to
+    /// the front of `taken`. Returns `false` if there is none and the mailbox is closed.
     pub(crate) fn poll_urgent(
         &self,
         actor: &dyn Actor,
@@ -18,7 +18,8 @@ impl MailboxQueue {
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         let mut state = self.state.lock();
-        // Each effect that leaves wakes the actor, and its mailbox may be long.
+        // Skip the scan if there is no signal, because each completed effect wakes the actor, and
+        // its mailbox may be long.
         let searched = if state.may_have_signal { usize::MAX } else { 0 };
         let mut has_signal = false;
         let queued = taken.iter().chain(&state.entries).take(searched);
@@ -40,7 +41,8 @@ impl MailboxQueue {
             Some(signal) => taken.push_front(signal),
             None if state.admission.is_closed() => return Poll::Ready(false),
             None => {
-                (state.receiver, state.waits_for_signal) = (Some(cx.waker().clone()), true);
+                state.receiver = Some(cx.waker().clone());
+                state.waits_for_signal = true;
                 return Poll::Pending;
             }
         }
@@ -61,7 +63,7 @@ mod tests {
     use super::*;
     use crate::driver::connections::PeerLane;
 
-    /// An actor that does nothing, and a waker that counts.
+    /// An actor that does nothing, and a waker that counts its wake-ups.
     #[derive(Debug, Default)]
     struct Sleeper(AtomicUsize);
 
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn an_actor_that_takes_no_work_is_woken_by_a_signal_and_not_by_a_message() {
+    fn an_actor_at_capacity_is_woken_by_a_signal_but_not_by_a_message() {
         let mailbox = MailboxQueue::new(None, (9, 9), Arc::default());
         let actor = Arc::<Sleeper>::default();
         let waker = Waker::from(Arc::clone(&actor));
