@@ -113,7 +113,7 @@ impl ClientServerConfig {
     }
 
     /// The settings of the pluggable manager, on which this manager runs as a strategy.
-    pub(crate) fn machinery(&self) -> PluggableConfig {
+    pub(crate) fn pluggable_config(&self) -> PluggableConfig {
         PluggableConfig {
             gossip_interval: self.gossip_interval,
             fanout: self.fanout,

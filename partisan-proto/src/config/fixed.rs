@@ -77,7 +77,7 @@ impl StaticConfig {
     }
 
     /// The settings of the pluggable manager, on which this manager runs as a strategy.
-    pub(crate) fn machinery(&self) -> PluggableConfig {
+    pub(crate) fn pluggable_config(&self) -> PluggableConfig {
         PluggableConfig {
             gossip_interval: self.verify_interval,
             max_members: self.max_peers,

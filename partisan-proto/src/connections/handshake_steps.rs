@@ -315,7 +315,11 @@ impl Connections {
         if first.dials(DIALS_ON_DEMAND) && self.on_demand.is_some() {
             let is_for_leases = first.dials(DIALS_VOTER);
             let can_relay = first.dials(DIALS_PREFERRED);
-            cx.on_demand(interface::Step::Knock { connection, is_for_leases, can_relay });
+            cx.on_demand(interface::Step::SessionRequested {
+                connection,
+                is_for_leases,
+                can_relay,
+            });
         } else {
             cx.change(Change::Knock { connection, instance, spec: spec.clone(), known });
         }

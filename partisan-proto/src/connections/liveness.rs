@@ -170,7 +170,7 @@ impl Connections {
     }
 
     /// The keep-alive timer of a connection has fired.
-    pub(crate) fn check_keep_alive(
+    pub(crate) fn on_keep_alive_timer(
         &mut self,
         cx: &mut Context<'_>,
         users: &impl Users,

@@ -446,7 +446,7 @@ impl Connections {
 
     /// Closes the session with a peer that runs a different membership manager, and sends it that
     /// reason.
-    pub(crate) fn has_other_manager(&mut self, cx: &mut Context<'_>, node: NodeId) {
+    pub(crate) fn on_manager_mismatch(&mut self, cx: &mut Context<'_>, node: NodeId) {
         self.counters.misbehaved += 1;
         let misbehaviour = Misbehaviour::OtherManager;
         cx.notify(Notification::PeerMisbehaved { node: Some(node), misbehaviour });

@@ -49,7 +49,7 @@ pub use question::{
 pub(crate) use routes::Gate;
 pub use routes::{Lanes, PeerRoutes, Routes};
 pub use snapshot::Snapshot;
-pub(crate) use spread::Spread;
+pub(crate) use spread::Dissemination;
 pub use timers::{BroadcastTimer, Timer, Timers};
 
 pub(crate) use transport::Transport;

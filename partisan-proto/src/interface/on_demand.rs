@@ -16,7 +16,7 @@ pub struct OnDemandChange(pub(crate) Step);
 pub(crate) enum Step {
     // From `connections`.
     /// An authenticated peer requests a session on demand.
-    Knock {
+    SessionRequested {
         connection: ConnectionId,
         is_for_leases: bool,
         can_relay: bool,
@@ -41,7 +41,7 @@ pub(crate) enum Step {
     /// A component needs a session, and queues its messages until one opens.
     Wanted(NodeId),
     /// A session that is preferred but not required was refused, because of the session limit.
-    Crowded(NodeId),
+    AtCapacity(NodeId),
     /// Like `Wanted`, but for a request or reply, which must stay in order with messages.
     Call(NodeId),
     /// A signal must wait for a session.

@@ -463,7 +463,7 @@ impl Routes {
     }
 
     /// Whether this peer has announced [`FEATURE_LEASES`].
-    pub(crate) fn takes_lease_messages(&self, node: NodeId) -> bool {
+    pub(crate) fn supports_lease_messages(&self, node: NodeId) -> bool {
         self.has_feature(node, FEATURE_LEASES)
     }
 

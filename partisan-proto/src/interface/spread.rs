@@ -7,7 +7,7 @@ const EPHEMERAL: u8 = 1;
 /// The dissemination mode of one broadcast. It is encoded in the broadcast's key, which the
 /// services' handlers do not otherwise use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Spread {
+pub(crate) enum Dissemination {
     /// Along the tree, with Plumtree's lazy announcements. In a full mesh, directly to each peer.
     Usual,
     /// Like `Usual` without announcements, which takes a quarter of the frames. Nodes behind a
@@ -18,7 +18,7 @@ pub(crate) enum Spread {
     Thorough,
 }
 
-impl Spread {
+impl Dissemination {
     pub(crate) const fn key(self) -> Bytes {
         Bytes::from_static(match self {
             Self::Usual => &[],
@@ -29,7 +29,7 @@ impl Spread {
 
     /// The key of an *ephemeral* message, which is not delivered if a node only recovers it later
     /// from a neighbor's cache. Use it for messages whose loss the sender or receiver detects.
-    pub(crate) const fn fleeting_key(self) -> Bytes {
+    pub(crate) const fn ephemeral_key(self) -> Bytes {
         Bytes::from_static(match self {
             Self::Usual => &[0, EPHEMERAL],
             Self::Unannounced => &[1, EPHEMERAL],
@@ -37,7 +37,7 @@ impl Spread {
         })
     }
 
-    pub(crate) const fn is_fleeting(key: &[u8]) -> bool {
+    pub(crate) const fn is_ephemeral(key: &[u8]) -> bool {
         matches!(key, [0..=2, EPHEMERAL])
     }
 

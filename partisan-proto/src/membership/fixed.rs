@@ -80,7 +80,7 @@ impl Static {
     ) -> Result<Pluggable, ConfigError> {
         let peers = config.peers.iter().map(|peer| Ok(Arc::new(peer.spec()?)));
         let peers = peers.collect::<Result<Vec<_>, ConfigError>>()?;
-        Pluggable::with_strategy(me, config.machinery(), seed, snapshot, |saved| {
+        Pluggable::with_strategy(me, config.pluggable_config(), seed, snapshot, |saved| {
             Box::new(Self::new(me, config, peers, saved))
         })
     }

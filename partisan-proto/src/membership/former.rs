@@ -14,9 +14,9 @@ use crate::wire::{Entry, Presence};
 
 /// The spec under which other members know this node, if its addresses have changed since.
 #[derive(Clone, Debug, Default, Hash)]
-pub(crate) struct Former(Option<Arc<NodeSpec>>);
+pub(crate) struct PreviousAddresses(Option<Arc<NodeSpec>>);
 
-impl Former {
+impl PreviousAddresses {
     /// Removes the node's own entry from a snapshot, and keeps it if the addresses have changed.
     pub(crate) fn restore(me: &Me, snapshot: &mut Snapshot) -> Self {
         let is_own = |entry: &mut Entry| {

@@ -17,7 +17,7 @@ const DUPLICATE_MEMORY: Duration = Duration::from_secs(10);
 
 /// The facts about this node's membership that determine its reaction to a rejection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stay {
+pub(crate) struct MembershipStatus {
     /// Whether the node has left its cluster or was removed, and has not joined one since.
     pub(crate) has_ended: bool,
     /// Whether the node knows another member.
@@ -35,12 +35,12 @@ pub(crate) struct Stay {
 /// incarnation's addresses. The node therefore treats the gossip as a rejection, after a delay in
 /// which its dials would have detected a live duplicate.
 #[derive(Clone, Copy, Debug, Hash)]
-pub(crate) struct Rumor {
+pub(crate) struct GossipedIncarnation {
     pub(crate) known: Incarnation,
     pub(crate) heard: Instant,
 }
 
-impl Rumor {
+impl GossipedIncarnation {
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         now.since(self.heard) >= DUPLICATE_MEMORY
     }
@@ -62,16 +62,16 @@ pub(crate) enum Reaction {
     CatchUp(Incarnation),
     /// Take an incarnation greater than this removed one, and remain a member, because the removal
     /// applied to an earlier membership period.
-    Outlast(Incarnation),
+    SkipOldRemoval(Incarnation),
     /// Also retire the incarnations up to this one, and stay outside the cluster.
-    EndToo(Incarnation),
+    RetireUpTo(Incarnation),
     /// The node was removed, up to this incarnation, and must continue alone.
     Removed(Incarnation),
     /// Notify the application that another node has the same name.
     Duplicate,
 }
 
-impl Stay {
+impl MembershipStatus {
     /// Decides how to react to a verified rejection. Returns `None` if no reaction is needed.
     pub(crate) fn on_refusal(self, cx: &Context<'_>, refusal: Refusal) -> Option<Reaction> {
         let own = cx.me.instance.incarnation;
@@ -86,12 +86,12 @@ impl Stay {
             // There is no greater incarnation to take. The dial is retried later.
             _ if own == Incarnation::MAX => None,
             Refusal::StaleIncarnation(known) if known >= own && is_unique => match self.has_ended {
-                true => Some(Reaction::EndToo(known)),
+                true => Some(Reaction::RetireUpTo(known)),
                 false => Some(Reaction::CatchUp(known)),
             },
             Refusal::Removed(upto) if upto >= Incarnation::MAX => Some(Reaction::Removed(upto)),
             Refusal::Removed(upto) if upto > own && is_unique && began_here => {
-                Some(Reaction::Outlast(upto))
+                Some(Reaction::SkipOldRemoval(upto))
             }
             Refusal::Removed(upto) if upto >= own => Some(Reaction::Removed(upto)),
             _ => None,

@@ -55,7 +55,7 @@ impl Node {
     pub(crate) fn has_room_for_signals(&self, peer: NodeId) -> bool {
         let Some(parts) = self.services.get() else { return true };
         let table = &parts.calls.table;
-        let has_room = |route: CallRoute| table.has_room_behind(route, Share::Signals);
+        let has_room = |route: CallRoute| table.can_queue_follower(route, Share::Signals);
         parts.waiting.has_room(peer)
             && table.blocked_routes().filter(|route| route.peer == peer).all(has_room)
     }
@@ -80,7 +80,9 @@ impl Parts<'_> {
         let share = Share::of_message(&send.destination, &send.payload);
         let load = |connection| self.transport.connections.load(connection, share);
         let lane = cx.routes.lane(peer, send.channel, send.key, 0, load).ok();
-        lane.is_none_or(|connection| table.has_room_behind(CallRoute { peer, connection }, share))
+        lane.is_none_or(|connection| {
+            table.can_queue_follower(CallRoute { peer, connection }, share)
+        })
     }
 
     /// Runs an operation on the call state, creating the optional components if necessary.

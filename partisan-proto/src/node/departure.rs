@@ -23,7 +23,7 @@ use super::Node;
 use super::parts::Parts;
 use crate::interface::declaration::Declaration;
 use crate::interface::{Action, Answer, Command, Context, ReachNews, Signal, Timer};
-use crate::processes::host::{Notice, UNSENT_TIME};
+use crate::processes::host::{Notice, UNSENT_TIMEOUT};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, ExitReason, Instant, ProcessId, Serial, Ticket, TimerId};
 use crate::wire::StableHasher;
@@ -121,7 +121,7 @@ impl Parts<'_> {
 
     pub(super) fn on_confirmation(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         let parts = self.services.get_or_create(cx);
-        if parts.processes.lives(timer.owner) {
+        if parts.processes.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });
         }
@@ -135,7 +135,7 @@ impl Parts<'_> {
         let departure = &mut parts.departure;
         let processes = &parts.processes;
         let Some(phase) = departure.phase else { return };
-        departure.unconfirmed.retain(|router| processes.lives(*router));
+        departure.unconfirmed.retain(|router| processes.is_alive(*router));
         let is_confirmed = departure.unconfirmed.is_empty();
         let next = match phase {
             // The deadline is needed because a process that merely has a router's name never
@@ -156,10 +156,11 @@ impl Parts<'_> {
                 if is_done || is_late { Phase::Flushing { since: cx.now } } else { phase }
             }
             Phase::Flushing { since } => {
-                let time = if self.has_unsent(cx) { UNSENT_TIME } else { VOTE_RETURN_DELAY };
+                let time = if self.has_unsent(cx) { UNSENT_TIMEOUT } else { VOTE_RETURN_DELAY };
                 // Check for holders again, because a lease request may have been granted after the
                 // notice was sent.
-                if !self.stop_holders(cx, cx.now >= since + UNSENT_TIME) || cx.now < since + time {
+                if !self.stop_holders(cx, cx.now >= since + UNSENT_TIMEOUT) || cx.now < since + time
+                {
                     phase
                 } else {
                     return self.finish_departure(cx);
@@ -232,7 +233,7 @@ impl Parts<'_> {
         let parts = self.services.get_or_create(cx);
         let holders = parts.processes.holders();
         for &holder in &holders {
-            if is_late && parts.processes.lives(holder) {
+            if is_late && parts.processes.is_alive(holder) {
                 parts.processes.kill(cx, &mut self.transport, holder, ExitReason::Killed);
             } else if parts.departure.asked.insert(holder) {
                 parts.processes.ask_to_end(cx, &mut self.transport, holder);

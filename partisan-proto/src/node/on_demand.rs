@@ -23,7 +23,7 @@ use crate::types::{
     CloseReason, CommandError, Duration, HandlerId, Instance, Instant, NodeId, ReachError, Ticket,
     TimerId, read_whole, write_whole,
 };
-use crate::wire::{ADDRESS_HANDLER, AddressNews, Frame, ProcessMessage};
+use crate::wire::{ADDRESS_HANDLER, AddressAnnouncement, Frame, ProcessMessage};
 
 /// The maximum bytes queued for one node. Further messages fail with `QueueFull`.
 const MAX_BYTES_PER_NODE: usize = 256 << 10;
@@ -123,7 +123,7 @@ impl Parts<'_> {
     pub(super) fn on_demand(&mut self, cx: &mut Context<'_>, step: &Step) {
         let Self { transport, broadcast, services } = self;
         match step {
-            Step::Knock { connection, is_for_leases, can_relay } => {
+            Step::SessionRequested { connection, is_for_leases, can_relay } => {
                 transport.connections.on_demand_request(
                     cx,
                     *services,
@@ -143,11 +143,11 @@ impl Parts<'_> {
                 let Some(parts) = services.get_mut() else { return };
                 if reason.is_some() {
                     parts.change(cx, transport, &down);
-                    parts.processes.tell_of_loss(cx, peer.instance.node);
+                    parts.processes.notify_possible_loss(cx, peer.instance.node);
                     if *reason != Some(CloseReason::NotWanted) {
                         parts
                             .processes
-                            .tell_services(cx, ReachNews::Unreachable(peer.instance.node));
+                            .notify_services(cx, ReachNews::Unreachable(peer.instance.node));
                     }
                 } else {
                     parts.processes.on_idle_end(cx, peer.instance.node);
@@ -161,7 +161,7 @@ impl Parts<'_> {
                 broadcast.change(cx, &down);
                 let Some(parts) = services.get_mut() else { return };
                 parts.relay.change(cx, transport, &down);
-                parts.processes.tell_subscribers(
+                parts.processes.notify_node_down(
                     cx,
                     peer.instance,
                     &peer.spec,
@@ -174,7 +174,7 @@ impl Parts<'_> {
             Step::Opened(node) => self.complete_demand(cx, *node, None),
             Step::Failed(node, reason) => self.complete_demand(cx, *node, Some(*reason)),
             Step::Wanted(node) => self.demand(cx, *node, Need::Required),
-            Step::Crowded(node) => self.relay_waiting(cx, *node),
+            Step::AtCapacity(node) => self.relay_waiting(cx, *node),
             Step::Call(node) => self.wait(cx, *node, Entry::Call, Need::Required),
             Step::Signal(node, lane, signal) => {
                 self.wait(cx, *node, Entry::Signal(*lane, signal.clone()), Need::Required)
@@ -189,7 +189,7 @@ impl Parts<'_> {
     /// as a timer.
     pub(super) fn on_death_report(&mut self, cx: &mut Context<'_>, timer: TimerId, report: &[u8]) {
         let processes = self.services.processes(cx);
-        if processes.lives(timer.owner) {
+        if processes.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });
         }
@@ -227,7 +227,7 @@ impl Parts<'_> {
             };
             queue.iter().any(is_ahead).then_some(Need::Preferred)
         } else if is_publication(&send.payload) {
-            (!cx.routes.is_crowded(send.to)).then_some(Need::Preferred)
+            (!cx.routes.is_at_session_limit(send.to)).then_some(Need::Preferred)
         } else {
             Some(Need::Required)
         }
@@ -314,11 +314,11 @@ impl Parts<'_> {
         if let Some(reason) = failure.filter(|_| cx.routes.session(node).is_none()) {
             if is_first_failure && !cx.me.stopping {
                 cx.notify(Notification::Unreachable { node, reason });
-                self.services.processes(cx).tell_of_loss(cx, node);
+                self.services.processes(cx).notify_possible_loss(cx, node);
             }
             if matches!(reason, ReachError::NotFound | ReachError::Open(_) | ReachError::Closed(_))
             {
-                self.services.processes(cx).tell_services(cx, ReachNews::Unreachable(node));
+                self.services.processes(cx).notify_services(cx, ReachNews::Unreachable(node));
             }
             if let Some(parts) = self.services.get_mut() {
                 parts.processes.on_unreachable(cx, &mut self.transport, node);
@@ -354,7 +354,7 @@ impl Parts<'_> {
         if dropped > 0 {
             self.transport.connections.count_dropped(dropped);
             cx.notify(Notification::MessagesDropped { node, count: dropped });
-            self.services.processes(cx).tell_of_loss(cx, node);
+            self.services.processes(cx).notify_possible_loss(cx, node);
         }
         self.drained(cx, node);
         self.release_causal(cx);
@@ -414,7 +414,7 @@ impl Parts<'_> {
         for action in &all {
             if let Action::DeliverBroadcast(message) = action
                 && message.id.origin.node != cx.me.instance.node
-                && let Ok(news) = postcard::from_bytes::<AddressNews>(&message.payload)
+                && let Ok(news) = postcard::from_bytes::<AddressAnnouncement>(&message.payload)
             {
                 self.transport.connections.on_address_broadcast(cx, message.id.origin, &news);
             }

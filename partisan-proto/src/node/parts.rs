@@ -11,7 +11,7 @@ use crate::interface::{
 };
 use crate::messaging::broadcast::Broadcasts;
 use crate::messaging::fast_path::SendPath;
-use crate::processes::Late;
+use crate::processes::DelayedMessage;
 use crate::processes::call::CallRoute;
 use crate::processes::host::{Notice, is_death_report};
 use crate::types::{
@@ -249,7 +249,7 @@ impl Parts<'_> {
             _ if transport.connections.is_outside_overlay(from.node) => {}
             of_manager => {
                 if transport.manager.receive(cx, from, of_manager).is_err() {
-                    transport.connections.has_other_manager(cx, from.node);
+                    transport.connections.on_manager_mismatch(cx, from.node);
                 }
             }
         }
@@ -408,7 +408,7 @@ impl Parts<'_> {
     pub(super) fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::KeepAlive(id) => {
-                self.transport.connections.check_keep_alive(cx, self.services, id)
+                self.transport.connections.on_keep_alive_timer(cx, self.services, id)
             }
             Timer::EndHandshake(_)
             | Timer::Dial(..)
@@ -448,7 +448,7 @@ impl Parts<'_> {
             Timer::OnDemand(node) => self.transport.connections.poll(cx, self.services, node),
             Timer::Addresses => self.broadcast_address(cx),
             Timer::WantSessions if cx.config.on_demand.enabled => self.want_sessions(cx),
-            Timer::WantSessions => self.services.processes(cx).find_voters(cx),
+            Timer::WantSessions => self.services.processes(cx).warn_if_voter_unknown(cx),
             Timer::HandOver => self.continue_departure(cx),
             Timer::Request(_) => self.calls(cx, |calls| calls.on_timer()),
         }
@@ -468,7 +468,7 @@ impl Parts<'_> {
             }
             ProcessAct::Call { number, server, payload, timeout, lane } => {
                 let parts = self.services.get_or_create(cx);
-                if parts.processes.lives(process) {
+                if parts.processes.is_alive(process) {
                     if parts.processes.is_of_library(process) {
                         parts.calls.table.add_library_process(process);
                     }
@@ -481,7 +481,7 @@ impl Parts<'_> {
                 let text = format!("this node delivers no broadcasts of handler {handler}");
                 let reason = ExitReason::other(text.as_bytes()).unwrap_or(ExitReason::NoProcess);
                 let processes = self.services.processes(cx);
-                if processes.lives(process) {
+                if processes.is_alive(process) {
                     processes.kill(cx, &mut self.transport, process, reason);
                 }
             }
@@ -500,7 +500,11 @@ impl Parts<'_> {
     }
 
     /// Sends a message whose delay has passed, as if the process sent it now.
-    fn send_late(&mut self, cx: &mut Context<'_>, Late { target, payload }: Late) {
+    fn send_late(
+        &mut self,
+        cx: &mut Context<'_>,
+        DelayedMessage { target, payload }: DelayedMessage,
+    ) {
         let destination = Destination::of(&target);
         let to = target.node();
         let channel = ChannelId::DEFAULT;

@@ -103,7 +103,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
             Frame::Control(message) => {
                 let outcome = self.manager.receive(cx, peer, message);
                 if outcome.is_err() {
-                    self.connections.has_other_manager(cx, peer.node);
+                    self.connections.on_manager_mismatch(cx, peer.node);
                 }
             }
             // `Connections` has already rejected all other frames.
@@ -114,7 +114,7 @@ impl<M: Manager + ?Sized> Parts<'_, M> {
     pub(super) fn fire(&mut self, cx: &mut Context<'_>, timer: Timer) {
         match timer {
             Timer::KeepAlive(connection) => {
-                self.connections.check_keep_alive(cx, &NoUsers, connection);
+                self.connections.on_keep_alive_timer(cx, &NoUsers, connection);
             }
             Timer::EndHandshake(_)
             | Timer::Dial(..)

@@ -38,7 +38,7 @@ pub(crate) const DIALS_VOTER: u32 = 1 << 17;
 /// should not evict another session for it. Nodes before 0.1.4 ignore it.
 pub(crate) const DIALS_PREFERRED: u32 = 1 << 18;
 
-/// The broadcast handler of [`AddressNews`].
+/// The broadcast handler of [`AddressAnnouncement`].
 pub(crate) const ADDRESS_HANDLER: &str = "partisan.addresses";
 /// The maximum number of nodes whose addresses one broadcast requests.
 pub(crate) const MAX_SOUGHT: usize = 256;
@@ -90,7 +90,7 @@ pub enum OnDemandMessage {
 /// The payload of a broadcast in which a node announces its address and requests the addresses of
 /// the nodes in `sought`. Each of them replies with its own. Decoders ignore trailing bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AddressNews {
+pub(crate) struct AddressAnnouncement {
     pub(crate) spec: Arc<NodeSpec>,
     pub(crate) sought: Bounded<NodeId, MAX_SOUGHT>,
 }
@@ -126,7 +126,7 @@ mod tests {
         let spec =
             Arc::new(NodeSpec::new(name, vec![address], &Channels::default(), vec![]).unwrap());
         let sought = Bounded::from_first([NodeId::from_u64(5)]);
-        let bytes = write_whole(&AddressNews { spec, sought }).unwrap();
+        let bytes = write_whole(&AddressAnnouncement { spec, sought }).unwrap();
         assert_eq!(
             &bytes[..],
             b"\x01a\x01\0\0\x0a\0\0\x01\x07\x02\x07default\x01\x0amembership\x01\0\x01\x05"

@@ -217,7 +217,7 @@ impl<P: Protocol> Keyed<P> {
         let counted = self.stats.begin();
         let outcome = match &self.servers {
             Servers::InCluster { node, .. }
-                if node.driver.spans.are_on() || is_in_keyed_server() =>
+                if node.driver.spans.is_enabled() || is_in_keyed_server() =>
             {
                 // Boxed to keep the futures of other calls small.
                 Box::pin(self.route_observed(node, key, call, timeout, method)).await

@@ -149,7 +149,7 @@ impl Node {
 
     pub(crate) async fn send_to_loop(&self, request: LoopRequest) -> Result<(), NodeError> {
         self.driver
-            .entrance
+            .send_gate
             .send(&self.requests, request)
             .await
             .then_some(())

@@ -349,11 +349,11 @@ impl Node {
                 Err(blocked) => {
                     queue_position = None;
                     match blocked {
-                        SendBlocked::Held => self.driver.resumed(to, &header.destination).await,
+                        SendBlocked::Paused => self.driver.resumed(to, &header.destination).await,
                         SendBlocked::MailboxFull(mailbox) => mailbox.room().await,
                         SendBlocked::Full(lane) => {
                             let bytes = options.envelope.frame_bytes(payload.len());
-                            let mut turn = lane.queue.turn(share, bytes);
+                            let mut turn = lane.queue.wait_for_capacity(share, bytes);
                             (&mut turn).await;
                             let frame =
                                 Outgoing::App { header, payload: Payload::Shared(&payload) };
@@ -408,7 +408,7 @@ impl Node {
     }
 
     /// Waits until the connections to `node` have capacity for process signals.
-    pub(crate) async fn signal_room(&self, node: NodeId) {
+    pub(crate) async fn wait_for_signal_capacity(&self, node: NodeId) {
         if node == self.id {
             return;
         }
@@ -420,11 +420,11 @@ impl Node {
         if routes.orders_signals(node)
             && let Ok(lane) = published.lane(node, ChannelId::DEFAULT, None, 0)
         {
-            lane.queue.turn(Share::Signals, SIGNAL_BYTES).await;
+            lane.queue.wait_for_capacity(Share::Signals, SIGNAL_BYTES).await;
         }
         let membership = routes.session(node).map(|peer| peer.anchor);
         if let Some(connection) = membership.and_then(|id| published.connections.get(id)) {
-            connection.queue.signal_room().await;
+            connection.queue.wait_for_signal_capacity().await;
         }
     }
 
@@ -488,7 +488,7 @@ impl SendBlocked {
             | Self::MailboxFull(_)
             | Self::LaneDown
             | Self::NoSession
-            | Self::Held
+            | Self::Paused
             | Self::Monotonic => false,
         }
     }
@@ -496,7 +496,7 @@ impl SendBlocked {
 
 fn to_send_error(to: NodeId, blocked: SendBlocked) -> SendError {
     match blocked {
-        SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Held => {
+        SendBlocked::Full(_) | SendBlocked::MailboxFull(_) | SendBlocked::Paused => {
             CommandError::QueueFull(to).into()
         }
         SendBlocked::LaneDown | SendBlocked::NoSession => CommandError::LaneDown(to).into(),

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use super::pubsub::{Backend, PubSub};
 use crate::driver::connections::Payload;
 use crate::driver::sending::Envelope;
-use crate::driver::services::{Services, Turn};
+use crate::driver::services::{PublishLock, Services};
 use crate::types::boxed::Boxed;
 use crate::types::sync::RwLock;
 use crate::{
@@ -52,7 +52,7 @@ use crate::{
 #[doc(alias("pubsub", "pub/sub"))]
 pub struct Topic<T> {
     pubsub: PubSub,
-    turn: Arc<Turn>,
+    turn: Arc<PublishLock>,
     channel: ChannelId,
     message: PhantomData<fn(T) -> T>,
 }
@@ -121,8 +121,8 @@ impl Node {
 impl<T> Topic<T> {
     pub(super) fn new(pubsub: PubSub, name: &TopicName) -> Self {
         let turn = match &pubsub.0 {
-            Backend::Node(node) => node.driver.services.turn(name),
-            Backend::Fake(_) => Services::default().turn(name),
+            Backend::Node(node) => node.driver.services.publish_lock(name),
+            Backend::Fake(_) => Services::default().publish_lock(name),
         };
         Self { pubsub, turn, channel: ChannelId::DEFAULT, message: PhantomData }
     }

@@ -31,7 +31,7 @@ impl Unapplied {
             )
         });
         keys.into_iter()
-            .chain(self.variables.iter().map(|name| stray(name)))
+            .chain(self.variables.iter().map(|name| unknown_variable_warning(name)))
             .chain(self.literals.iter().cloned())
     }
 }
@@ -45,6 +45,6 @@ impl PartialEq for Unapplied {
 impl Eq for Unapplied {}
 
 /// The warning for a variable that has the `PARTISAN_` prefix but matches no setting.
-pub(crate) fn stray(variable: &str) -> String {
+pub(crate) fn unknown_variable_warning(variable: &str) -> String {
     format!("the environment variable {variable} is no setting and is ignored; is it misspelled?")
 }

@@ -146,7 +146,7 @@ impl Task {
         tracing::debug!(?id, ?command, "joining a found contact");
         let (sender, reply) = oneshot::channel();
         if let Some(requests) = self.driver.requests.upgrade()
-            && self.driver.entrance.send(&requests, LoopRequest::Command(command, sender)).await
+            && self.driver.send_gate.send(&requests, LoopRequest::Command(command, sender)).await
         {
             self.replies.push((id, reply));
         }

@@ -45,9 +45,9 @@ use crate::io::files::store::Store;
 use crate::io::network::stream::Stream;
 use crate::io::priority::sleep_until;
 use crate::io::tls::secret::NewSecrets;
-use crate::types::entrance::Guarded;
 use crate::types::id_hasher::BuildIdHasher;
 use crate::types::scheduling::yield_once;
+use crate::types::send_gate::Guarded;
 
 /// The maximum number of events handled in one turn.
 const MAX_EVENTS_PER_TURN: usize = 256;

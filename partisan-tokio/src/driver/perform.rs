@@ -76,13 +76,13 @@ impl EventLoop {
                 }
             }
             Action::Ask { id, question } => {
-                self.feedback.extend(self.driver.answerers.ask(id, question));
+                self.feedback.extend(self.driver.query_handlers.ask(id, question));
             }
             Action::Notify(notification) => {
                 self.log(&notification);
                 self.driver.readiness.lock().on_notification(&self.core, &notification);
                 if let Notification::ExchangeEnded { exchange, handler, .. } = notification {
-                    self.driver.answerers.on_exchange_ended(handler, exchange);
+                    self.driver.query_handlers.on_exchange_ended(handler, exchange);
                 }
                 self.driver.emit(NodeEvent::Notification(notification));
             }

@@ -49,7 +49,7 @@ pub(crate) enum SendBlocked {
     /// A session on demand must open first.
     NoSession,
     /// The remote receiver applies backpressure, and has asked its senders to pause.
-    Held,
+    Paused,
     /// The message must be relayed, and only the event loop knows the next hop.
     NotConnected(CommandError),
     /// The channel is monotonic, and only the event loop knows the newest message.
@@ -118,7 +118,7 @@ impl Driver {
         };
         let mut lane = pick().map_err(|error| published.routes.explain(error))?;
         if published.routes.is_held(to, &header.destination) {
-            return Err(SendBlocked::Held);
+            return Err(SendBlocked::Paused);
         }
         let mut result = enqueue(lane);
         if result == Err(EnqueueError::Full) {

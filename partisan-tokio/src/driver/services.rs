@@ -25,7 +25,7 @@ use super::event_loop::LoopRequest;
 use crate::io::priority::PriorityTasks;
 use crate::types::sync::{Mutex, RwLock};
 
-type Turns = Mutex<OrderedMap<TopicName, Weak<Turn>>>;
+type PublishLocks = Mutex<OrderedMap<TopicName, Weak<PublishLock>>>;
 
 /// The servers of one node.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ pub(crate) struct Services {
     pub(crate) downs: Mutex<Downs>,
     /// The tasks on which the renewal of leases depends.
     pub(super) priority: PriorityTasks,
-    turns: Arc<Turns>,
+    publish_locks: Arc<PublishLocks>,
     application: OnceLock<Weak<Requests>>,
 }
 
@@ -52,14 +52,14 @@ impl Services {
     }
 
     /// Returns the publish lock that all handles of a topic share.
-    pub(crate) fn turn(&self, topic: &TopicName) -> Arc<Turn> {
-        let mut turns = self.turns.lock();
-        turns.get(topic).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let all = Arc::clone(&self.turns);
+    pub(crate) fn publish_lock(&self, topic: &TopicName) -> Arc<PublishLock> {
+        let mut publish_locks = self.publish_locks.lock();
+        publish_locks.get(topic).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let all = Arc::clone(&self.publish_locks);
             let draft = tokio::sync::Mutex::default();
-            let turn = Arc::new(Turn { topic: topic.clone(), draft, all });
-            turns.insert(topic.clone(), Arc::downgrade(&turn));
-            turn
+            let publish_lock = Arc::new(PublishLock { topic: topic.clone(), draft, all });
+            publish_locks.insert(topic.clone(), Arc::downgrade(&publish_lock));
+            publish_lock
         })
     }
 }
@@ -114,16 +114,16 @@ impl<S: Default> Slot<S> {
 
 /// Serializes the publishers of one topic, so that messages are sent in the order of their stamps.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct PublishLock {
     pub(crate) topic: TopicName,
     pub(crate) draft: tokio::sync::Mutex<Draft>,
-    all: Arc<Turns>,
+    all: Arc<PublishLocks>,
 }
 
-impl Drop for Turn {
+impl Drop for PublishLock {
     fn drop(&mut self) {
         let mut all = self.all.lock();
-        if all.get(&self.topic).is_some_and(|turn| turn.strong_count() == 0) {
+        if all.get(&self.topic).is_some_and(|publish_lock| publish_lock.strong_count() == 0) {
             all.remove(&self.topic);
         }
     }

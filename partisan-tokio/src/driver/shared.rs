@@ -42,7 +42,7 @@ use crate::io::files::store::{Recovered, StoreFailures};
 use crate::io::network::protocols::ErlangConnections;
 use crate::io::tls::Tls;
 use crate::io::{Machine, SteadyClock};
-use crate::types::entrance::Entrance;
+use crate::types::send_gate::SendGate;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 
@@ -129,7 +129,7 @@ pub(crate) struct Driver {
     /// Sends requests from handles to the event loop. Weak, so the node stops with its last handle.
     pub(crate) requests: mpsc::WeakSender<LoopRequest>,
     /// Guards the enqueuing of requests and operations against a concurrent exit of the event loop.
-    pub(crate) entrance: Entrance,
+    pub(crate) send_gate: SendGate,
     /// One permit per payload byte that may be queued for the event loop. Closed when it exits.
     pub(super) loop_capacity: Arc<Semaphore>,
     /// One permit for each message that may wait for the event loop in a run.
@@ -150,7 +150,7 @@ pub(crate) struct Driver {
     pub(crate) is_stopping: AtomicBool,
     pub(crate) mailboxes: Arc<Mailboxes>,
     pub(crate) subscriptions: Arc<Subscriptions>,
-    pub(crate) answerers: Arc<QueryHandlers>,
+    pub(crate) query_handlers: Arc<QueryHandlers>,
     pub(crate) operations: OperationSender,
     pub(crate) calls: CallTables,
     pub(crate) spans: Spans,
@@ -208,11 +208,11 @@ impl Driver {
         let (requests, request_queue) = mpsc::channel(REQUEST_QUEUE);
         let (sender, operation_queue) = mpsc::unbounded_channel();
         let loop_capacity = Arc::new(Semaphore::new(limits.loop_bytes));
-        let entrance = Entrance::default();
+        let send_gate = SendGate::default();
         let queues = LoopQueues {
             events: event_queue,
-            requests: entrance.guard(request_queue),
-            operations: entrance.guard(operation_queue),
+            requests: send_gate.guard(request_queue),
+            operations: send_gate.guard(operation_queue),
         };
         let room = Arc::clone(&loop_capacity);
         let Instance { node, incarnation: birth } = core.instance();
@@ -234,8 +234,8 @@ impl Driver {
             bursts: Bursts::new(),
             mailboxes: Arc::new(Mailboxes::new(&limits, birth)),
             subscriptions: Arc::new(Subscriptions::new(&limits, &config.broadcast)),
-            answerers: Arc::new(QueryHandlers::new(limits.answer_deadline, &config.broadcast)),
-            operations: OperationSender::new(sender, entrance.clone(), room, limits.loop_bytes),
+            query_handlers: Arc::new(QueryHandlers::new(limits.answer_deadline, &config.broadcast)),
+            operations: OperationSender::new(sender, send_gate.clone(), room, limits.loop_bytes),
             own: Arc::new(ProcessState::new(ProcessId { node, birth, serial: Serial::NODE }, 1, 1)),
             serials: AtomicU64::new(Serial::NODE.0),
             functions: Functions::new(limits.running_functions),
@@ -263,7 +263,7 @@ impl Driver {
             me: node,
             events,
             requests: requests.downgrade(),
-            entrance,
+            send_gate,
             loop_capacity,
             run_capacity: Arc::new(Semaphore::new(super::connections::MAX_QUEUED_RUN_MESSAGES)),
         };

@@ -21,7 +21,7 @@ use super::mailbox::{Call, Content, Received};
 use super::node::{NodeEvent, View};
 use super::settings::Settings;
 use crate::io::network::stream::{Listener, Stream};
-use crate::types::entrance::{Entrance, Guarded};
+use crate::types::send_gate::{Guarded, SendGate};
 use crate::types::watch;
 
 /// How long a sender waits at most before it tries again.
@@ -56,7 +56,7 @@ pub(super) enum Input {
 #[derive(Clone, Debug)]
 pub(super) struct Requests {
     pub(super) inputs: mpsc::Sender<Input>,
-    pub(super) entrance: Entrance,
+    pub(super) send_gate: SendGate,
     /// Wakes those that wait for room in a send queue.
     pub(super) drained: Arc<Notify>,
 }
@@ -67,7 +67,7 @@ impl Requests {
         input: impl FnOnce(oneshot::Sender<Done>) -> Input,
     ) -> Result<Answered, NodeError> {
         let (reply, done) = oneshot::channel();
-        if !self.entrance.send(&self.inputs, input(reply)).await {
+        if !self.send_gate.send(&self.inputs, input(reply)).await {
             return Err(NodeError::Stopped);
         }
         Ok(done.await.map_err(|_| NodeError::Stopped)??)

@@ -14,7 +14,7 @@ use super::event_loop::{EventLoop, Input, Requests, State, accept, accept_shared
 use super::node::{Node, Running, View};
 use super::settings::{Settings, TlsFiles};
 use crate::io::{Machine, TaskKind, tls};
-use crate::types::entrance::Entrance;
+use crate::types::send_gate::SendGate;
 use crate::types::watch;
 
 /// How many requests may wait for the event loop.
@@ -99,9 +99,9 @@ impl Node {
         let (inputs, receiver) = mpsc::channel(INPUTS);
         let (view, published) = watch::channel(View::of(&node));
         let events = broadcast::Sender::new(EVENTS);
-        let entrance = Entrance::default();
-        let receiver = entrance.guard(receiver);
-        let requests = Requests { inputs: inputs.clone(), entrance, drained: Arc::default() };
+        let send_gate = SendGate::default();
+        let receiver = send_gate.guard(receiver);
+        let requests = Requests { inputs: inputs.clone(), send_gate, drained: Arc::default() };
         let running = Running {
             spec: Arc::clone(node.spec()),
             mailbox: settings.mailbox.max(1),

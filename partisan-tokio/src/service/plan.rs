@@ -15,7 +15,7 @@ use super::{ServiceError, ServiceOptions};
 use crate::config::file::SettingsFile;
 use crate::config::layers::{Environment, Layers};
 use crate::config::settings::Settings;
-use crate::config::unapplied::stray;
+use crate::config::unapplied::unknown_variable_warning;
 use crate::telemetry::http::HttpOptions;
 use crate::types::error::StartError;
 
@@ -80,7 +80,8 @@ impl Plan {
         settings.validate().map_err(|error| out_of_range(&error, &layers.variables))?;
         check_role(&settings)?;
 
-        let mut warnings: Vec<_> = file.unknown_variables.iter().map(|name| stray(name)).collect();
+        let mut warnings: Vec<_> =
+            file.unknown_variables.iter().map(|name| unknown_variable_warning(name)).collect();
         warnings.extend(layers.base.iter().flat_map(|base| base.driver.unapplied.warnings()));
         warnings.extend(file.leases.iter().filter_map(|leases| leases.warning(&settings.name)));
         if let Some(deadline) = options.exit_deadline.filter(|it| *it <= file.stop_grace) {

@@ -2,11 +2,11 @@
 
 pub(crate) mod boxed;
 pub(crate) mod discovery_error;
-pub(crate) mod entrance;
 pub(crate) mod error;
 pub(crate) mod excerpt;
 pub(crate) mod id_hasher;
 pub(crate) mod payloads;
 pub(crate) mod scheduling;
+pub(crate) mod send_gate;
 pub(crate) mod sync;
 pub(crate) mod watch;

@@ -13,7 +13,7 @@ use crate::connections::Connections;
 use crate::interface::{Context, Peer, Step, Timer};
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Bounded, Duration, Epoch, Instance, Instant, NodeId, NodeSpec};
-use crate::wire::{AddressNews, MAX_SOUGHT};
+use crate::wire::{AddressAnnouncement, MAX_SOUGHT};
 
 /// The minimum interval between this node's address broadcasts. Lookups in between are batched.
 const MIN_BROADCAST_INTERVAL: Duration = Duration::from_millis(100);
@@ -132,7 +132,7 @@ impl Connections {
         &mut self,
         cx: &mut Context<'_>,
         from: Instance,
-        news: &AddressNews,
+        news: &AddressAnnouncement,
     ) {
         if !self.cache_address(cx, from, &news.spec) {
             self.on_sign_of_life(cx, from.node);
@@ -161,7 +161,7 @@ impl Connections {
     pub(crate) fn broadcast_address(
         &mut self,
         cx: &mut Context<'_>,
-        broadcast: impl FnOnce(&mut Context<'_>, &AddressNews) -> bool,
+        broadcast: impl FnOnce(&mut Context<'_>, &AddressAnnouncement) -> bool,
     ) {
         let Some(state) = &mut self.on_demand else { return };
         let addresses = &mut state.addresses;
@@ -169,7 +169,8 @@ impl Connections {
         if sought.is_empty() && !addresses.is_reply_due {
             return;
         }
-        let news = AddressNews { spec: cx.me.spec.clone(), sought: Bounded::from_first(sought) };
+        let news =
+            AddressAnnouncement { spec: cx.me.spec.clone(), sought: Bounded::from_first(sought) };
         if broadcast(cx, &news) {
             state.counters.broadcasts += 1;
             (addresses.is_reply_due, addresses.last_broadcast) = (false, Some(cx.now));
@@ -211,7 +212,7 @@ impl Connections {
         entry.is_dead = false;
         // Keep the backoff for a peer at its session limit, because each further dial would make it
         // evict a session.
-        if cx.routes.is_crowded(node) {
+        if cx.routes.is_at_session_limit(node) {
             return;
         }
         if let Some(until) = state.failed.get_mut(&node) {

@@ -58,7 +58,7 @@ impl Connections {
             return;
         }
         if !cx.routes.awaits_session(node)
-            || (need == Need::Preferred && cx.routes.is_crowded(node))
+            || (need == Need::Preferred && cx.routes.is_at_session_limit(node))
         {
             return;
         }
@@ -123,7 +123,7 @@ impl Connections {
             _ => config.timeout,
         };
         state.demands.remove(&node);
-        self.suspend_dials(cx, node, Gate::Crowded, backoff);
+        self.suspend_dials(cx, node, Gate::AtCapacity, backoff);
         true
     }
 
@@ -235,7 +235,7 @@ impl Connections {
         if demand.need == Need::Preferred
             && (demand.reason == ReachError::PeerIsFull || !self.has_spare_capacity(cx))
         {
-            cx.on_demand(Step::Crowded(node));
+            cx.on_demand(Step::AtCapacity(node));
             return Some(cx.now + RETRY_DELAY);
         }
         let must_wait = is_required && !self.can_dial_more(cx);

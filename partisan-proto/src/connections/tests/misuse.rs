@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::net::{Keeper, Net, channels};
+use super::net::{Net, TestManager, channels};
 use crate::config::Config;
 use crate::connections::proof::{AuthState, Prover};
 use crate::types::{
@@ -306,8 +306,8 @@ fn a_dial_that_reaches_another_node_fails_without_a_session() {
     let name = NodeName::new("expected@h").unwrap();
     let addresses = vec![super::net::address(1)];
     let wrong = crate::NodeSpec::new(name, addresses, &config.channels, vec![]).unwrap();
-    net.add(&config, 1, Keeper::keeping(wrong));
-    net.add(&config, 1, Keeper::default());
+    net.add(&config, 1, TestManager::keeping(wrong));
+    net.add(&config, 1, TestManager::default());
     net.run_for(Duration::from_secs(20));
     for node in 0..2 {
         let notes = net.take_notes(node);
@@ -323,8 +323,8 @@ fn a_dial_that_reaches_another_node_fails_without_a_session() {
 fn a_stale_incarnation_is_refused_while_a_newer_one_is_known() {
     let config = Config::default();
     let mut net = Net::new();
-    net.add(&config, 1, Keeper::keeping(super::net::spec(1, &config)));
-    net.add(&config, 5, Keeper::default());
+    net.add(&config, 1, TestManager::keeping(super::net::spec(1, &config)));
+    net.add(&config, 5, TestManager::default());
     net.run_for(Duration::from_secs(1));
     net.crash(1);
     net.settle();

@@ -2,7 +2,7 @@
 
 use alloc::vec;
 
-use super::net::{Keeper, Net, Shared, address, channels, spec};
+use super::net::{Net, Shared, TestManager, address, channels, spec};
 use crate::config::{Config, Secret};
 use crate::interface::{Change, Command, Contact, Timer};
 use crate::types::{Address, ChannelId, CloseReason, Duration, Incarnation, Refusal};
@@ -23,8 +23,8 @@ fn named_as_0(at: usize, config: &Config) -> NodeSpec {
 /// Node 0, in incarnation 5, has joined node 1.
 fn pair(config: &Config) -> Net {
     let mut net = Net::new();
-    net.add(config, 5, Keeper::default());
-    net.add(config, 1, Keeper::default());
+    net.add(config, 5, TestManager::default());
+    net.add(config, 1, TestManager::default());
     net.join(0, 1);
     net.run_for(Duration::from_secs(1));
     assert!(net.joined(0, 1));
@@ -53,8 +53,8 @@ fn a_joining_node_is_refused_while_a_node_with_its_name_responds() {
     for config in configs() {
         for incarnation in [2, 9] {
             let mut net = pair(&config);
-            net.add(&config, 1, Keeper::default());
-            net.start_as(2, named_as_0(2, &config), &config, incarnation, Keeper::default());
+            net.add(&config, 1, TestManager::default());
+            net.start_as(2, named_as_0(2, &config), &config, incarnation, TestManager::default());
             net.join(2, 1);
             net.run_for(Duration::from_secs(60));
             assert!(was_refused(&mut net, 2, Refusal::DuplicateName));
@@ -73,8 +73,8 @@ fn dialing_a_node_with_a_duplicate_name_does_not_displace_the_responsive_one() {
     for config in configs() {
         for incarnation in [2, 9] {
             let mut net = pair(&config);
-            net.add(&config, 1, Keeper::default());
-            net.start_as(2, named_as_0(2, &config), &config, incarnation, Keeper::default());
+            net.add(&config, 1, TestManager::default());
+            net.start_as(2, named_as_0(2, &config), &config, incarnation, TestManager::default());
             net.join(1, 2);
             net.run_for(Duration::from_secs(60));
             assert!(was_refused(&mut net, 1, Refusal::DuplicateName));
@@ -88,8 +88,8 @@ fn a_node_that_stops_while_a_name_is_claimed_has_no_timers() {
     for config in configs() {
         let mut net = pair(&config);
         net.vanish(0);
-        net.add(&config, 1, Keeper::default());
-        net.start_as(2, named_as_0(2, &config), &config, 9, Keeper::default());
+        net.add(&config, 1, TestManager::default());
+        net.start_as(2, named_as_0(2, &config), &config, 9, TestManager::default());
         net.join(2, 1);
         net.run_for(Duration::from_millis(200));
         let claims = |timer: &Timer| matches!(timer, Timer::Dial(_, ChannelId::MEMBERSHIP, 1));
@@ -107,9 +107,15 @@ fn a_node_whose_crash_was_not_noticed_reconnects_within_two_seconds() {
             for at in [0, 2] {
                 let mut net = pair(&config);
                 net.vanish(0);
-                net.add(&config, 1, Keeper::default());
+                net.add(&config, 1, TestManager::default());
                 net.vanish(2);
-                net.start_as(at, named_as_0(at, &config), &config, incarnation, Keeper::default());
+                net.start_as(
+                    at,
+                    named_as_0(at, &config),
+                    &config,
+                    incarnation,
+                    TestManager::default(),
+                );
                 net.join(at, 1);
                 net.run_for(Duration::from_secs(2));
                 let found = connected(&net);
@@ -125,12 +131,12 @@ fn a_node_whose_crash_was_not_noticed_reconnects_within_two_seconds() {
 fn a_node_whose_clock_went_back_takes_a_later_incarnation_when_it_is_dialed() {
     for config in configs() {
         let mut net = Net::new();
-        net.add(&config, 5, Keeper::default());
-        net.add(&config, 1, Keeper::keeping(spec(0, &config)));
+        net.add(&config, 5, TestManager::default());
+        net.add(&config, 1, TestManager::keeping(spec(0, &config)));
         net.run_for(Duration::from_secs(1));
         assert_eq!(connected(&net), Some(5));
         net.crash(0);
-        net.start(0, &config, 2, Keeper::default());
+        net.start(0, &config, 2, TestManager::default());
         net.run_for(Duration::from_secs(10));
         assert_eq!(connected(&net), Some(6));
     }
@@ -141,9 +147,9 @@ fn many_claimants_do_not_displace_a_node_that_answers() {
     let config = Config::default();
     let mut net = pair(&config);
     for claimant in 2..12 {
-        net.add(&config, 1, Keeper::default());
+        net.add(&config, 1, TestManager::default());
         let spec = named_as_0(claimant, &config);
-        net.start_as(claimant, spec, &config, claimant as u64, Keeper::default());
+        net.start_as(claimant, spec, &config, claimant as u64, TestManager::default());
     }
     for _ in 0..50 {
         (2..12).for_each(|claimant| {
@@ -167,13 +173,20 @@ fn a_node_that_takes_a_later_incarnation_within_a_session_still_opens_lanes() {
     let config = Config { channels: channels(&[("bulk", 2)]), ..Config::default() };
     for joiner in [0, 1] {
         let mut net = Net::new();
-        let wishes = Shared::default();
-        net.add(&config, 1, Keeper { wishes: Shared::clone(&wishes), ..Keeper::default() });
-        net.add(&config, 1, Keeper::default());
+        let requested_changes = Shared::default();
+        net.add(
+            &config,
+            1,
+            TestManager {
+                requested_changes: Shared::clone(&requested_changes),
+                ..TestManager::default()
+            },
+        );
+        net.add(&config, 1, TestManager::default());
         net.join(joiner, 1 - joiner);
         net.settle();
         let refusal = Refusal::StaleIncarnation(Incarnation(7));
-        wishes.lock().unwrap().push(Change::Outdated { refusal });
+        requested_changes.lock().unwrap().push(Change::Outdated { refusal });
         net.command(0, Command::UpdateMembers(vec![]));
         assert_eq!(net.node(0).instance().incarnation, Incarnation(8));
         let lane = net.node(0).routes().peer(net.id(1)).unwrap().channels[2][1].unwrap();
@@ -188,7 +201,7 @@ fn managed(count: usize) -> Net {
     let config = Config::default();
     let mut net = Net::new();
     for index in 0..count {
-        net.add(&config, 1, Keeper::default());
+        net.add(&config, 1, TestManager::default());
         net.start_with(index, spec(index, &config), &config, 10, None);
     }
     net
@@ -216,7 +229,7 @@ fn a_node_with_a_duplicate_name_cannot_join_while_the_original_responds() {
         net.join(0, 1);
         net.join(2, 1);
         net.run_for(Duration::from_secs(20));
-        net.add(&config, 1, Keeper::default());
+        net.add(&config, 1, TestManager::default());
         net.start_with(3, named_as_0(3, &config), &config, incarnation, None);
         net.join(3, 1);
         net.join(3, 2);
@@ -236,7 +249,7 @@ fn a_displaced_node_comes_back_when_the_other_one_is_gone() {
     net.join(0, 1);
     net.join(2, 1);
     net.run_for(Duration::from_secs(20));
-    net.add(&config, 1, Keeper::default());
+    net.add(&config, 1, TestManager::default());
     net.start_with(3, named_as_0(3, &config), &config, 90, None);
     // Node 0 does not answer in time.
     net.mute.push(0);

@@ -21,14 +21,14 @@ use crate::{Action, Answer, ContactId, Delivery, Event, Node, NodeOptions, Notif
 /// A manager that keeps sessions with the given nodes, and admits every peer unless `refusal` is
 /// set.
 #[derive(Debug, Default)]
-pub(crate) struct Keeper {
+pub(crate) struct TestManager {
     pub(crate) keep: Vec<Arc<NodeSpec>>,
     pub(crate) refusal: Option<Refusal>,
     pub(crate) contacts: u32,
     /// Whether the manager makes its peers its neighbors.
     pub(crate) neighbors: bool,
     /// The changes that the manager requests at the next [`Command::UpdateMembers`].
-    pub(crate) wishes: Shared<Change>,
+    pub(crate) requested_changes: Shared<Change>,
     /// The changes about peers, probes and round trips that the manager has observed.
     pub(crate) observed: Shared<Change>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Keeper {
 /// A list that the test shares with a manager.
 pub(crate) type Shared<T> = Arc<std::sync::Mutex<Vec<T>>>;
 
-impl Keeper {
+impl TestManager {
     pub(crate) fn keeping(spec: NodeSpec) -> Self {
         Self { keep: vec![spec.into()], ..Self::default() }
     }
@@ -48,7 +48,7 @@ impl Keeper {
     }
 }
 
-impl Manager for Keeper {
+impl Manager for TestManager {
     fn start(&mut self, cx: &mut Context<'_>) {
         for spec in &self.keep {
             let instance = Instance { node: spec.id(), incarnation: Incarnation(1) };
@@ -73,7 +73,7 @@ impl Manager for Keeper {
             }
             Command::UpdateMembers(_) => {
                 cx.change(Change::Verify);
-                for wish in self.wishes.lock().unwrap().drain(..) {
+                for wish in self.requested_changes.lock().unwrap().drain(..) {
                     cx.change(wish);
                 }
             }
@@ -201,7 +201,7 @@ impl Net {
     pub(crate) fn with(count: usize, config: &Config) -> Self {
         let mut net = Self::new();
         for _ in 0..count {
-            net.add(config, 1, Keeper::default());
+            net.add(config, 1, TestManager::default());
         }
         net
     }
@@ -210,7 +210,7 @@ impl Net {
     pub(crate) fn mesh(count: usize, config: &Config) -> Self {
         let mut net = Self::new();
         for index in 0..count {
-            net.add(config, 1, Keeper::in_mesh(count, index, config));
+            net.add(config, 1, TestManager::in_mesh(count, index, config));
         }
         net.run_for(Duration::from_secs(5));
         net
@@ -218,10 +218,10 @@ impl Net {
 
     /// Starts the second incarnation of a node of a [`Net::mesh`].
     pub(crate) fn restart(&mut self, index: usize, config: &Config) {
-        self.start(index, config, 2, Keeper::in_mesh(self.nodes.len(), index, config));
+        self.start(index, config, 2, TestManager::in_mesh(self.nodes.len(), index, config));
     }
 
-    pub(crate) fn add(&mut self, config: &Config, incarnation: u64, keeper: Keeper) -> usize {
+    pub(crate) fn add(&mut self, config: &Config, incarnation: u64, keeper: TestManager) -> usize {
         let index = self.nodes.len();
         self.nodes.push(None);
         self.wakes.push(None);
@@ -234,7 +234,7 @@ impl Net {
         index: usize,
         config: &Config,
         incarnation: u64,
-        keeper: Keeper,
+        keeper: TestManager,
     ) {
         self.start_as(index, spec(index, config), config, incarnation, keeper);
     }
@@ -245,7 +245,7 @@ impl Net {
         spec: NodeSpec,
         config: &Config,
         incarnation: u64,
-        keeper: Keeper,
+        keeper: TestManager,
     ) {
         self.start_with(index, spec, config, incarnation, Some(Box::new(keeper)));
     }

@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::net::{Keeper, Net, Shared, address, spec};
+use super::net::{Net, Shared, TestManager, address, spec};
 use crate::config::Config;
 use crate::interface::{Change, Command, Contact, ContactId, DialError, Timer};
 use crate::types::{CloseReason, Duration, Incarnation, Instance, OpenError};
@@ -12,31 +12,31 @@ use crate::types::{CloseReason, Duration, Incarnation, Instance, OpenError};
 /// A network whose first node makes the changes that a test requests.
 struct Requester {
     net: Net,
-    wishes: Shared<Change>,
+    requested_changes: Shared<Change>,
     observed: Shared<Change>,
 }
 
 impl Requester {
     fn with(others: usize) -> Self {
         let mut net = Net::new();
-        let wishes = Shared::default();
+        let requested_changes = Shared::default();
         let observed = Shared::default();
-        let keeper = Keeper {
-            wishes: Arc::clone(&wishes),
+        let keeper = TestManager {
+            requested_changes: Arc::clone(&requested_changes),
             observed: Arc::clone(&observed),
-            ..Keeper::default()
+            ..TestManager::default()
         };
         net.add(&Config::default(), 1, keeper);
         for _ in 0..others {
-            net.add(&Config::default(), 1, Keeper::default());
+            net.add(&Config::default(), 1, TestManager::default());
         }
-        Self { net, wishes, observed }
+        Self { net, requested_changes, observed }
     }
 
     /// Makes the manager request a change, and returns the changes that it has observed since the
     /// last call.
     fn request(&mut self, change: Change) -> Vec<Change> {
-        self.wishes.lock().unwrap().push(change);
+        self.requested_changes.lock().unwrap().push(change);
         self.net.command(0, Command::UpdateMembers(vec![]));
         self.net.settle();
         core::mem::take(&mut *self.observed.lock().unwrap())

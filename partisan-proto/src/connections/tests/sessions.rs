@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::net::{Keeper, Net, channels, spec};
+use super::net::{Net, TestManager, channels, spec};
 use crate::config::{Config, Secret};
 use crate::interface::{Command, Send};
 use crate::types::{ChannelId, CloseReason, CommandError, Duration, NodeId, Refusal};
@@ -52,8 +52,8 @@ fn every_channel_gets_its_lanes_and_each_is_one_connection() {
 #[test]
 fn a_session_has_the_common_channels_with_the_smaller_number_of_lanes() {
     let mut net = Net::new();
-    net.add(&config(&[("both", 4), ("mine", 1)]), 1, Keeper::default());
-    net.add(&config(&[("both", 2), ("yours", 3)]), 1, Keeper::default());
+    net.add(&config(&[("both", 4), ("mine", 1)]), 1, TestManager::default());
+    net.add(&config(&[("both", 2), ("yours", 3)]), 1, TestManager::default());
     net.join(0, 1);
     net.settle();
     assert!(net.joined(0, 1));
@@ -126,7 +126,7 @@ fn simultaneous_dials_by_address_result_in_one_session() {
 fn simultaneous_dials_by_name_result_in_one_session() {
     let config = config(&[]);
     let mut net = Net::new();
-    let keep = |other| Keeper::keeping(spec(other, &config));
+    let keep = |other| TestManager::keeping(spec(other, &config));
     net.add(&config, 1, keep(1));
     net.add(&config, 1, keep(0));
     net.run_for(Duration::from_secs(3));
@@ -173,8 +173,8 @@ fn a_channel_goes_down_with_its_last_lane_and_up_with_its_first() {
 fn the_session_ends_with_its_membership_connection_and_the_next_has_a_new_epoch() {
     let config = config(&[("bulk", 2)]);
     let mut net = Net::new();
-    net.add(&config, 1, Keeper::keeping(spec(1, &config)));
-    net.add(&config, 1, Keeper::default());
+    net.add(&config, 1, TestManager::keeping(spec(1, &config)));
+    net.add(&config, 1, TestManager::default());
     net.run_for(Duration::from_secs(1));
     let before = net.node(0).routes().peer(net.id(1)).unwrap().clone();
     net.cut(|a, b| a == (0, before.anchor) || b == (0, before.anchor));
@@ -190,15 +190,15 @@ fn the_session_ends_with_its_membership_connection_and_the_next_has_a_new_epoch(
 fn a_new_incarnation_replaces_the_old_one() {
     let config = config(&[]);
     let mut net = Net::new();
-    net.add(&config, 1, Keeper::default());
-    net.add(&config, 1, Keeper::keeping(spec(0, &config)));
+    net.add(&config, 1, TestManager::default());
+    net.add(&config, 1, TestManager::keeping(spec(0, &config)));
     net.run_for(Duration::from_secs(1));
     // Node 1 restarts before node 0 notices that its connections were reset.
     net.mute.push(1);
     net.crash(1);
     net.cut(|_, _| false);
     net.mute.clear();
-    net.start(1, &config, 2, Keeper::keeping(spec(0, &config)));
+    net.start(1, &config, 2, TestManager::keeping(spec(0, &config)));
     net.run_for(Duration::from_secs(3));
     assert!(net.joined(0, 1));
     assert_eq!(net.node(0).routes().peer(net.id(1)).unwrap().instance.incarnation.0, 2);
@@ -265,7 +265,7 @@ fn failed_dials_back_off_up_to_the_limit() {
     let config = config(&[]);
     let mut net = Net::new();
     let away = spec(1, &config);
-    net.add(&config, 1, Keeper::keeping(away));
+    net.add(&config, 1, TestManager::keeping(away));
     net.run_for(Duration::from_secs(3600));
     let dialled = net.node(0).counters().dialled;
     // The backoff is 1, 2, 4, 8, 16 and then 30 s. Jitter shortens each by up to half.
@@ -343,8 +343,8 @@ fn leaving_ends_every_session_and_the_next_incarnation_can_join() {
 fn a_persistent_peer_is_redialed_after_a_disconnect() {
     let config = config(&[]);
     let mut net = Net::new();
-    net.add(&config, 1, Keeper::keeping(spec(1, &config)));
-    net.add(&config, 1, Keeper::default());
+    net.add(&config, 1, TestManager::keeping(spec(1, &config)));
+    net.add(&config, 1, TestManager::default());
     net.run_for(Duration::from_secs(1));
     net.command(0, Command::Disconnect(net.id(1)));
     net.settle();
@@ -380,8 +380,8 @@ fn nodes_connect_only_with_the_same_secret() {
     for other in [with(Some("another secret!!")), with(None)] {
         for (first, second) in [(&right, &other), (&other, &right)] {
             let mut net = Net::new();
-            net.add(first, 1, Keeper::default());
-            net.add(second, 1, Keeper::default());
+            net.add(first, 1, TestManager::default());
+            net.add(second, 1, TestManager::default());
             net.join(0, 1);
             net.settle();
             assert_eq!(net.links(), 0);
@@ -398,9 +398,9 @@ fn nodes_connect_only_with_the_same_secret() {
 #[test]
 fn the_manager_can_refuse_a_peer() {
     let mut net = Net::new();
-    net.add(&config(&[]), 1, Keeper::default());
+    net.add(&config(&[]), 1, TestManager::default());
     let refusal = Some(Refusal::NotWanted);
-    net.add(&config(&[]), 1, Keeper { refusal, ..Keeper::default() });
+    net.add(&config(&[]), 1, TestManager { refusal, ..TestManager::default() });
     net.join(0, 1);
     net.settle();
     assert_eq!(net.links(), 0);
@@ -432,7 +432,7 @@ fn a_contact_that_is_already_connected_is_dialed_only_once() {
     let mut net = Net::with(2, &config);
     // The spec has no address, so node 1 cannot know that the address leads to a connected node.
     let bare = NodeSpec::new("bare@h".parse().unwrap(), vec![], &config.channels, vec![]);
-    net.start_as(0, bare.unwrap(), &config, 1, Keeper::default());
+    net.start_as(0, bare.unwrap(), &config, 1, TestManager::default());
     net.join(1, 0);
     net.settle();
     let before = net.node(1).counters().dialled;
@@ -447,11 +447,11 @@ fn a_contact_that_is_already_connected_is_dialed_only_once() {
 fn a_join_by_address_ends_when_the_node_there_connects_first() {
     let config = config(&[]);
     let mut net = Net::new();
-    net.add(&config, 1, Keeper::default());
+    net.add(&config, 1, TestManager::default());
     // Nothing listens there yet.
     net.join(0, 1);
     net.settle();
-    net.add(&config, 1, Keeper::keeping(spec(0, &config)));
+    net.add(&config, 1, TestManager::keeping(spec(0, &config)));
     net.run_for(Duration::from_millis(100));
     assert!(net.joined(0, 1));
     // Joins again while connected.

@@ -3,7 +3,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use super::net::{Keeper, Net};
+use super::net::{Net, TestManager};
 use crate::Notification;
 use crate::config::{Config, Encryption, Secret, StretchedKey};
 use crate::types::{Duration, Refusal};
@@ -21,7 +21,7 @@ fn pair(nodes: [Security<'_>; 2]) -> Net {
         let key = |secret: &&str| StretchedKey([secret.as_bytes()[0]; 32]);
         let keys = secrets.iter().map(key).collect();
         net.encryption = encryption.map(|required| Encryption::new(required, keys));
-        net.add(&config, 1, Keeper::default());
+        net.add(&config, 1, TestManager::default());
     }
     net
 }

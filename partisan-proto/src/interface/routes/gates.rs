@@ -24,7 +24,7 @@ pub(crate) enum Gate {
     Failed(ReachError),
     /// One of the two nodes is at its session limit. Publications are relayed, and other senders
     /// wait.
-    Crowded,
+    AtCapacity,
 }
 
 impl Routes {
@@ -101,8 +101,8 @@ impl Routes {
         self.gate(node) == Some(Gate::Closed)
     }
 
-    pub(crate) fn is_crowded(&self, node: NodeId) -> bool {
-        self.gate(node) == Some(Gate::Crowded)
+    pub(crate) fn is_at_session_limit(&self, node: NodeId) -> bool {
+        self.gate(node) == Some(Gate::AtCapacity)
     }
 
     pub(crate) fn set_gate(&mut self, node: NodeId, gate: Option<Gate>) {

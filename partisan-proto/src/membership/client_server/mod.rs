@@ -123,8 +123,8 @@ impl ClientServer {
             return Err(ConfigError::NoRole { server, client });
         }
         let node = me.instance.node;
-        Pluggable::with_strategy(me, config.machinery(), seed, snapshot, |saved| {
-            let full = Full::new(node, &config.machinery(), seed, saved);
+        Pluggable::with_strategy(me, config.pluggable_config(), seed, snapshot, |saved| {
+            let full = Full::new(node, &config.pluggable_config(), seed, saved);
             let full = match role {
                 Role::Server => full.with_dial_tag(config.server_tag.clone()),
                 Role::Client | Role::Other => full.into_follower(),

@@ -57,8 +57,8 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::commands::MembershipCommands;
-use super::former::Former;
-use super::joining::{Joining, met_itself};
+use super::former::PreviousAddresses;
+use super::joining::{Joining, is_self_connection};
 use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::HyParViewConfig;
 use crate::interface::{
@@ -102,7 +102,7 @@ pub struct HyParView {
     /// Whether these contacts are being dialed.
     is_dialing_old_contacts: bool,
     anonymous_dials: AnonymousDials,
-    former: Former,
+    former: PreviousAddresses,
     /// The nodes that recently joined through this node, if there are any.
     join_burst: Option<Box<JoinBurst>>,
     /// The neighbor that this node offered to give up in its last `Neighbor` request.
@@ -159,7 +159,7 @@ impl HyParView {
             contacts: Vec::new(),
             is_dialing_old_contacts: false,
             anonymous_dials: AnonymousDials::default(),
-            former: Former::default(),
+            former: PreviousAddresses::default(),
             join_burst: None,
             offered: None,
             last_eviction: None,
@@ -283,14 +283,14 @@ impl HyParView {
         }
         self.joining.lost(cx, node, reason);
         self.on_exchange_peer_lost(cx, node);
-        let has_other_manager = reason == CloseReason::OTHER_MANAGER;
-        if has_other_manager {
+        let on_manager_mismatch = reason == CloseReason::OTHER_MANAGER;
+        if on_manager_mismatch {
             self.passive.remove(node);
             self.address_book.remove(node);
         }
         match state {
             State::Active => {
-                if !has_other_manager {
+                if !on_manager_mismatch {
                     self.add_to_passive(known);
                 }
                 if !released {
@@ -305,7 +305,7 @@ impl HyParView {
                 self.on_attempt_failed(cx, purpose, node)
             }
             // The peer connected only briefly, perhaps for a liveness check, so it is alive.
-            State::Idle if !self.passive.is_full() && !has_other_manager && !self.has_left() => {
+            State::Idle if !self.passive.is_full() && !on_manager_mismatch && !self.has_left() => {
                 self.add_to_passive(known);
                 self.search_after_brief_session(cx, node);
             }
@@ -411,7 +411,7 @@ impl Manager for HyParView {
                     self.on_anonymous_dial_failed(cx, *contact);
                 } else if !Self::is_old_contact(*contact) {
                     self.joining.failed(cx, *contact, *error);
-                    if met_itself(*error) {
+                    if is_self_connection(*error) {
                         self.on_own_contact(cx, *contact);
                     }
                 }

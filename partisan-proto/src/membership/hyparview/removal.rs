@@ -26,7 +26,7 @@ use super::HyParView;
 use super::passive::KnownNode;
 use super::peers::State;
 use crate::interface::{Change, Context, Notification, Timer};
-use crate::membership::outdated::{Reaction, Stay};
+use crate::membership::outdated::{MembershipStatus, Reaction};
 use crate::types::ordered::OrderedMap;
 use crate::types::{
     Bounded, CloseReason, Duration, Incarnation, Instance, Instant, NodeId, Refusal,
@@ -361,7 +361,7 @@ impl HyParView {
 
     /// Handles a peer's rejection of this node's incarnation.
     pub(super) fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
-        let stay = Stay {
+        let stay = MembershipStatus {
             has_ended: self.has_left(),
             has_members: !self.is_isolated() || !self.passive.is_empty(),
             stored: self.stored,
@@ -369,12 +369,12 @@ impl HyParView {
         };
         match stay.on_refusal(cx, refusal) {
             Some(Reaction::CatchUp(known)) => self.catch_up(cx, known),
-            Some(Reaction::Outlast(upto)) => {
+            Some(Reaction::SkipOldRemoval(upto)) => {
                 self.catch_up(cx, upto);
                 // Neighbors keep reporting that removal. Advance `joined` to ignore it.
                 self.joined = cx.me.instance.incarnation;
             }
-            Some(Reaction::EndToo(known)) => self.start_alone(cx, known, CloseReason::Left),
+            Some(Reaction::RetireUpTo(known)) => self.start_alone(cx, known, CloseReason::Left),
             Some(Reaction::Removed(upto)) => self.on_removed(cx, upto),
             Some(Reaction::Duplicate) => self.notify_duplicate(cx, None),
             None => {}

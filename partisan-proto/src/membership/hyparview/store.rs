@@ -11,7 +11,7 @@ use super::HyParView;
 use super::passive::KnownNode;
 use super::peers::Peer;
 use crate::interface::{Action, Contact, Context, Me, Snapshot, Timer};
-use crate::membership::former::Former;
+use crate::membership::former::PreviousAddresses;
 use crate::types::{Channels, ConfigError, Incarnation, NodeSpec, SnapshotError};
 use crate::wire::{Entry, Presence};
 
@@ -23,7 +23,7 @@ impl HyParView {
             let found = snapshot.name.as_str().into();
             return Err(SnapshotError::OtherNode { found }.into());
         }
-        self.former = Former::restore(me, &mut snapshot);
+        self.former = PreviousAddresses::restore(me, &mut snapshot);
         self.stored = snapshot.incarnation;
         self.joined = snapshot.joined;
         for Entry { node, removed, presence } in snapshot.entries {

@@ -371,7 +371,7 @@ impl Joining {
 }
 
 /// Whether a dial failed because it reached this node itself.
-pub(super) const fn met_itself(error: DialError) -> bool {
+pub(super) const fn is_self_connection(error: DialError) -> bool {
     matches!(error, DialError::Closed(CloseReason::Refused(Refusal::SelfConnection)))
 }
 

@@ -28,9 +28,9 @@ use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
 use super::commands::MembershipCommands;
-use super::former::Former;
-use super::joining::{Joining, met_itself};
-use super::outdated::{Reaction, Rumor, Stay};
+use super::former::PreviousAddresses;
+use super::joining::{Joining, is_self_connection};
+use super::outdated::{GossipedIncarnation, MembershipStatus, Reaction};
 use super::{JoinInfo, Manager, Member, MembershipCounters, Views};
 use crate::config::{PluggableConfig, StrategyConfig};
 use crate::interface::{
@@ -68,13 +68,13 @@ pub struct Pluggable {
     /// Whether the application has been notified of a duplicate name.
     has_notified_duplicate: bool,
     /// A peer's report of a conflicting incarnation of this node, which is yet to be acted on.
-    rumor: Option<Rumor>,
+    rumor: Option<GossipedIncarnation>,
     /// Whether this node has left or was removed from its cluster, and has gained no member since.
     left: bool,
     /// Whether joins were already waiting in the previous round for the nodes that a contact
     /// referred them to.
     was_referred: bool,
-    former: Former,
+    former: PreviousAddresses,
     /// The last time at which this node had a new address and had not yet reached any member.
     moved: Option<Instant>,
     identity_queries: moved::IdentityQueries,
@@ -116,13 +116,13 @@ impl Pluggable {
     ) -> Result<Self, ConfigError> {
         let mut saved = Saved::default();
         let mut stored = Incarnation::NONE;
-        let mut former = Former::default();
+        let mut former = PreviousAddresses::default();
         if let Some(mut snapshot) = snapshot {
             if snapshot.name != *me.spec.name() {
                 let found = snapshot.name.as_str().into();
                 return Err(SnapshotError::OtherNode { found }.into());
             }
-            former = Former::restore(me, &mut snapshot);
+            former = PreviousAddresses::restore(me, &mut snapshot);
             stored = snapshot.incarnation;
             saved.joined = snapshot.joined;
             saved.entries = snapshot.entries;
@@ -203,7 +203,8 @@ impl Pluggable {
                 Outcome::Removed { upto } => removed = removed.max(Some(upto)),
                 Outcome::DuplicateName { spec } => self.notify_duplicate(cx, Some(&spec)),
                 Outcome::Outdated { known } => {
-                    let rumor = self.rumor.get_or_insert(Rumor { known, heard: cx.now });
+                    let rumor =
+                        self.rumor.get_or_insert(GossipedIncarnation { known, heard: cx.now });
                     rumor.known = rumor.known.max(known);
                 }
                 Outcome::Changed => self.is_dirty = true,
@@ -315,15 +316,17 @@ impl Pluggable {
 
     /// Handles a peer's refusal of this node's current incarnation.
     fn on_outdated(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
-        let stay = Stay {
+        let stay = MembershipStatus {
             has_ended: self.left,
             has_members: self.strategy.members().len() > 1,
             stored: self.stored,
             duplicate: self.duplicate,
         };
         match stay.on_refusal(cx, refusal) {
-            Some(Reaction::CatchUp(known) | Reaction::Outlast(known)) => self.catch_up(cx, known),
-            Some(Reaction::EndToo(known)) => {
+            Some(Reaction::CatchUp(known) | Reaction::SkipOldRemoval(known)) => {
+                self.catch_up(cx, known)
+            }
+            Some(Reaction::RetireUpTo(known)) => {
                 self.start_alone(cx, known, CloseReason::Left);
                 self.joining.renew(cx);
             }
@@ -464,7 +467,7 @@ impl Manager for Pluggable {
             Change::FullyConnected { node } => self.joining.fully_connected(cx, *node),
             Change::ContactFailed { contact, error } => {
                 self.joining.failed(cx, *contact, *error);
-                if met_itself(*error) {
+                if is_self_connection(*error) {
                     self.on_own_contact(cx, *contact);
                 }
             }

@@ -16,7 +16,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 
 use super::engine::Engine;
-use crate::interface::{Context, Share, Spread};
+use crate::interface::{Context, Dissemination, Share};
 use crate::types::{HandlerId, NodeId};
 use crate::wire::{BroadcastMessage, FEATURE_DIRECT_NEWS, MAX_KEY};
 
@@ -44,13 +44,15 @@ pub(super) fn has_reached(message: &BroadcastMessage, node: NodeId) -> bool {
 
 /// Whether lazy links get an IHAVE for a message.
 pub(super) fn is_announced(message: &BroadcastMessage) -> bool {
-    !is_control(message.handler) || Spread::of(&message.key) != Spread::Unannounced
+    !is_control(message.handler) || Dissemination::of(&message.key) != Dissemination::Unannounced
 }
 
 /// Whether even lazy links get the payload. Recovery by GRAFT takes about a second, and an
 /// ephemeral message is of little use by then.
 pub(super) fn is_flooded(message: &BroadcastMessage) -> bool {
-    is_ephemeral(message) && message.hops != STALE && Spread::of(&message.key) == Spread::Thorough
+    is_ephemeral(message)
+        && message.hops != STALE
+        && Dissemination::of(&message.key) == Dissemination::Thorough
 }
 
 /// The hop count that marks an ephemeral message as replayed from a cache. Nodes still forward it,
@@ -61,7 +63,7 @@ pub(super) const STALE: u8 = u8::MAX;
 pub(super) fn is_ephemeral(message: &BroadcastMessage) -> bool {
     match is_direct(message) {
         true => !message.key[1..].len().is_multiple_of(size_of::<u64>()),
-        false => is_control(message.handler) && Spread::is_fleeting(&message.key),
+        false => is_control(message.handler) && Dissemination::is_ephemeral(&message.key),
     }
 }
 
@@ -81,7 +83,7 @@ impl Engine {
     ) -> BroadcastMessage {
         if !is_control(message.handler)
             || !cx.config.manager.is_full_mesh()
-            || Spread::of(&message.key) == Spread::Thorough
+            || Dissemination::of(&message.key) == Dissemination::Thorough
             || message.payload.len().saturating_mul(cx.neighbors.len()) > MAX_DIRECT_BYTES
         {
             return message;
@@ -111,14 +113,15 @@ impl Engine {
     }
 
     /// Rebuilds a damaged shared tree after this node has sent a control broadcast. Broadcasts with
-    /// `Spread::Thorough` do not, because several nodes send them at once and all would become
+    /// `Dissemination::Thorough` do not, because several nodes send them at once and all would become
     /// root.
     pub(super) fn repair_tree_after_control(
         &mut self,
         cx: &mut Context<'_>,
         message: &BroadcastMessage,
     ) {
-        let may_shape = !is_direct(message) && Spread::of(&message.key) != Spread::Thorough;
+        let may_shape =
+            !is_direct(message) && Dissemination::of(&message.key) != Dissemination::Thorough;
         if may_shape && self.shared.is_damaged(cx.me.instance) {
             self.ensure_root(cx);
         }

@@ -133,7 +133,7 @@ impl<C> CallTable<C> {
     }
 
     /// Whether more frames of this traffic class may be queued behind the calls on a route.
-    pub(crate) fn has_room_behind(&self, route: CallRoute, share: Share) -> bool {
+    pub(crate) fn can_queue_follower(&self, route: CallRoute, share: Share) -> bool {
         self.backlog.follower_bytes(route, share) < MAX_FOLLOWER_BYTES
     }
 }

@@ -42,7 +42,7 @@ pub use panics::{Catch, catch_as_failure, catch_panic, caught, panic_text};
 pub use queue::Place;
 pub use report_limit::ReportLimit;
 pub use runner::{Intake, Runner, Step};
-pub(crate) use stop::UNSENT_TIME;
+pub(crate) use stop::UNSENT_TIMEOUT;
 pub use stop::{PROCESS_GRACE, Stop, StopStep};
 
 pub use crate::interface::declaration::is_service;

@@ -15,7 +15,7 @@ pub const PROCESS_GRACE: Duration = Duration::from_secs(5);
 /// need this time to wait for their peers.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the shutdown waits for queued requests and replies to be sent.
-pub(crate) const UNSENT_TIME: Duration = Duration::from_secs(1);
+pub(crate) const UNSENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the node checks whether the work in flight has finished. Polling keeps that cost out
 /// of handlers.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -217,7 +217,7 @@ impl Stop {
                     now.since(self.began + self.grace).min(max_in_flight_wait(self.grace));
                 (Phase::Services, SERVICES_TIMEOUT.min(self.grace).saturating_sub(overrun))
             }
-            Phase::Services => (Phase::Unsent, UNSENT_TIME),
+            Phase::Services => (Phase::Unsent, UNSENT_TIMEOUT),
             Phase::Unsent => return (is_late || !has_unsent).then_some(StopStep::Goodbye),
         };
         self.phase = phase;

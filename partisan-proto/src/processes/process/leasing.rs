@@ -279,7 +279,7 @@ impl Server {
 
 impl Processes {
     /// Warns if the node has joined a cluster, but a voter is not among its members.
-    pub(crate) fn find_voters(&mut self, cx: &mut Context<'_>) {
+    pub(crate) fn warn_if_voter_unknown(&mut self, cx: &mut Context<'_>) {
         let is_unknown = |voter: &NodeId| {
             *voter != cx.me.instance.node
                 && matches!(cx.routes.reachable(*voter), Err(CommandError::UnknownNode(_)))
@@ -306,7 +306,7 @@ impl Processes {
             Ok(Order::Send(to, message)) => self.leasing.send(cx, to, message),
             Ok(Order::KillAt(at, leases)) => {
                 for (holder, name) in leases {
-                    if holder != Serial::NODE && self.lives(holder) {
+                    if holder != Serial::NODE && self.is_alive(holder) {
                         self.leasing.remove(holder, name.clone());
                         self.leasing.deadlines.insert((holder, name.clone()), at);
                         self.leasing.by_time.insert((at, holder, name));
@@ -327,7 +327,7 @@ impl Processes {
             }
             Err(_) => {}
         }
-        if self.lives(timer.owner) {
+        if self.is_alive(timer.owner) {
             let signal = Signal::Timer { number: timer.number, payload: Bytes::new() };
             cx.act(Action::Signal { process: timer.owner, signal });
         }
@@ -386,7 +386,7 @@ impl Processes {
         name: ProcessName,
         reason: LeaseLoss,
     ) {
-        if holder != Serial::NODE && self.lives(holder) {
+        if holder != Serial::NODE && self.is_alive(holder) {
             self.leasing.lost += 1;
             let name = Namespace::LEASES.to_application(&name);
             cx.notify(Notification::LeaseLost { name, holder: self.id(cx, holder), reason });
@@ -413,7 +413,7 @@ impl Processes {
 fn route(cx: &Context<'_>, voter: NodeId) -> VoterRoute {
     match cx.routes.check(voter) {
         Err(_) => VoterRoute::Unreachable,
-        Ok(_) if !cx.routes.takes_lease_messages(voter) => VoterRoute::Calls,
+        Ok(_) if !cx.routes.supports_lease_messages(voter) => VoterRoute::Calls,
         Ok(_) if !cx.routes.has_feature(voter, FEATURE_FENCES) => VoterRoute::Messages,
         Ok(_) if !cx.routes.has_feature(voter, FEATURE_LEASE_OPTIONS) => VoterRoute::Fences,
         Ok(_) => VoterRoute::Introductions,

@@ -32,7 +32,7 @@ use self::listeners::Listeners;
 use self::membership::Membership;
 use self::order::SignalOrder;
 use self::subscriptions::Subscriptions;
-pub(crate) use self::timers::Late;
+pub(crate) use self::timers::DelayedMessage;
 use self::timers::ProcessTimers;
 use self::watchers::{DownNotice, Watcher, Watchers};
 use self::watches::{Watched, Watches};
@@ -128,7 +128,7 @@ impl Processes {
     }
 
     /// Whether a process is running.
-    pub(crate) fn lives(&self, serial: Serial) -> bool {
+    pub(crate) fn is_alive(&self, serial: Serial) -> bool {
         self.table.contains_key(&serial)
     }
 
@@ -238,11 +238,11 @@ impl Processes {
                 self.timers.cancel(cx, TimerId { owner: serial, number });
             }
             ProcessAct::SendAfter { number, after, target, payload } => {
-                let late = Late { target, payload };
+                let late = DelayedMessage { target, payload };
                 self.send_later(cx, transport, (serial, number), cx.now + after, late);
             }
             ProcessAct::SendAt { number, at, target, payload } => {
-                let late = Late { target, payload };
+                let late = DelayedMessage { target, payload };
                 self.send_later(cx, transport, (serial, number), at.max(cx.now), late);
             }
         }
@@ -260,7 +260,7 @@ impl Processes {
         transport: &mut impl Transport,
         (owner, number): (Serial, u64),
         at: Instant,
-        late: Late,
+        late: DelayedMessage,
     ) {
         let timer = TimerId { owner, number };
         if Order::is_target(&late.target, cx.me.instance.node) {
@@ -492,9 +492,9 @@ impl Processes {
 
     /// Fires a timer. If its target is its owner, delivers a timer signal. Otherwise returns the
     /// message to send.
-    pub(crate) fn fire(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<Late> {
+    pub(crate) fn fire(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<DelayedMessage> {
         let late = self.timers.take(timer)?;
-        let Late { target, payload } = late;
+        let DelayedMessage { target, payload } = late;
         let to_itself = matches!(&target, Target::Process(process)
             if *process == self.id(cx, timer.owner));
         if to_itself {
@@ -502,7 +502,7 @@ impl Processes {
             cx.act(Action::Signal { process: timer.owner, signal });
             return None;
         }
-        Some(Late { target, payload })
+        Some(DelayedMessage { target, payload })
     }
 
     /// Cancels a timer. Returns how long it had left (`cancel_timer/1`).

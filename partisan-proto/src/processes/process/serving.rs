@@ -101,7 +101,7 @@ impl<'a> ActorContext<'a> {
     }
 
     /// Whether the caller of a received request is known to have stopped waiting.
-    pub(crate) fn has_gone(&self, request: &ReplyTo) -> bool {
+    pub(crate) fn is_abandoned(&self, request: &ReplyTo) -> bool {
         self.time_left_of(request) == Some(Duration::ZERO)
     }
 

@@ -25,7 +25,7 @@ impl Processes {
             Change::PeerUp { instance, spec, .. } => self.on_node_up(cx, *instance, spec),
             Change::PeerDown { instance, spec, reason, .. } => {
                 self.end_watches(cx, transport, instance.node, Some(*reason));
-                self.tell_subscribers(cx, *instance, spec, *reason);
+                self.notify_node_down(cx, *instance, spec, *reason);
             }
             Change::LaneClosed { node, connection } => {
                 for (watcher, notice) in self.watchers.take_sent(*node, *connection) {
@@ -57,7 +57,7 @@ impl Processes {
 
     fn on_node_up(&mut self, cx: &mut Context<'_>, instance: Instance, spec: &Arc<NodeSpec>) {
         if are_both_star_servers(cx, spec) {
-            self.tell_services(cx, ReachNews::StarServer(instance.node));
+            self.notify_services(cx, ReachNews::StarServer(instance.node));
         }
         for process in self.subscriptions.up(instance, spec) {
             let signal = Signal::NodeUp { instance, spec: spec.clone() };
@@ -90,12 +90,12 @@ impl Processes {
     }
 
     /// Tells the servers of the library that messages to or from a node may be lost.
-    pub(crate) fn tell_of_loss(&self, cx: &mut Context<'_>, node: NodeId) {
-        self.tell_services(cx, ReachNews::Lost(node));
+    pub(crate) fn notify_possible_loss(&self, cx: &mut Context<'_>, node: NodeId) {
+        self.notify_services(cx, ReachNews::Lost(node));
     }
 
     /// Sends a reachability update to each library server that monitors all nodes.
-    pub(crate) fn tell_services(&self, cx: &mut Context<'_>, update: ReachNews) {
+    pub(crate) fn notify_services(&self, cx: &mut Context<'_>, update: ReachNews) {
         for process in self.subscriptions.to_all().filter(|it| self.is_of_library(*it)) {
             cx.act(Action::Signal { process, signal: Signal::Reach(update) });
         }
@@ -138,7 +138,7 @@ impl Processes {
     }
 
     /// Sends `NodeDown` to the subscribers, because a peer is no longer a neighbor.
-    pub(crate) fn tell_subscribers(
+    pub(crate) fn notify_node_down(
         &mut self,
         cx: &mut Context<'_>,
         instance: Instance,

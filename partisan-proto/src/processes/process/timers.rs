@@ -8,7 +8,7 @@ use crate::types::{Duration, Instant, Serial, Target, TimerId};
 
 /// The message that a timer sends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Late {
+pub(crate) struct DelayedMessage {
     /// The receiver.
     pub(crate) target: Target,
     /// The content.
@@ -19,7 +19,7 @@ pub(crate) struct Late {
 #[derive(Debug, Default, Hash)]
 pub(super) struct ProcessTimers {
     /// The message of each timer, and whether the timer counts toward the limit.
-    waiting: OrderedMap<TimerId, (Late, bool)>,
+    waiting: OrderedMap<TimerId, (DelayedMessage, bool)>,
     counted: usize,
 }
 
@@ -31,7 +31,7 @@ impl ProcessTimers {
         cx: &mut Context<'_>,
         timer: TimerId,
         at: Instant,
-        late: Late,
+        late: DelayedMessage,
         limit: Option<usize>,
     ) -> bool {
         if self.waiting.contains_key(&timer) {
@@ -47,7 +47,7 @@ impl ProcessTimers {
     }
 
     /// Removes the message of a timer that is due.
-    pub(super) fn take(&mut self, timer: TimerId) -> Option<Late> {
+    pub(super) fn take(&mut self, timer: TimerId) -> Option<DelayedMessage> {
         let (late, is_counted) = self.waiting.remove(&timer)?;
         self.counted -= usize::from(is_counted);
         Some(late)

@@ -15,7 +15,7 @@ use alloc::vec;
 use super::exchange::Task;
 use super::messages::MemberMessage;
 use super::{GroupNews, GroupServer, RecordPart, RecordState};
-use crate::interface::Spread;
+use crate::interface::Dissemination;
 use crate::processes::ActorContext;
 use crate::types::{Duration, Instant, Member, NodeId};
 
@@ -95,7 +95,7 @@ impl GroupServer {
     /// Broadcasts the greeting, and also a search if the record of any peer is still unknown.
     pub(super) fn greet(&mut self, cx: &mut ActorContext<'_>) {
         self.rewind_broadcasts(cx.me().node);
-        self.broadcast_heartbeat(cx, Spread::Usual);
+        self.broadcast_heartbeat(cx, Dissemination::Usual);
         self.discovery.is_searching = self.connected_servers().count() < self.connected.len();
         if self.discovery.is_searching {
             self.search(cx, 1);
@@ -115,7 +115,7 @@ impl GroupServer {
             self.broadcast_extension(
                 cx,
                 &MemberMessage::Search { state, responders },
-                Spread::Usual,
+                Dissemination::Usual,
             );
         }
     }

@@ -14,7 +14,7 @@ use super::messages::{MemberMessage, NodeValues};
 use super::records::Outcome;
 use super::suspicion::Cause;
 use super::{GROUP_HANDLER, GroupNews, GroupServer, NEWS_HANDLER, RecordPart, RecordState};
-use crate::interface::{Broadcast, Spread};
+use crate::interface::{Broadcast, Dissemination};
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
 use crate::types::{Duration, HandlerId, Instant, NodeId};
@@ -93,8 +93,8 @@ impl GroupServer {
     pub(super) fn on_timer(&mut self, cx: &mut ActorContext<'_>, task: Task) {
         match task {
             Task::Compare => self.compare(cx),
-            Task::BroadcastChanges => self.broadcast_changes(cx, Spread::Usual),
-            Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Spread::Thorough),
+            Task::BroadcastChanges => self.broadcast_changes(cx, Dissemination::Usual),
+            Task::BroadcastHeartbeat => self.broadcast_heartbeat(cx, Dissemination::Thorough),
             Task::CatchUp => self.poll_peers(cx),
             Task::EndFetching => self.first_reads.on_timeout(),
             Task::Repair => self.repair(cx, None),
@@ -135,7 +135,12 @@ impl GroupServer {
     }
 
     /// Broadcasts a message that servers of all releases can read.
-    pub(super) fn broadcast(&self, cx: &mut ActorContext<'_>, news: &GroupNews, spread: Spread) {
+    pub(super) fn broadcast(
+        &self,
+        cx: &mut ActorContext<'_>,
+        news: &GroupNews,
+        spread: Dissemination,
+    ) {
         self.broadcast_to(cx, GROUP_HANDLER, news.write(), spread);
     }
 
@@ -144,7 +149,7 @@ impl GroupServer {
         &self,
         cx: &mut ActorContext<'_>,
         news: &MemberMessage,
-        spread: Spread,
+        spread: Dissemination,
     ) {
         self.broadcast_to(cx, NEWS_HANDLER, news.write(), spread);
     }
@@ -156,7 +161,7 @@ impl GroupServer {
         cx: &mut ActorContext<'_>,
         handler: &'static str,
         payload: Bytes,
-        spread: Spread,
+        spread: Dissemination,
     ) {
         if !self.connected.is_empty() {
             let handler = HandlerId::of_library(handler);
@@ -175,7 +180,7 @@ impl GroupServer {
     }
 
     /// Broadcasts a new heartbeat, together with any pending changes.
-    pub(super) fn broadcast_heartbeat(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
+    pub(super) fn broadcast_heartbeat(&mut self, cx: &mut ActorContext<'_>, spread: Dissemination) {
         self.raise_heartbeat(cx);
         self.suspicions.on_heartbeat_sent();
         self.broadcast_changes(cx, spread);
@@ -194,7 +199,7 @@ impl GroupServer {
 
     /// Broadcasts this node's pending changes, or only its heartbeat if there are none. Does
     /// nothing while a greeting is scheduled, because that will include them.
-    fn broadcast_changes(&mut self, cx: &mut ActorContext<'_>, spread: Spread) {
+    fn broadcast_changes(&mut self, cx: &mut ActorContext<'_>, spread: Dissemination) {
         let me = cx.me().node;
         let Some(part) = self
             .records

@@ -33,7 +33,7 @@ use super::{
     Place, RecordState, ServerRun, Value,
 };
 use crate::interface::ReachNews;
-use crate::interface::{NodeFilter, Signal, Spread};
+use crate::interface::{Dissemination, NodeFilter, Signal};
 use crate::processes::behaviour::{
     CallResult, Caller, GenServer, Info, Init, Next, Protocol, ServerRef,
 };
@@ -597,7 +597,7 @@ impl GenServer for GroupServer {
     fn terminate(&mut self, _: &ExitReason, cx: &mut ActorContext<'_>) {
         self.forwarders.end_all(cx);
         if let Some(state) = self.records.state(cx.me().node) {
-            self.broadcast(cx, &GroupNews::Lost(state), Spread::Usual);
+            self.broadcast(cx, &GroupNews::Lost(state), Dissemination::Usual);
         }
     }
 

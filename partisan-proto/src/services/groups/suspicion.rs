@@ -35,7 +35,7 @@ use super::exchange::{BATCH_DELAY, Task, next_in_turn, rank};
 use super::messages::MemberMessage;
 use super::records::{is_no_fresher, unconfirmed};
 use super::{GroupNews, GroupServer, RecordState};
-use crate::interface::Spread;
+use crate::interface::Dissemination;
 use crate::processes::ActorContext;
 use crate::processes::host::report_death;
 use crate::types::ordered::OrderedMap;
@@ -225,7 +225,7 @@ impl GroupServer {
                 && self.suspicions.0.get(&node).is_none_or(|suspicion| suspicion.is_indirect())
         };
         if self.records.states().any(|state| is_indirect(state.node)) {
-            return self.broadcast_heartbeat(cx, Spread::Thorough);
+            return self.broadcast_heartbeat(cx, Dissemination::Thorough);
         }
         // All servers are connected to this one. Only those before 0.1.3 believe such a claim at
         // once.
@@ -239,8 +239,8 @@ impl GroupServer {
         let is_due =
             |suspicion: &Suspicion| !suspicion.is_challenged && suspicion.is_heartbeat_owed();
         if self.suspicions.0.get(&state.node).is_some_and(is_due) && self.is_silent(&state) {
-            self.broadcast_extension(cx, &MemberMessage::Challenge(state), Spread::Usual);
-            self.broadcast_heartbeat(cx, Spread::Usual);
+            self.broadcast_extension(cx, &MemberMessage::Challenge(state), Dissemination::Usual);
+            self.broadcast_heartbeat(cx, Dissemination::Usual);
         }
     }
 
@@ -249,7 +249,11 @@ impl GroupServer {
         let Some(suspicion) = self.suspicions.0.get(&state.node) else { return };
         if !suspicion.is_challenged && self.is_silent(&state) {
             // Only in a direct suspicion has this server's heartbeat repaired the broadcast tree.
-            let spread = if suspicion.is_indirect() { Spread::Usual } else { Spread::Unannounced };
+            let spread = if suspicion.is_indirect() {
+                Dissemination::Usual
+            } else {
+                Dissemination::Unannounced
+            };
             self.broadcast_extension(cx, &MemberMessage::Challenge(state), spread);
         }
     }
@@ -301,11 +305,11 @@ impl GroupServer {
         if cause == Cause::Unreachable {
             self.records.mark_unconfirmed(state.node);
             if is_first {
-                self.broadcast(cx, &GroupNews::Lost(unconfirmed(state)), Spread::Usual);
+                self.broadcast(cx, &GroupNews::Lost(unconfirmed(state)), Dissemination::Usual);
             }
         } else {
             // If another server has declared the death, its broadcast has just repaired the tree.
-            let spread = if is_first { Spread::Usual } else { Spread::Unannounced };
+            let spread = if is_first { Dissemination::Usual } else { Dissemination::Unannounced };
             self.broadcast(cx, &GroupNews::Lost(state), spread);
         }
     }

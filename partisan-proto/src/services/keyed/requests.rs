@@ -159,7 +159,7 @@ impl Requests {
         KeyedCall { key, timeout, call: payload }: KeyedCall<Bytes>,
         is_nested: bool,
     ) {
-        if cx.has_gone(&reply_to) {
+        if cx.is_abandoned(&reply_to) {
             return self.count_cancel(reply_to);
         }
         let has_room = self.calls == 0 || self.bytes + payload.len() <= MAX_WAITING_BYTES;
@@ -466,7 +466,7 @@ impl Requests {
             None => cx.monitor(server),
             // Leave it to `Task::Expire`, whose error tells the caller that the call has not run.
             Some(call) if call.deadline <= cx.now() => return,
-            Some(call) if cx.has_gone(&call.reply_to) => return self.forget(cx, id),
+            Some(call) if cx.is_abandoned(&call.reply_to) => return self.forget(cx, id),
             Some(Call { reply_to, payload, deadline, sent, .. }) => {
                 self.agenda.remove(*deadline, Task::Expire(id));
                 let timeout = Some(deadline.since(cx.now()));
@@ -540,7 +540,7 @@ impl Requests {
     /// Drops the calls whose callers have stopped waiting.
     fn sweep(&mut self, cx: &mut ActorContext<'_>) {
         let calls = self.entries.iter().filter_map(|(id, it)| Some((*id, it.call.as_ref()?)));
-        let gone = calls.filter(|(_, call)| cx.has_gone(&call.reply_to));
+        let gone = calls.filter(|(_, call)| cx.is_abandoned(&call.reply_to));
         let gone: Vec<u64> = gone.map(|(id, _)| id).collect();
         gone.into_iter().for_each(|id| self.forget(cx, id));
         self.is_sweeping = false;

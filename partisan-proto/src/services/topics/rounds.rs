@@ -10,7 +10,7 @@
 //! with a *receipt*.
 //!
 //! Neighbors replay recent broadcasts to a new node. Rounds are
-//! [exempt](crate::interface::Spread::fleeting_key) from that. Otherwise the new server would
+//! [exempt](crate::interface::Dissemination::ephemeral_key) from that. Otherwise the new server would
 //! answer every other server over stale routes, and each answer would be flooded.
 
 use alloc::vec::Vec;

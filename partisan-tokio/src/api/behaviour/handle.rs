@@ -114,7 +114,7 @@ impl<P: Protocol> ServerHandle<P> {
     /// [`RequestError`].
     pub async fn call(&self, call: &P::Call) -> Result<P::Reply, RequestError> {
         // Bypass `call_method`, because each nested future slows a local call by a few percent.
-        if !self.node.driver.spans.are_on() {
+        if !self.node.driver.spans.is_enabled() {
             return self.call_untraced(call, self.options()).await;
         }
         Box::pin(self.call_method(call, self.options(), None)).await

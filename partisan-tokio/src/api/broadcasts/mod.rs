@@ -143,7 +143,7 @@ impl Node {
             return Err(NodeError::NotAStore(handler.to_owned()));
         }
         let events = self.driver.events.clone();
-        let registered = self.driver.answerers.add_store(id, handler, store, events);
+        let registered = self.driver.query_handlers.add_store(id, handler, store, events);
         registered.ok_or_else(|| NodeError::Registered(handler.to_owned()))
     }
 
@@ -160,7 +160,7 @@ impl Node {
     /// [`NodeError::Registered`] while another oracle is registered.
     #[doc(alias = "register_cost_oracle")]
     pub fn tell_costs(&self, oracle: impl CostOracle) -> Result<Registration, NodeError> {
-        let registered = self.driver.answerers.add_oracle(oracle, self.driver.events.clone());
+        let registered = self.driver.query_handlers.add_oracle(oracle, self.driver.events.clone());
         registered.ok_or_else(|| NodeError::Registered("the cost oracle".to_owned()))
     }
 

@@ -86,7 +86,7 @@ impl EffectDriver for Performer<'_> {
     fn send_to_itself(&mut self, send: interface::Send) {
         let lane = PeerLane::local(send.to, send.channel);
         let is_relayed = false;
-        self.actor.process.state().mailbox.push_waited(lane, is_relayed, send.payload);
+        self.actor.process.state().mailbox.push_admitted(lane, is_relayed, send.payload);
     }
 
     fn broadcast(&mut self, broadcast: &Broadcast) -> Attempt {
@@ -107,7 +107,7 @@ impl EffectDriver for Performer<'_> {
             _ if node == self.node().id => true,
             // Use a fresh clone of the handle, which has no earlier calls to wait for, because the
             // event loop has already performed the actor's calls.
-            Some(_) => self.node().clone().signal_room(node).now_or_never().is_some(),
+            Some(_) => self.node().clone().wait_for_signal_capacity(node).now_or_never().is_some(),
             None => false,
         }
     }
@@ -131,7 +131,7 @@ impl EffectDriver for Performer<'_> {
             event_loop.act(process.id().serial, Box::new(act));
             return event_loop.perform_all();
         }
-        let room = process.operations().room_now(payload);
+        let room = process.operations().reserve_now(payload);
         self.actor.needs_loop |= room.is_overdrawn();
         _ = room.act(process.node().order.sender(), process.id().serial, act);
     }
@@ -219,7 +219,7 @@ fn wait_for_capacity(node: &Node, place: Place, effect: &Effect) -> Wait {
         }
         Effect::Act(act) => {
             let peer = act.needs_room_at().unwrap_or(node.id);
-            Box::pin(async move { node.signal_room(peer).map(Ok).map(done).await })
+            Box::pin(async move { node.wait_for_signal_capacity(peer).map(Ok).map(done).await })
         }
         _ => unreachable!("no other effect waits"),
     }

@@ -108,7 +108,7 @@ pub trait CostOracle: Send + 'static {
 #[derive(Debug)]
 #[must_use = "dropping this unregisters the store or oracle"]
 pub struct Registration {
-    answerers: Arc<QueryHandlers>,
+    query_handlers: Arc<QueryHandlers>,
     /// `None` for the oracle.
     handler: Option<HandlerId>,
     task: AbortHandle,
@@ -117,7 +117,7 @@ pub struct Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         self.task.abort();
-        self.answerers.remove(self.handler);
+        self.query_handlers.remove(self.handler);
     }
 }
 
@@ -162,7 +162,7 @@ impl QueryHandlers {
         let responder =
             Responder { name: name.into(), deadline: self.deadline, events, logged_at: None };
         let task = tokio::spawn(serve_store(store, jobs, responder)).abort_handle();
-        Some(Registration { answerers: Arc::clone(self), handler: Some(handler), task })
+        Some(Registration { query_handlers: Arc::clone(self), handler: Some(handler), task })
     }
 
     /// Registers the oracle. Returns `None` if one is already registered.
@@ -180,7 +180,7 @@ impl QueryHandlers {
         let name = "the cost oracle".into();
         let responder = Responder { name, deadline: self.deadline, events, logged_at: None };
         let task = tokio::spawn(serve_oracle(oracle, jobs, responder)).abort_handle();
-        Some(Registration { answerers: Arc::clone(self), handler: None, task })
+        Some(Registration { query_handlers: Arc::clone(self), handler: None, task })
     }
 
     fn remove(&self, handler: Option<HandlerId>) {

@@ -85,13 +85,13 @@ impl Spans {
 
     /// Whether `Node::trace_calls` has been called.
     #[inline]
-    pub(crate) fn are_on(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.propagator.get().is_some()
     }
 
     /// The span for a process that starts now.
     pub(crate) fn of_process(&self) -> Span {
-        if self.are_on() { Span::none() } else { Span::current() }
+        if self.is_enabled() { Span::none() } else { Span::current() }
     }
 
     /// The trace context to propagate with a call made from the current span.

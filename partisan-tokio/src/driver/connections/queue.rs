@@ -3,7 +3,7 @@
 //! Each sender compresses and encodes its own frame, which spreads that work over many threads.
 //!
 //! The queue's capacity is divided into *shares*, one for each class of traffic ([`Share`]). A full
-//! share applies backpressure: its senders wait in FIFO order, each with a [`Turn`], until the
+//! share applies backpressure: its senders wait in FIFO order, each with a [`CapacityWait`], until the
 //! writer has drained enough.
 
 use std::pin::Pin;
@@ -59,7 +59,7 @@ impl Outgoing<'_> {
 pub(crate) enum Admit {
     /// Reject the frame if its share is full.
     IfRoom,
-    /// For frames that have reserved capacity with a [`Turn`], or that the core has admitted.
+    /// For frames that have reserved capacity with a [`CapacityWait`], or that the core has admitted.
     Always,
 }
 
@@ -147,7 +147,7 @@ impl Queue {
         self.load.load(Ordering::Relaxed)
     }
 
-    /// Whether a sender should wait for a [`Turn`]. A closed queue is never full, because it
+    /// Whether a sender should wait for a [`CapacityWait`]. A closed queue is never full, because it
     /// completes every wait immediately.
     pub(crate) fn is_full(&self, share: Share) -> bool {
         let state = self.state.lock();
@@ -227,8 +227,8 @@ impl Queue {
     }
 
     /// Waits for capacity for a frame of this length, in FIFO order among the share's senders.
-    pub(crate) const fn turn(&self, share: Share, bytes: usize) -> Turn<'_> {
-        Turn { queue: self, share, bytes, position: None }
+    pub(crate) const fn wait_for_capacity(&self, share: Share, bytes: usize) -> CapacityWait<'_> {
+        CapacityWait { queue: self, share, bytes, position: None }
     }
 
     /// Applies `change` to the shares, then grants any free capacity to waiters in FIFO order.
@@ -298,7 +298,7 @@ impl Queue {
     }
 
     /// Waits until there is capacity for process signals, or until the connection closes.
-    pub(crate) async fn signal_room(&self) {
+    pub(crate) async fn wait_for_signal_capacity(&self) {
         loop {
             let mut written = std::pin::pin!(self.signals_written.notified());
             written.as_mut().enable();
@@ -344,14 +344,14 @@ impl Queue {
 /// A future that waits in FIFO order for capacity in a share. When it completes, the capacity is
 /// reserved or the connection is closed. Dropping it cancels the wait or releases the capacity.
 #[derive(Debug)]
-pub(crate) struct Turn<'a> {
+pub(crate) struct CapacityWait<'a> {
     queue: &'a Queue,
     share: Share,
     bytes: usize,
     position: Option<u64>,
 }
 
-impl Future for Turn<'_> {
+impl Future for CapacityWait<'_> {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
@@ -375,7 +375,7 @@ impl Future for Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for CapacityWait<'_> {
     fn drop(&mut self) {
         let Some(position) = self.position else { return };
         let mut state = self.queue.state.lock();
@@ -497,7 +497,8 @@ mod tests {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
         let sizes = [900, 500, 124, 10];
-        let mut waits = sizes.map(|bytes| Box::pin(queue.turn(Share::Messages, bytes)));
+        let mut waits =
+            sizes.map(|bytes| Box::pin(queue.wait_for_capacity(Share::Messages, bytes)));
         assert!(waits.iter_mut().all(|wait| poll(wait.as_mut()).is_pending()));
         let [mut first, canceled, mut third, mut last] = waits;
         drop(canceled);
@@ -513,7 +514,7 @@ mod tests {
     fn closing_fails_waiting_and_later_senders() {
         let queue = Queue::new(LIMITS);
         enqueue(&queue, &Bytes::from(vec![0; 1018])).unwrap();
-        let mut waiting = pin!(queue.turn(Share::Messages, 10));
+        let mut waiting = pin!(queue.wait_for_capacity(Share::Messages, 10));
         assert!(poll(waiting.as_mut()).is_pending() && queue.is_full(Share::Messages));
         queue.close();
         assert!(poll(waiting.as_mut()).is_ready());
@@ -551,10 +552,13 @@ mod tests {
         let mut count = 0;
         while queue.enqueue(Outgoing::Frame(&seen), Admit::Always).is_ok() {
             count += 1;
-            assert_eq!(poll(pin!(queue.signal_room())).is_ready(), 2 * count * 9 < 100);
+            assert_eq!(
+                poll(pin!(queue.wait_for_signal_capacity())).is_ready(),
+                2 * count * 9 < 100
+            );
         }
         assert_eq!(count, 12, "of nine bytes each");
-        let mut waiting = pin!(queue.signal_room());
+        let mut waiting = pin!(queue.wait_for_signal_capacity());
         assert!(poll(waiting.as_mut()).is_pending());
         let ping = Frame::Control(ControlMessage::Ping { id: 1 });
         queue.enqueue(Outgoing::Frame(&ping), Admit::Always).unwrap();

@@ -290,7 +290,7 @@ impl MailboxQueue {
     }
 
     /// Adds a message even if the mailbox is full, because its sender already waited for capacity.
-    pub(crate) fn push_waited(&self, lane: PeerLane, relayed: bool, payload: Bytes) {
+    pub(crate) fn push_admitted(&self, lane: PeerLane, relayed: bool, payload: Bytes) {
         let mut state = self.state.lock();
         state.push_message(lane, relayed, payload, &self.flow);
         self.wake(state);

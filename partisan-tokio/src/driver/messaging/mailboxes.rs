@@ -247,7 +247,7 @@ impl Mailboxes {
     pub(crate) fn deliver_admitted(&self, lane: PeerLane, relayed: bool, arrived: Arrived) -> bool {
         let mailbox = self.find(&arrived.destination);
         if let Some(mailbox) = &mailbox {
-            mailbox.push_waited(lane, relayed, arrived.payload);
+            mailbox.push_admitted(lane, relayed, arrived.payload);
         } else {
             self.undeliverable.fetch_add(1, Ordering::Relaxed);
         }

@@ -19,8 +19,8 @@ use super::order::{InFlight, Sender};
 use super::spawn::Spawn;
 use crate::driver::calls::Caller;
 use crate::driver::event_loop::EventLoop;
-use crate::types::entrance::Entrance;
 use crate::types::error::NodeError;
+use crate::types::send_gate::SendGate;
 
 /// The bytes that each operation is charged in addition to its payload.
 const OPERATION_BYTES: usize = 256;
@@ -87,7 +87,7 @@ pub(crate) struct OperationSender(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     queue: mpsc::UnboundedSender<QueuedOperation>,
-    entrance: Entrance,
+    send_gate: SendGate,
     room: Arc<Semaphore>,
     max_bytes: usize,
     /// Counts the monitors, links and exit signals that the event loop has not performed yet. They
@@ -101,12 +101,12 @@ struct Inner {
 impl OperationSender {
     pub(crate) fn new(
         queue: mpsc::UnboundedSender<QueuedOperation>,
-        entrance: Entrance,
+        send_gate: SendGate,
         room: Arc<Semaphore>,
         max_bytes: usize,
     ) -> Self {
         let (signals, step) = Default::default();
-        Self(Arc::new(Inner { queue, entrance, room, max_bytes, signals, step }))
+        Self(Arc::new(Inner { queue, send_gate, room, max_bytes, signals, step }))
     }
 
     fn bytes(&self, payload: usize) -> u32 {
@@ -127,7 +127,7 @@ impl OperationSender {
 
     /// Like [`OperationSender::room`], but does not wait. The result may be
     /// [overdrawn](LoopPermit::is_overdrawn).
-    pub(crate) fn room_now(&self, payload: usize) -> LoopPermit<'_> {
+    pub(crate) fn reserve_now(&self, payload: usize) -> LoopPermit<'_> {
         let permit = Arc::clone(&self.0.room).try_acquire_many_owned(self.bytes(payload)).ok();
         LoopPermit { operations: self, permit }
     }
@@ -202,7 +202,7 @@ impl OperationSender {
     #[allow(clippy::result_large_err, reason = "a refused operation is dropped outside the lock")]
     fn enqueue(&self, operation: Operation, reservation: Reservation) -> Result<(), Stopped> {
         let queued = QueuedOperation { operation, reservation };
-        let sent = self.0.entrance.pass(queued, |queued| self.0.queue.send(queued));
+        let sent = self.0.send_gate.pass(queued, |queued| self.0.queue.send(queued));
         sent.and_then(Result::ok).ok_or(Stopped)
     }
 }

@@ -211,9 +211,9 @@ fn the_number_of_dependencies_is_limited() {
 #[test]
 fn a_label_that_is_not_configured_at_the_receiver_is_counted() {
     let mut net = Net::new();
-    net.add(&config(), 1, Keeper::in_mesh(2, 0, &config()));
+    net.add(&config(), 1, TestManager::in_mesh(2, 0, &config()));
     let other = Config { delivery: crate::config::DeliveryConfig::default(), ..config() };
-    net.add(&other, 1, Keeper::in_mesh(2, 1, &config()));
+    net.add(&other, 1, TestManager::in_mesh(2, 1, &config()));
     net.run_for(5 * SECOND);
     send_causal(&mut net, 0, 1, 1);
     net.run_for(61 * SECOND);

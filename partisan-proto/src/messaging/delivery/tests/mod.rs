@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::*;
-use crate::connections::tests::net::{Keeper, Net, channels, node_id, spec, take_of};
+use crate::connections::tests::net::{Net, TestManager, channels, node_id, spec, take_of};
 use crate::interface::{Answer, Command, Event, SendReliable};
 use crate::types::{ChannelId, CloseReason, Duration, LabelName, Ticket};
 use crate::wire::{Acknowledgement, ControlMessage, Destination};

@@ -12,14 +12,18 @@ fn line(config: &Config) -> Net {
     line_with_changes(config, Shared::default())
 }
 
-/// Like [`line`]. The first node's manager emits the changes in `wishes` at the next
+/// Like [`line`]. The first node's manager emits the changes in `requested_changes` at the next
 /// [`Command::UpdateMembers`].
-fn line_with_changes(config: &Config, wishes: Shared<Change>) -> Net {
+fn line_with_changes(config: &Config, requested_changes: Shared<Change>) -> Net {
     let mut net = Net::new();
     for others in [&[1][..], &[0, 2], &[1]] {
         let keep = others.iter().map(|other| spec(*other, config).into()).collect();
-        let wishes = Arc::clone(&wishes);
-        net.add(config, 1, Keeper { keep, wishes, neighbors: true, ..Keeper::default() });
+        let requested_changes = Arc::clone(&requested_changes);
+        net.add(
+            config,
+            1,
+            TestManager { keep, requested_changes, neighbors: true, ..TestManager::default() },
+        );
     }
     net.run_for(5 * SECOND);
     assert!(net.node(0).routes().peer(net.id(2)).is_none());
@@ -126,14 +130,14 @@ fn messages_that_may_not_be_relayed_do_not_delay_others() {
 
 #[test]
 fn messages_go_directly_once_their_target_is_connected() {
-    let wishes = Shared::default();
-    let mut net = line_with_changes(&config(), Arc::clone(&wishes));
+    let requested_changes = Shared::default();
+    let mut net = line_with_changes(&config(), Arc::clone(&requested_changes));
     net.mute = vec![1];
     send_all(&mut net, 3);
     net.run_for(SECOND / 10);
     let instance = net.node(2).instance();
     let spec = spec(2, &config()).into();
-    wishes.lock().unwrap().push(Change::Keep { instance, spec, patient: false });
+    requested_changes.lock().unwrap().push(Change::Keep { instance, spec, patient: false });
     net.handle(0, Event::Command { ticket: Ticket(99), command: Command::UpdateMembers(vec![]) });
     net.settle();
     net.replies.clear();
@@ -214,7 +218,7 @@ fn narrow_line(large_count: usize) -> Net {
             config.connections.max_frame = 1 << 10;
         }
         let keep = others.iter().map(|other| spec(*other, &config).into()).collect();
-        net.add(&config, 1, Keeper { keep, neighbors: true, ..Keeper::default() });
+        net.add(&config, 1, TestManager { keep, neighbors: true, ..TestManager::default() });
     }
     net.run_for(5 * SECOND);
     net

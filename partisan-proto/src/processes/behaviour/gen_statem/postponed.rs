@@ -34,7 +34,7 @@ impl<M: GenStatem> Postponed<M> {
     /// Adds an event. A call with a timeout is refused beyond the limits, so that a rush ends no machine.
     pub(super) fn push(&mut self, cx: &mut ActorContext<'_>, event: Queued<M>, max: usize) {
         while let Some(first) = self.events.front()
-            && first.request().is_some_and(|request| cx.has_gone(&request))
+            && first.request().is_some_and(|request| cx.is_abandoned(&request))
             && !first.is_taken(cx)
         {
             self.bytes -= first.bytes;

@@ -7,14 +7,21 @@ use crate::connections::tests::net::Shared;
 /// One node whose members change when the test says so.
 fn node(config: &Config) -> (Net, Shared<Change>) {
     let mut net = Net::new();
-    let wishes = Shared::default();
-    net.add(config, 1, Keeper { wishes: Shared::clone(&wishes), ..Keeper::default() });
+    let requested_changes = Shared::default();
+    net.add(
+        config,
+        1,
+        TestManager {
+            requested_changes: Shared::clone(&requested_changes),
+            ..TestManager::default()
+        },
+    );
     spawn(&mut net, 0, 1, SpawnOptions::default());
-    (net, wishes)
+    (net, requested_changes)
 }
 
-fn change(net: &mut Net, wishes: &Shared<Change>) {
-    wishes.lock().unwrap().push(Change::MembersChanged);
+fn change(net: &mut Net, requested_changes: &Shared<Change>) {
+    requested_changes.lock().unwrap().push(Change::MembersChanged);
     net.command(0, Command::UpdateMembers(vec![]));
 }
 
@@ -34,15 +41,15 @@ fn received(net: &mut Net) -> Vec<(u64, u64)> {
 
 #[test]
 fn members_are_sent_immediately_for_a_stale_version_and_otherwise_on_the_next_change() {
-    let (mut net, wishes) = node(&Config::default());
+    let (mut net, requested_changes) = node(&Config::default());
     wait(&mut net, 1, None);
     assert_eq!(received(&mut net), [(1, 0)]);
     wait(&mut net, 2, Some(0));
     assert_eq!(received(&mut net), []);
-    change(&mut net, &wishes);
+    change(&mut net, &requested_changes);
     assert_eq!(received(&mut net), [(2, 1)]);
-    change(&mut net, &wishes);
-    change(&mut net, &wishes);
+    change(&mut net, &requested_changes);
+    change(&mut net, &requested_changes);
     assert_eq!(received(&mut net), [], "one answer for each wait");
     wait(&mut net, 3, Some(1));
     assert_eq!(received(&mut net), [(3, 3)], "two missed changes give one answer");
@@ -51,10 +58,10 @@ fn members_are_sent_immediately_for_a_stale_version_and_otherwise_on_the_next_ch
 
 #[test]
 fn a_canceled_wait_gets_no_notification() {
-    let (mut net, wishes) = node(&Config::default());
+    let (mut net, requested_changes) = node(&Config::default());
     wait(&mut net, 1, Some(0));
     act(&mut net, 0, 1, ProcessAct::Demonitor { number: 1 });
-    change(&mut net, &wishes);
+    change(&mut net, &requested_changes);
     assert_eq!(received(&mut net), []);
     wait(&mut net, 2, Some(1));
     end(&mut net, 0, 1, ExitReason::Normal);

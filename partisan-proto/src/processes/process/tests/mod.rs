@@ -17,7 +17,7 @@ use alloc::{format, vec};
 
 use super::*;
 use crate::config::Config;
-use crate::connections::tests::net::{Keeper, Net, channels, node_id};
+use crate::connections::tests::net::{Net, TestManager, channels, node_id};
 use crate::interface::{Command, Event};
 use crate::processes::testing::{name, why};
 use crate::types::{ChannelId, Duration};

@@ -77,29 +77,29 @@ fn a_subscription_can_be_limited_to_nodes_with_a_tag() {
 /// [`Command::UpdateMembers`].
 fn cluster_with_scripted_manager() -> (Net, Arc<std::sync::Mutex<Vec<Change>>>) {
     let config = Config::default();
-    let wishes = Arc::default();
+    let requested_changes = Arc::default();
     let mut net = Net::new();
     for index in 0..2 {
-        let mut keeper = Keeper::in_mesh(2, index, &config);
+        let mut keeper = TestManager::in_mesh(2, index, &config);
         if index == 0 {
-            keeper.wishes = Arc::clone(&wishes);
+            keeper.requested_changes = Arc::clone(&requested_changes);
         }
         net.add(&config, 1, keeper);
     }
     net.run_for(Duration::from_secs(5));
     spawn(&mut net, 0, 1, SpawnOptions::default());
-    (net, wishes)
+    (net, requested_changes)
 }
 
 /// When a manager probes a connected peer, it gets another `PeerUp`. Processes do not.
 #[test]
 fn a_repeated_peer_up_does_not_notify_subscribers_again() {
-    let (mut net, wishes) = cluster_with_scripted_manager();
+    let (mut net, requested_changes) = cluster_with_scripted_manager();
     act(&mut net, 0, 1, ProcessAct::MonitorNodes(NodeFilter { tag: None, present: true }));
     assert_eq!(signals(&mut net, 0, 1).len(), 1);
     let instance = Instance { node: net.id(1), incarnation: Incarnation(1) };
     let spec = Arc::new(spec(1, &Config::default()));
-    wishes.lock().unwrap().push(Change::Probe { instance, spec });
+    requested_changes.lock().unwrap().push(Change::Probe { instance, spec });
     net.command(0, Command::UpdateMembers(vec![]));
     net.settle();
     assert_eq!(signals(&mut net, 0, 1), []);

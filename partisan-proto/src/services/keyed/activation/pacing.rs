@@ -296,7 +296,7 @@ impl KeyedProcess {
         let handler = self.work.handler.map(|handler| handler.number);
         let call_class = cx.call_class.take();
         if let Some(job) = self.pacing.job.take_if(|job| Some(job.handler) != handler) {
-            let is_late = job.request.is_some_and(|request| cx.has_gone(&request));
+            let is_late = job.request.is_some_and(|request| cx.is_abandoned(&request));
             let outcome =
                 if is_late { Outcome::Late { timeout: job.timeout } } else { Outcome::InTime };
             job.ticket.finish(cx, outcome);

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::{TopicServer, links};
-use crate::interface::{Broadcast, Spread};
+use crate::interface::{Broadcast, Dissemination};
 use crate::processes::ActorContext;
 use crate::services::groups::NEWS_HANDLER;
 use crate::services::topics::aggregation::Arrival;
@@ -33,9 +33,9 @@ pub(super) fn handler() -> HandlerId {
 
 /// Broadcasts to all topic servers. Rounds get a key that keeps them from being replayed to nodes
 /// that connect later.
-pub(super) fn broadcast(cx: &mut ActorContext<'_>, message: &ServerMessage, spread: Spread) {
+pub(super) fn broadcast(cx: &mut ActorContext<'_>, message: &ServerMessage, spread: Dissemination) {
     let key = match message {
-        ServerMessage::Round(_) => spread.fleeting_key(),
+        ServerMessage::Round(_) => spread.ephemeral_key(),
         _ => spread.key(),
     };
     cx.broadcast(Broadcast { handler: handler(), key, payload: message.write() });
@@ -161,7 +161,7 @@ impl TopicServer {
         let has_missed =
             self.peers.values().filter(|peer| is_second(peer)).count() >= MIN_ROUND_SIZE;
         let is_thorough = has_missed || self.search.is_round(self.rounds.last);
-        let spread = if is_thorough { Spread::Thorough } else { Spread::Unannounced };
+        let spread = if is_thorough { Dissemination::Thorough } else { Dissemination::Unannounced };
         let address = self
             .dialing
             .address
@@ -183,7 +183,11 @@ impl TopicServer {
     pub(super) fn repeat_receipt(&self, cx: &mut ActorContext<'_>) {
         if let Some(round) = self.rounds.last_receipt.clone() {
             let payload = ServerMessage::Round(round).write();
-            cx.broadcast(Broadcast { handler: handler(), key: Spread::Usual.key(), payload });
+            cx.broadcast(Broadcast {
+                handler: handler(),
+                key: Dissemination::Usual.key(),
+                payload,
+            });
         }
     }
 

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use super::{CATCH_UP_TIMEOUT, TICK, TopicServer, broadcasting};
-use crate::interface::Spread;
+use crate::interface::Dissemination;
 use crate::processes::ActorContext;
 use crate::processes::behaviour::ServerRef;
 use crate::services::groups::directory::Update;
@@ -389,7 +389,7 @@ impl TopicServer {
             broadcasting::broadcast(
                 cx,
                 &ServerMessage::GoodbyeToAll { from, has_published, links },
-                Spread::Usual,
+                Dissemination::Usual,
             );
         }
         for (server, peer) in pairwise {

@@ -120,7 +120,8 @@ impl TopicServer {
             Err(_) if peer.progress.can_dial() && routes.awaits_session(node) => {
                 // A dial shows no progress, so its time must not count as a stall.
                 if when_full != Some(WhenFull::Miss)
-                    || !(routes.is_crowded(node) || peer.progress.is_dial_slow(now, rtt, since))
+                    || !(routes.is_at_session_limit(node)
+                        || peer.progress.is_dial_slow(now, rtt, since))
                 {
                     return CopyWay::Direct;
                 }

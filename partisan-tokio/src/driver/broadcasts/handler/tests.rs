@@ -70,7 +70,7 @@ fn exchange(number: u64) -> Question {
 }
 
 struct Fixture {
-    answerers: Arc<QueryHandlers>,
+    query_handlers: Arc<QueryHandlers>,
     events: mpsc::Sender<LoopEvent>,
     answers: mpsc::Receiver<LoopEvent>,
 }
@@ -79,7 +79,7 @@ impl Fixture {
     fn new() -> Self {
         let (events, answers) = mpsc::channel(16);
         Self {
-            answerers: Arc::new(QueryHandlers::new(
+            query_handlers: Arc::new(QueryHandlers::new(
                 Duration::from_secs(5),
                 &BroadcastConfig::default(),
             )),
@@ -89,11 +89,12 @@ impl Fixture {
     }
 
     fn register_store(&self) -> Option<Registration> {
-        self.answerers.add_store(handler(), "scripted", ScriptedStore, self.events.clone())
+        self.query_handlers.add_store(handler(), "scripted", ScriptedStore, self.events.clone())
     }
 
     async fn ask(&mut self, question: Question) -> Response {
-        if let Some(Event::Answered { response, .. }) = self.answerers.ask(QuestionId(9), question)
+        if let Some(Event::Answered { response, .. }) =
+            self.query_handlers.ask(QuestionId(9), question)
         {
             return response;
         }
@@ -142,9 +143,9 @@ async fn each_query_calls_the_matching_store_method() {
 async fn exchanges_run_concurrently_with_other_queries_until_canceled() {
     let mut fixture = Fixture::new();
     let _registration = fixture.register_store().unwrap();
-    assert!(fixture.answerers.ask(QuestionId(8), exchange(3)).is_none());
+    assert!(fixture.query_handlers.ask(QuestionId(8), exchange(3)).is_none());
     assert_eq!(fixture.ask(merge("new")).await, Response::Merge(Merged::New));
-    fixture.answerers.on_exchange_ended(handler(), ExchangeId(3));
+    fixture.query_handlers.on_exchange_ended(handler(), ExchangeId(3));
     let failed = Response::ExchangeEnded(ExchangeResult::Failed);
     assert_eq!(fixture.ask(exchange(2)).await, failed, "a panic is a failure");
 }
@@ -183,7 +184,7 @@ async fn an_oracle_reports_costs_and_stays_in_use_after_a_panic() {
         Question::Cost { node: spec.id(), spec: Arc::new(spec) }
     };
     assert_eq!(fixture.ask(cost("a@h")).await, Response::Cost(None), "no oracle yet");
-    let _registration = fixture.answerers.add_oracle(Oracle, fixture.events.clone()).unwrap();
+    let _registration = fixture.query_handlers.add_oracle(Oracle, fixture.events.clone()).unwrap();
     assert_eq!(fixture.ask(cost("a@h")).await, Response::Cost(Some(3)));
     assert_eq!(fixture.ask(cost("panic@h")).await, Response::Cost(None));
     assert_eq!(fixture.ask(cost("unknown@h")).await, Response::Cost(None));

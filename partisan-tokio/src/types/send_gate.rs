@@ -4,7 +4,7 @@
 //! dropped in between, the value stays in the channel until the last sender is gone. If the value
 //! holds a reply sender, its caller waits forever. If it holds a node handle, it leaks.
 //!
-//! So each such value is written under the read lock of an [`Entrance`], which closes before the
+//! So each such value is written under the read lock of an [`SendGate`], which closes before the
 //! receivers are dropped. Either the send is rejected, or the receiver drops the value. Draining
 //! the closed queue instead would not work, because a sender that is never polled again keeps its
 //! slot.
@@ -18,14 +18,14 @@ use super::sync::RwLock;
 
 /// Guards all sends to the queues of one event loop.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Entrance {
+pub(crate) struct SendGate {
     is_closed: Arc<RwLock<bool>>,
 }
 
-impl Entrance {
+impl SendGate {
     /// Wraps queue receivers so that dropping them closes this gate first.
     pub(crate) fn guard<R>(&self, receivers: R) -> Guarded<R> {
-        Guarded { entrance: self.clone(), receivers }
+        Guarded { send_gate: self.clone(), receivers }
     }
 
     /// Waits for capacity in a queue, and sends the value. Returns `false` if the loop has exited.
@@ -47,10 +47,10 @@ impl Entrance {
     }
 }
 
-/// Queue receivers that close their [`Entrance`] before they are dropped.
+/// Queue receivers that close their [`SendGate`] before they are dropped.
 #[derive(Debug)]
 pub(crate) struct Guarded<R> {
-    entrance: Entrance,
+    send_gate: SendGate,
     receivers: R,
 }
 
@@ -70,7 +70,7 @@ impl<R> DerefMut for Guarded<R> {
 
 impl<R> Drop for Guarded<R> {
     fn drop(&mut self) {
-        *self.entrance.is_closed.write() = true;
+        *self.send_gate.is_closed.write() = true;
     }
 }
 
@@ -82,27 +82,27 @@ mod tests {
 
     #[test]
     fn a_request_with_a_reserved_slot_is_rejected_and_dropped_after_the_loop_exits() {
-        let entrance = Entrance::default();
+        let send_gate = SendGate::default();
         let (queue, receiver) = mpsc::channel(1);
-        let receiver = entrance.guard(receiver);
+        let receiver = send_gate.guard(receiver);
         let slot = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
         drop(receiver);
-        assert_eq!(entrance.pass(request, |request| slot.send(request)), None);
+        assert_eq!(send_gate.pass(request, |request| slot.send(request)), None);
         assert_eq!(reply.try_recv(), Err(TryRecvError::Closed));
     }
 
     #[test]
     fn loop_exit_waits_for_a_concurrent_send_and_drops_its_request() {
-        let entrance = Entrance::default();
+        let send_gate = SendGate::default();
         let (queue, receiver) = mpsc::channel(1);
-        let receiver = entrance.guard(receiver);
+        let receiver = send_gate.guard(receiver);
         let slot = queue.try_reserve().unwrap();
         let (request, mut reply) = oneshot::channel::<()>();
-        let ending = entrance.pass(request, |request| {
+        let ending = send_gate.pass(request, |request| {
             let ending = std::thread::spawn(|| drop(receiver));
             // Spin until the other thread waits for the write lock, which makes `try_read` fail.
-            while entrance.is_closed.try_read().is_some() {
+            while send_gate.is_closed.try_read().is_some() {
                 std::thread::yield_now();
             }
             slot.send(request);
