@@ -1,4 +1,4 @@
-//! One connection: between the bytes of its socket and the frames of the node.
+//! The state of one connection. It converts between socket bytes and the node's frames.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -14,51 +14,53 @@ use crate::processes::mailbox::Patience;
 use crate::types::{Address, CloseReason, Duration, Instant, NodeId, TlsError};
 use crate::wire::{self, Decoded, FEATURE_TLS, Frame, Frames, Hello, MIN_FRAME_LIMIT, Role};
 
-/// One connection, from its dial or its acceptance until its socket is dropped.
+/// One connection, from the time it is dialed or accepted until its socket is dropped.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) phase: Phase,
-    /// When the dial of one address, or the close, has taken too long.
+    /// When the current dial attempt, or the graceful close, times out.
     pub(super) deadline: Option<Instant>,
     pub(super) queue: SendQueue,
-    /// The driver knows that there is something to write, and has not written all of it since.
+    /// The driver has been sent [`Io::Write`](super::Io::Write) and has not drained the queue yet.
     pub(super) is_writing: bool,
-    /// The peer to which processes send no signals, because this queue is full.
-    pub(super) holds_signals_to: Option<NodeId>,
-    /// Frames that have passed the interposers. The first one waits for room at its receiver.
+    /// The peer to which process signals are paused because this send queue is congested.
+    pub(super) signals_paused_to: Option<NodeId>,
+    /// Received frames that have passed the interposers, and wait for their receiver to admit them.
     pub(super) arrived: VecDeque<Frame>,
     pub(super) patience: Patience,
-    /// When the wait of the first frame in `arrived` ends.
-    pub(super) patient_until: Option<Instant>,
-    /// When the node was last told that bytes arrive.
+    /// When the first frame in `arrived` stops waiting for capacity in its mailbox.
+    pub(super) admission_deadline: Option<Instant>,
+    /// When the node last got `Event::Heard` for this connection.
     pub(super) heard_at: Instant,
-    /// Bytes have arrived since the last control frame. A ping of the peer may wait behind them.
+    /// Bytes have arrived since the last control frame, so the peer's ping may be stuck behind
+    /// them.
     pub(super) is_busy: bool,
-    /// The bytes that are decrypted and not decoded yet.
+    /// Plaintext that is not decoded yet.
     input: BytesMut,
-    /// An upper bound on the size of the memory that `input` is part of, in bytes.
+    /// An upper bound on the size of the allocation behind `input`, in bytes.
     input_size: usize,
-    /// The whole frames that were taken from `input`, and are not decoded yet.
+    /// Complete frames that were split off `input` and are not decoded yet.
     frames: Frames,
-    /// The last frame of the handshake has arrived. Before that, long frames are not allowed.
+    /// The peer's last handshake frame has arrived. Until then, `MIN_FRAME_LIMIT` applies.
     has_handshake: bool,
     /// The connector's hello, if it offers TLS, until the acceptor's hello answers it.
-    offer: Option<Box<Hello>>,
-    /// The acceptor's hello. The connector's node gets it after the TLS handshake.
-    answer: Option<Box<Hello>>,
+    connector_hello: Option<Box<Hello>>,
+    /// The acceptor's hello. The connector withholds it from its node until TLS is established.
+    acceptor_hello: Option<Box<Hello>>,
     tls: Option<Box<Session>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The driver dials the address before `next`.
+    /// The driver is dialing `addresses[next - 1]`.
     Dialing { addresses: Arc<[Address]>, next: usize, timeout: Duration },
     /// Frames travel both ways.
     Open,
-    /// The node has closed the connection, and its queue is written. If `lingers`, the socket then
-    /// stays until the peer closes it: unread bytes would reset it, and the peer could lose the end.
+    /// The node has closed the connection, and the send queue is being flushed. If `lingers`, the
+    /// socket then stays open until the peer closes it, because closing with unread bytes causes a
+    /// TCP reset, and the peer could lose the last frames.
     Flushing { lingers: bool },
-    /// All is written, and the peer has not closed its side yet.
+    /// The queue is flushed, and the peer has not closed its side yet.
     Lingering,
 }
 
@@ -69,18 +71,18 @@ impl Connection {
             deadline: None,
             queue: SendQueue::new(limits),
             is_writing: false,
-            holds_signals_to: None,
+            signals_paused_to: None,
             arrived: VecDeque::new(),
             patience: Patience::default(),
-            patient_until: None,
+            admission_deadline: None,
             heard_at: now,
             is_busy: false,
             input: BytesMut::new(),
             input_size: 0,
             frames: Frames::default(),
             has_handshake: false,
-            offer: None,
-            answer: None,
+            connector_hello: None,
+            acceptor_hello: None,
             tls: None,
         }
     }
@@ -93,7 +95,7 @@ impl Connection {
         self.tls.is_some()
     }
 
-    /// Takes bytes from the socket. Returns the binding if they end the TLS handshake.
+    /// Buffers received bytes. Returns the channel binding if they complete the TLS handshake.
     pub(super) fn on_read(&mut self, bytes: &[u8]) -> Result<Option<TlsBinding>, TlsError> {
         self.is_busy = true;
         let Some(tls) = &mut self.tls else {
@@ -102,12 +104,12 @@ impl Connection {
         };
         let binding = tls.decrypt(bytes, &mut self.input)?;
         if binding.is_some() {
-            self.arrived.extend(self.answer.take().map(Frame::Hello));
+            self.arrived.extend(self.acceptor_hello.take().map(Frame::Hello));
         }
         Ok(binding)
     }
 
-    /// The next frame for the node, if it has arrived whole.
+    /// Decodes the next frame, if it has arrived completely.
     pub(super) fn decode(
         &mut self,
         max_frame: u32,
@@ -124,7 +126,7 @@ impl Connection {
                 Decoded::Skipped => {}
                 Decoded::Incomplete(_) => {
                     if self.input.is_empty() {
-                        // The memory goes with the last message that shares it.
+                        // Release the buffer. It is freed with the last message that shares it.
                         (self.input, self.input_size, self.frames) = Default::default();
                     }
                     return Ok(None);
@@ -134,7 +136,7 @@ impl Connection {
         self.is_busy = frame.has_payload() || !self.frames.is_empty() || !self.input.is_empty();
         match frame {
             Frame::Hello(hello) if self.on_hello(&hello, Role::Connector, encryptor)? => {
-                self.answer = Some(hello);
+                self.acceptor_hello = Some(hello);
                 return Ok(None);
             }
             Frame::Control(ref message) => self.has_handshake |= message.is_handshake(),
@@ -143,7 +145,7 @@ impl Connection {
         Ok(Some(frame))
     }
 
-    /// Queues a frame of the node.
+    /// Adds a frame to the send queue.
     pub(super) fn enqueue(
         &mut self,
         frame: &Frame,
@@ -159,9 +161,10 @@ impl Connection {
         Ok(())
     }
 
-    /// Notes a hello of either side. Returns whether the connection turns to TLS with it. Only the
-    /// acceptor's hello does that, so `role` is `Acceptor` if this node sends the hello, and `Connector`
-    /// if it receives it.
+    /// Handles a sent or received hello. Returns whether it upgrades the connection to TLS.
+    ///
+    /// Only the acceptor's hello starts TLS, so `role` is `Acceptor` if this node sends the hello,
+    /// and `Connector` if it receives it.
     fn on_hello(
         &mut self,
         hello: &Hello,
@@ -173,21 +176,22 @@ impl Connection {
             return Ok(false);
         };
         if !hello.begins_tls() {
-            self.offer = (hello.features & FEATURE_TLS != 0).then(|| hello.clone().into());
+            self.connector_hello =
+                (hello.features & FEATURE_TLS != 0).then(|| hello.clone().into());
             return Ok(false);
         }
-        // Plain text behind the hello would pass for a part of the encrypted session.
-        let offer = self.offer.take().filter(|_| self.input.is_empty());
-        let offer = offer.ok_or(CloseReason::Tls(TlsError::Corrupt))?;
+        // Reject plaintext that follows the hello, because it would be mistaken for TLS data.
+        let connector_hello = self.connector_hello.take().filter(|_| self.input.is_empty());
+        let connector_hello = connector_hello.ok_or(CloseReason::Tls(TlsError::Corrupt))?;
         let (ours, theirs) = match role {
-            Role::Connector => (&*offer, hello),
-            Role::Acceptor => (hello, &*offer),
+            Role::Connector => (&*connector_hello, hello),
+            Role::Acceptor => (hello, &*connector_hello),
         };
         self.tls = Some(encryptor.begin(ours, theirs, &mut self.queue).map_err(CloseReason::Tls)?);
         Ok(true)
     }
 
-    /// Whether there may be bytes to write. Unlike [`Connection::front`], this begins no batch.
+    /// Whether there may be bytes to write. Unlike [`Connection::front`], this starts no batch.
     pub(super) fn has_output(&self) -> bool {
         !self.queue.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_output())
     }
@@ -200,7 +204,7 @@ impl Connection {
         }
     }
 
-    /// The first `count` bytes of [`Connection::front`] are written.
+    /// Marks the first `count` bytes of [`Connection::front`] as written.
     pub(super) fn consume(&mut self, count: usize) {
         match &mut self.tls {
             Some(tls) => tls.consume(count),
@@ -208,10 +212,10 @@ impl Connection {
         }
     }
 
-    /// Drops all that has arrived, and from now on only writes.
+    /// Discards all received data. From now on the connection only flushes its send queue.
     pub(super) fn begin_flush(&mut self, lingers: bool) {
         self.phase = Phase::Flushing { lingers };
-        (self.input, self.frames, self.arrived, self.patient_until) = Default::default();
+        (self.input, self.frames, self.arrived, self.admission_deadline) = Default::default();
     }
 
     /// Whether the peer has sent the last frame of its handshake.

@@ -1,4 +1,5 @@
-//! Runs the [`Discovery`] of each provider: its joins go to the node, its lookups to the application.
+//! Drives one [`Discovery`] per provider. Its joins go to the node as commands, and its lookups go
+//! to the application as events.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,11 +12,11 @@ use crate::node::readiness::DiscoveryId;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CommandError, Duration, Instant, Ticket};
 
-/// The discoveries of an endpoint.
+/// The running discoveries of an endpoint.
 #[derive(Debug, Default)]
 pub(super) struct Discoveries {
     running: OrderedMap<DiscoveryId, Discovery>,
-    /// The joins that the node has not answered.
+    /// Join commands that the node has not replied to yet.
     joins: OrderedMap<Ticket, (DiscoveryId, JoinId)>,
 }
 
@@ -24,7 +25,7 @@ impl Discoveries {
         self.running.values().filter_map(Discovery::wake_at).min()
     }
 
-    /// Returns whether this is the reply to a join of a discovery.
+    /// Passes the reply to a join on to its discovery. Returns `false` for any other reply.
     pub(super) fn on_reply(
         &mut self,
         now: Instant,
@@ -45,9 +46,9 @@ impl Discoveries {
 
 /// Discovery.
 impl Endpoint {
-    /// Begins to join the nodes that a provider names, such as DNS or a file: see
-    /// [`discovery`](crate::membership::discovery). [`EndpointEvent::LookUp`] says when to ask the
-    /// provider. The discovery ends when the node leaves its cluster.
+    /// Starts joining the nodes that a provider lists, such as DNS or a file: see
+    /// [`discovery`](crate::membership::discovery). Query the provider whenever you get
+    /// [`EndpointEvent::LookUp`]. The discovery stops when the node leaves its cluster.
     pub fn discover(&mut self) -> DiscoveryId {
         let id = self.readiness.begin_discovery();
         let manager = &self.node.config().manager;
@@ -56,8 +57,8 @@ impl Endpoint {
         id
     }
 
-    /// Ends the lookup of an [`EndpointEvent::LookUp`]. `found` has all contacts that the provider
-    /// knows and the time until it should be asked again, or the reason for its failure.
+    /// Reports the result of an [`EndpointEvent::LookUp`]: either all contacts that the provider
+    /// lists and the delay until the next lookup, or the reason why the lookup failed.
     pub fn on_lookup(
         &mut self,
         now: Instant,
@@ -72,7 +73,7 @@ impl Endpoint {
         }
     }
 
-    /// Ends a discovery. The nodes that it has joined stay members.
+    /// Stops a discovery. The nodes that it has joined remain members.
     pub fn end_discovery(&mut self, discovery: DiscoveryId) {
         self.discoveries.running.remove(&discovery);
         self.readiness.end_discovery(discovery);

@@ -1,4 +1,5 @@
-//! The way of a frame between the node and a connection: interposers, admission and congestion.
+//! The path of a frame between the node and a connection: interposers, admission to mailboxes,
+//! and send queue congestion.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,7 +16,7 @@ use crate::wire::{AppHeader, BroadcastMessage, Frame, Frames};
 #[derive(Debug, Default)]
 pub(super) struct Interposition {
     interposers: Interposers,
-    /// By the end of the delay, and then in the order in which the frames came.
+    /// Ordered by release time, then FIFO by a sequence number taken from `delays`.
     delayed: OrderedMap<(Instant, u64), (ConnectionId, Side, Passage)>,
     delays: u64,
     refused: u64,
@@ -33,18 +34,20 @@ impl Endpoint {
         &mut self.interposition.interposers
     }
 
-    /// How many verdicts of interposers were not applied: too many messages were delayed, a new
-    /// payload was too long, or an interposer panicked.
+    /// Counts the interposer verdicts that were not applied because too many messages were already
+    /// delayed, a rewritten payload was too large, or the interposer panicked.
     #[must_use]
     pub const fn refused_verdicts(&self) -> u64 {
         self.interposition.refused
     }
 
-    /// Passes the frames that have arrived on a connection to the node, until one finds no room.
-    pub(super) fn take_frames(&mut self, id: ConnectionId) {
+    /// Passes a connection's received frames to the node, until a full receiver blocks one.
+    pub(super) fn process_frames(&mut self, id: ConnectionId) {
         self.blocked.remove(&id);
         let mut broadcasts = Vec::new();
-        while let Some(connection) = self.connections.get_mut(&id).filter(|one| one.is_open()) {
+        while let Some(connection) =
+            self.connections.get_mut(&id).filter(|connection| connection.is_open())
+        {
             if !connection.arrived.is_empty() {
                 let Some(frame) = self.admit(id) else {
                     self.blocked.insert(id);
@@ -69,7 +72,7 @@ impl Endpoint {
         self.receive_broadcasts(id, &mut broadcasts);
     }
 
-    /// Passes a frame to the node. Broadcasts that follow each other are collected first.
+    /// Passes a frame to the node. Consecutive broadcasts are batched.
     fn receive_frame(
         &mut self,
         connection: ConnectionId,
@@ -80,7 +83,7 @@ impl Endpoint {
             self.receive_broadcasts(connection, broadcasts);
             return self.handle(Event::Received { connection, frame });
         };
-        // Counted as if all were as long as this one, which needs no sum.
+        // Estimate the batch size from this message alone, to avoid keeping a running total.
         let bytes = message.frame_len() * (broadcasts.len() + 2);
         broadcasts.push(message);
         if bytes > Frames::RUN_BYTES_MAX || broadcasts.len() >= Frames::RUN_FRAMES_MAX {
@@ -96,15 +99,15 @@ impl Endpoint {
         if !broadcasts.is_empty() {
             self.node.receive_broadcasts(self.now, id, broadcasts, &mut self.out);
             broadcasts.clear();
-            self.settle();
+            self.run_to_completion();
         }
     }
 
-    /// Takes the first frame that has arrived on a connection, if its receiver admits it.
+    /// Dequeues the next received frame of a connection, unless its receiver applies backpressure.
     fn admit(&mut self, id: ConnectionId) -> Option<Frame> {
         let connection = self.connections.get_mut(&id)?;
         let arrival = Arrival::of(connection.arrived.front()?, self.node.instance().node);
-        // The node judges a message that comes on no lane of an application.
+        // Backpressure applies only to application lanes. The node validates all other frames.
         let lane = self.node.connections.lane_of(id);
         let lane = lane.filter(|(_, channel)| *channel != ChannelId::MEMBERSHIP);
         let sender = lane.map(|(peer, _)| Sender::of(self.node.routes(), peer));
@@ -120,28 +123,29 @@ impl Endpoint {
                 while let Some((mailbox, flow)) = self.host.admission(to)
                     && !mailbox.admits(arrival, sender, flow)
                 {
-                    match connection.patient_until.take_if(|until| *until <= self.now) {
+                    match connection.admission_deadline.take_if(|until| *until <= self.now) {
                         Some(_) => connection.patience.expire(self.now, mailbox),
-                        None if connection.patient_until.is_some() => return None,
+                        None if connection.admission_deadline.is_some() => return None,
                         None => {
-                            connection.patient_until = connection.patience.begin(self.now, mailbox);
+                            connection.admission_deadline =
+                                connection.patience.begin(self.now, mailbox);
                         }
                     }
                 }
             }
             None => {}
         }
-        connection.patient_until = None;
+        connection.admission_deadline = None;
         connection.arrived.pop_front()
     }
 
-    /// Shows a frame to the interposers, and lets it go on as they say.
+    /// Runs the interposers on a frame, and applies their verdict.
     pub(super) fn interpose(&mut self, id: ConnectionId, side: Side, frame: Frame) {
         let Interposition { interposers, delayed, delays, refused } = &mut self.interposition;
-        let shown = Kind::of(&frame).filter(|_| !interposers.is_empty());
-        let shown = shown.and_then(|shown| Some((shown, self.node.connections.lane_of(id)?)));
-        let Some(((kind, payload), (peer, channel))) = shown else {
-            return self.pass(id, side, frame);
+        let parts = Kind::of(&frame).filter(|_| !interposers.is_empty());
+        let parts = parts.and_then(|parts| Some((parts, self.node.connections.lane_of(id)?)));
+        let Some(((kind, payload), (peer, channel))) = parts else {
+            return self.enqueue_frame(id, side, frame);
         };
         let passing = Passing { at: self.now, side, peer, channel, kind, payload };
         let mut fate = Fate::UNTOUCHED;
@@ -154,27 +158,29 @@ impl Endpoint {
         let Some(passage) = fate.apply(frame, max_frame, may_delay) else { return };
         *refused += u64::from(passage.refused);
         if passage.delay.is_zero() {
-            return passage.into_frames().for_each(|frame| self.pass(id, side, frame));
+            return passage.into_frames().for_each(|frame| self.enqueue_frame(id, side, frame));
         }
         *delays += 1;
         delayed.insert((self.now + passage.delay, *delays), (id, side, passage));
     }
 
-    /// Lets the frames go on whose delay is over.
-    pub(super) fn end_delays(&mut self) {
+    /// Releases the delayed frames that are due.
+    pub(super) fn release_delayed_frames(&mut self) {
         while let Some((_, (id, side, passage))) =
             self.interposition.delayed.pop_first_if(|(due, _)| *due <= self.now)
         {
-            passage.into_frames().for_each(|frame| self.pass(id, side, frame));
+            passage.into_frames().for_each(|frame| self.enqueue_frame(id, side, frame));
             if side == Side::Receiving {
-                self.take_frames(id);
+                self.process_frames(id);
             }
         }
     }
 
-    /// Queues a frame behind the interposers: for the socket, or for the node.
-    fn pass(&mut self, id: ConnectionId, side: Side, frame: Frame) {
-        let Some(connection) = self.connections.get_mut(&id).filter(|one| one.is_open()) else {
+    /// Queues a frame that has passed the interposers, for the socket or for the node.
+    fn enqueue_frame(&mut self, id: ConnectionId, side: Side, frame: Frame) {
+        let Some(connection) =
+            self.connections.get_mut(&id).filter(|connection| connection.is_open())
+        else {
             return;
         };
         if side == Side::Receiving {
@@ -185,7 +191,8 @@ impl Endpoint {
             let routes = self.node.routes().session(peer);
             routes.is_some_and(|routes| routes.compresses(&self.node.config().channels, channel))
         });
-        // An interposer may have changed a record, whose end its receiver would then miss.
+        // Consecutive publications (records) can share one frame. That is disabled with
+        // interposers, because the receiver could not find the end of a rewritten record.
         let may_join = !may_compress && self.interposition.interposers.is_empty();
         let is_record = lane.is_some_and(|(peer, _)| self.host.is_publication(peer, &frame));
         let queued = match frame {
@@ -198,22 +205,22 @@ impl Endpoint {
         if let Err(reason) = queued {
             return self.fail(id, reason);
         }
-        self.report_room(id);
-        self.announce_write(id);
+        self.report_congestion(id);
+        self.request_write(id);
     }
 
-    /// Tells the node and the senders if the shares of a connection have changed.
-    pub(super) fn report_room(&mut self, id: ConnectionId) {
+    /// Notifies the node and the processes if the congestion state of a send queue has changed.
+    pub(super) fn report_congestion(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if let Some(room) = connection.queue.shares.report() {
             self.feedback.push_back(Event::Room { connection: id, room });
         }
-        self.update_signal_room(id);
+        self.update_signal_backpressure(id);
     }
 
-    /// Lets the signals of processes wait while the queue of this connection is full. Signals take the
-    /// membership connection and the lanes of the default channel.
-    pub(super) fn update_signal_room(&mut self, id: ConnectionId) {
+    /// Pauses process signals to the peer while this send queue is congested. Signals travel on
+    /// the membership connection and on the lanes of the default channel.
+    pub(super) fn update_signal_backpressure(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let queue = &connection.queue;
         let has_room = queue.gauge.has_signal_room() && !queue.shares.is_full(Share::Signals);
@@ -222,15 +229,15 @@ impl Endpoint {
         let peer = lane.and_then(|(peer, channel)| {
             matches!(channel, ChannelId::MEMBERSHIP | ChannelId::DEFAULT).then_some(peer)
         });
-        let before = core::mem::replace(&mut connection.holds_signals_to, peer);
+        let before = core::mem::replace(&mut connection.signals_paused_to, peer);
         if let Some(peer) = before.xor(peer) {
-            self.publish_signal_room(peer);
+            self.publish_signal_backpressure(peer);
         }
     }
 
-    pub(super) fn publish_signal_room(&mut self, peer: NodeId) {
+    pub(super) fn publish_signal_backpressure(&mut self, peer: NodeId) {
         let lanes = self.node.routes().session(peer).into_iter().flat_map(|to| to.connections());
         let mut lanes = lanes.filter_map(|id| self.connections.get(&id));
-        self.host.set_signal_room(peer, lanes.all(|lane| lane.holds_signals_to.is_none()));
+        self.host.set_signal_room(peer, lanes.all(|lane| lane.signals_paused_to.is_none()));
     }
 }

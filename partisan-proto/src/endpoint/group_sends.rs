@@ -1,4 +1,8 @@
-//! Carries the messages of the application for all members of a group. A [`Fanout`] has their rules.
+//! Sends the application's messages to all members of a group.
+//!
+//! A send first requests the recipients from the group server, and then sends one copy to each.
+//! Copies for a recipient under backpressure wait in a FIFO queue until their deadline. An *offer*
+//! skips such recipients instead, and collects receipts. [`Fanout`] implements the protocol.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -21,24 +25,25 @@ use crate::types::{
 };
 use crate::wire::Destination;
 
-/// The most messages for one group that are under way, and the most bytes. One message may be longer.
+/// The maximum number of messages in flight per group. The byte limit below is checked before a
+/// message is added, so the last message may exceed it.
 pub(super) const MAX_SENDS: usize = 1 << 12;
 const MAX_SEND_BYTES: usize = 16 << 20;
 
-/// The messages for groups that have no outcome yet.
+/// The group sends that are in flight.
 #[derive(Debug, Default)]
 pub(super) struct GroupSends {
-    /// By ticket, and so by deadline.
+    /// Ordered by ticket, which is also the order of their deadlines.
     all: OrderedMap<Ticket, GroupSend>,
-    /// The number and the bytes of the messages for each group.
+    /// The message count and the bytes in flight for each group.
     loads: OrderedMap<Group, (usize, usize)>,
-    /// The copies that wait for room at each process, in their order.
+    /// For each recipient under backpressure, its pending copies in FIFO order.
     waiting: OrderedMap<ProcessId, VecDeque<(Ticket, Recipient)>>,
-    /// When the groups are next asked whether the processes for which copies wait are still members.
+    /// When to check again whether the recipients in `waiting` are still group members.
     recheck_at: Option<Instant>,
-    /// Those questions.
+    /// The membership checks that are in flight.
     rechecks: OrderedMap<Ticket, (Group, ProcessId)>,
-    /// The offers, by the process that gets their receipts.
+    /// The offers, keyed by the process that collects their receipts.
     offers: OrderedMap<Serial, Ticket>,
     /// The offers that may have new receipts.
     readable: Vec<Ticket>,
@@ -50,7 +55,7 @@ struct GroupSend {
     fanout: Fanout,
     bytes: usize,
     deadline: Instant,
-    /// How many copies are not sent. `None` until the recipients are known.
+    /// How many copies remain to be sent. `None` until the recipients are known.
     unsent: Option<usize>,
     receipts: Option<ProcessId>,
 }
@@ -66,19 +71,19 @@ impl GroupSends {
         self.waiting.entry(recipient.process).or_default().push_back((ticket, recipient));
     }
 
-    /// A process has got an input, or has ended. Returns whether it is that of an offer.
-    pub(super) fn on_news(&mut self, process: Serial) -> bool {
+    /// Handles an input or the exit of a process. Returns whether it collects an offer's receipts.
+    pub(super) fn on_process_activity(&mut self, process: Serial) -> bool {
         self.offers.get(&process).inspect(|ticket| self.readable.push(**ticket)).is_some()
     }
 }
 
 /// Messages for groups.
 impl Endpoint {
-    /// Sends a message to every member of a group: one copy to each node, by way of other nodes where
-    /// necessary. Like all plain messages it may get lost with a connection.
+    /// Sends a message to every member of a group. Each node gets one copy, which is relayed if
+    /// necessary. Like any plain message, it may be lost when a connection fails.
     ///
-    /// A copy waits for a member that does not read, for at most five seconds. The outcome is
-    /// [`ServiceError::Full`] while 4,096 messages for the group wait, or 16 MiB.
+    /// If a member applies backpressure, its copy waits for up to five seconds. The outcome is
+    /// [`ServiceError::Full`] while 4,096 messages or 16 MiB are pending for the group.
     pub fn send_to_group(
         &mut self,
         now: Instant,
@@ -88,8 +93,8 @@ impl Endpoint {
         self.send_fanout(now, group, write_whole(message), false)
     }
 
-    /// As [`Endpoint::send_to_group`], but this passes over the members that have no room, and tells which
-    /// they are. It may overtake earlier messages.
+    /// Like [`Endpoint::send_to_group`], but skips the members whose mailboxes are full, and lists
+    /// them in the outcome. The message may overtake earlier ones.
     pub fn offer_to_group(
         &mut self,
         now: Instant,
@@ -99,7 +104,8 @@ impl Endpoint {
         self.send_fanout(now, group, write_whole(message), true)
     }
 
-    /// Takes the outcome of a request that was made for a message. Returns any other outcome.
+    /// Consumes the outcome of a recipient lookup or membership check that a group send has made.
+    /// Returns the outcome if it belongs to any other request.
     pub(super) fn on_recipients(&mut self, ticket: Ticket, outcome: Outcome) -> Option<Outcome> {
         if let Some((group, member)) = self.group_sends.rechecks.remove(&ticket) {
             if outcome.is_ok_and(|reply| reply.downcast_ref().is_some_and(Fanout::has_left)) {
@@ -124,18 +130,18 @@ impl Endpoint {
                 self.group_sends.wait(ticket, recipient);
             }
         }
-        self.end_send_if_done(ticket);
+        self.complete_send_if_done(ticket);
         None
     }
 
-    /// Sends the copies that have room now, takes receipts, and gives up what has waited too long.
-    pub(super) fn continue_sends(&mut self) {
+    /// Retries the pending copies, collects receipts, and expires the sends that have timed out.
+    pub(super) fn poll_group_sends(&mut self) {
         for (process, mut copies) in core::mem::take(&mut self.group_sends.waiting) {
             while let Some(&(ticket, recipient)) = copies.front()
                 && self.send_copy(ticket, &recipient, false)
             {
                 copies.pop_front();
-                self.end_send_if_done(ticket);
+                self.complete_send_if_done(ticket);
             }
             self.group_sends.waiting.extend((!copies.is_empty()).then_some((process, copies)));
         }
@@ -147,40 +153,40 @@ impl Endpoint {
                     send.fanout.on_message(from, &payload);
                 }
             }
-            self.end_send_if_done(ticket);
+            self.complete_send_if_done(ticket);
         }
         while let Some((&ticket, send)) = self.group_sends.all.first_key_value()
             && (send.deadline <= self.now || self.node.is_stopping())
         {
-            self.end_send(ticket);
+            self.complete_send(ticket);
         }
         self.recheck();
     }
 
-    /// Asks from time to time whether the members for which copies wait have left.
+    /// Periodically checks whether the recipients of pending copies have left their group.
     fn recheck(&mut self) {
         let GroupSends { all, waiting, recheck_at, rechecks, .. } = &mut self.group_sends;
         let is_due = recheck_at.take_if(|at| *at <= self.now).is_some() && rechecks.is_empty();
         *recheck_at = recheck_at.or(Some(self.now + RECHECK)).filter(|_| !waiting.is_empty());
-        let firsts = waiting.values().take_while(|_| is_due).filter_map(|copies| {
+        let oldest_copies = waiting.values().take_while(|_| is_due).filter_map(|copies| {
             let (ticket, recipient) = copies.front()?;
             let GroupSend { fanout, group, .. } = all.get(ticket)?;
             Some((fanout.recheck(recipient)?, (group.clone(), recipient.process)))
         });
-        for (request, member) in firsts.collect::<Vec<_>>() {
+        for (request, member) in oldest_copies.collect::<Vec<_>>() {
             let ticket = self.ticket();
             self.group_sends.rechecks.insert(ticket, member);
             self.begin(ticket, Request::from(request));
         }
     }
 
-    /// Drops the copies that wait for a process that has left a group.
+    /// Drops the pending copies for a process that has left `group`.
     fn drop_copies(&mut self, group: &Group, member: ProcessId) {
         for (ticket, recipient) in self.group_sends.waiting.remove(&member).unwrap_or_default() {
             match self.group_sends.all.get_mut(&ticket) {
                 Some(send) if send.group == *group => {
                     send.unsent = send.unsent.map(|unsent| unsent - 1);
-                    self.end_send_if_done(ticket);
+                    self.complete_send_if_done(ticket);
                 }
                 _ => self.group_sends.wait(ticket, recipient),
             }
@@ -204,7 +210,7 @@ impl Endpoint {
         handle
     }
 
-    /// Returns the request for the recipients.
+    /// Registers a send, and returns the request that looks up its recipients.
     fn add_send(
         &mut self,
         ticket: Ticket,
@@ -235,7 +241,7 @@ impl Endpoint {
         Ok(request)
     }
 
-    /// Returns `false` if the copy must wait. `is_behind` says that an earlier one does.
+    /// Returns `false` if the copy must wait. `is_behind` means that an earlier copy is pending.
     fn send_copy(&mut self, ticket: Ticket, recipient: &Recipient, is_behind: bool) -> bool {
         let Some(GroupSend { fanout, group, .. }) = self.group_sends.all.get(&ticket) else {
             return true;
@@ -257,20 +263,20 @@ impl Endpoint {
         true
     }
 
-    fn end_send_if_done(&mut self, ticket: Ticket) {
+    fn complete_send_if_done(&mut self, ticket: Ticket) {
         let is_done = |send: &GroupSend| send.unsent == Some(0) && !send.fanout.awaits_receipts();
         if self.group_sends.all.get(&ticket).is_some_and(is_done) {
-            self.end_send(ticket);
+            self.complete_send(ticket);
         }
     }
 
-    /// Gives a message its outcome. Its copies that wait are not sent.
-    fn end_send(&mut self, ticket: Ticket) {
+    /// Completes a send with its outcome, and drops its pending copies.
+    fn complete_send(&mut self, ticket: Ticket) {
         let Some(GroupSend { mut fanout, unsent, .. }) = self.remove_send(ticket) else { return };
         if unsent.is_some_and(|unsent| unsent > 0) {
             self.group_sends.waiting.retain(|_, copies| {
-                let place = copies.iter().position(|(of, _)| *of == ticket);
-                if let Some((_, recipient)) = place.and_then(|place| copies.remove(place)) {
+                let index = copies.iter().position(|(of, _)| *of == ticket);
+                if let Some((_, recipient)) = index.and_then(|index| copies.remove(index)) {
                     fanout.on_sent(&recipient, false);
                 }
                 !copies.is_empty()

@@ -1,7 +1,7 @@
-//! The handles of requests and listeners, and what an endpoint keeps for them.
+//! Handles for requests and listeners, and the state that the endpoint stores for them.
 //!
-//! The core has no lock, so a handle cannot own its outcome. The endpoint keeps it, and learns by an atomic
-//! flag that the handle was dropped.
+//! A handle cannot own its outcome, because sharing it with the endpoint would need a lock. The
+//! endpoint stores the outcome instead, and an atomic flag tells it when the handle is dropped.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -18,33 +18,34 @@ use crate::services::client::{ServiceError, Source};
 use crate::types::ordered::OrderedMap;
 use crate::types::{ProcessId, Target, Ticket};
 
-/// The states of a handle. The drop of a watched one needs work of the endpoint.
+/// The states of a handle. `WATCHED` means that the endpoint must clean up after its drop.
 const HELD: u8 = 0;
 const WATCHED: u8 = 1;
 const DROPPED: u8 = 2;
 
-/// A request that an endpoint has made: see [`Endpoint::take_outcome`](super::Endpoint::take_outcome).
+/// A handle to a request: see [`Endpoint::take_outcome`](super::Endpoint::take_outcome).
 ///
-/// If you drop it, the request goes on and its outcome is discarded. Only a request for a lease is taken back
-/// then, also if it has got the lease.
+/// If you drop it, the request continues and its outcome is discarded. The exception is a lease
+/// request, which is withdrawn, even if the lease was already granted.
 pub struct RequestHandle<T> {
     pub(super) owner: Owner,
     outcome: PhantomData<fn() -> T>,
 }
 
-/// A process that gets the events of a [`Source`]: see [`Endpoint::listen`](super::Endpoint::listen). It
-/// ends in the next turn after you drop this.
+/// A process that receives the events of a [`Source`]: see
+/// [`Endpoint::listen`](super::Endpoint::listen). The process exits in the turn after you drop
+/// this.
 pub struct Listener<E> {
     pub(super) process: ProcessId,
     pub(super) source: Source<E>,
-    /// The request that feeds the process.
+    /// The request that subscribes the process to its source.
     pub(super) feed: RequestHandle<()>,
     pub(super) has_ended: bool,
     /// Keeps the process running.
     pub(super) _owner: Owner,
 }
 
-/// The side of an [`Entry`] that the application has.
+/// The application's half of an [`Entry`]. Dropping it marks the entry as dropped.
 #[derive(Debug)]
 pub(super) struct Owner {
     pub(super) ticket: Ticket,
@@ -52,7 +53,7 @@ pub(super) struct Owner {
     has_drops: Arc<AtomicBool>,
 }
 
-/// What an endpoint keeps for all handles. Their number bounds it, and so do the limits of calls.
+/// The state of all handles. It is bounded by the number of live handles and by the call limits.
 #[derive(Debug, Default)]
 pub(super) struct Handles {
     entries: OrderedMap<Ticket, Entry>,
@@ -66,13 +67,13 @@ struct Entry {
     cleanup: Option<Cleanup>,
 }
 
-/// The outcome of a request of any type.
+/// The type-erased outcome of a request.
 pub(super) type Outcome = Result<Box<dyn Any + Send>, ServiceError>;
 
 /// What the endpoint does when a handle is dropped.
 #[derive(Debug)]
 pub(super) enum Cleanup {
-    /// Sends this withdrawal.
+    /// Sends this message to withdraw the request.
     Send(Target, Bytes),
     End(ProcessId),
 }
@@ -82,7 +83,7 @@ impl<T> RequestHandle<T> {
         Self { owner, outcome: PhantomData }
     }
 
-    /// The ticket by which [`EndpointEvent::Outcome`](super::EndpointEvent::Outcome) names the request.
+    /// The ticket that identifies this request in [`EndpointEvent::Outcome`](super::EndpointEvent).
     #[must_use]
     pub const fn ticket(&self) -> Ticket {
         self.owner.ticket
@@ -90,13 +91,13 @@ impl<T> RequestHandle<T> {
 }
 
 impl<E> Listener<E> {
-    /// The ticket of the request by which it subscribes or joins.
+    /// The ticket of the listener's subscribe or join request.
     #[must_use]
     pub const fn ticket(&self) -> Ticket {
         self.feed.ticket()
     }
 
-    /// The process. It can join groups, carry a value there, and hold leases.
+    /// The listener's process. It can join groups, carry a presence value, and hold leases.
     #[must_use]
     pub const fn id(&self) -> ProcessId {
         self.process
@@ -118,8 +119,8 @@ impl Handles {
         Owner { ticket, state, has_drops: Arc::clone(&self.has_drops) }
     }
 
-    /// Keeps an outcome for its handle. Returns whether that exists, and the withdrawal of a request that
-    /// has failed.
+    /// Stores the outcome of a request. Returns whether its handle is still alive, and the cleanup
+    /// to run if the request has failed or the handle was dropped.
     pub(super) fn complete(&mut self, ticket: Ticket, outcome: Outcome) -> (bool, Option<Cleanup>) {
         let Some(entry) = self.entries.get_mut(&ticket) else { return (false, None) };
         if entry.state.fetch_max(WATCHED, AcqRel) == DROPPED {
@@ -132,7 +133,7 @@ impl Handles {
 
     pub(super) fn outcome(&self, owner: &Owner) -> Option<&Outcome> {
         let entry = self.entries.get(&owner.ticket)?;
-        // The handle may be one of another endpoint.
+        // The handle may belong to another endpoint, whose tickets overlap with ours.
         entry.outcome.as_ref().filter(|_| Arc::ptr_eq(&entry.state, &owner.state))
     }
 
@@ -146,7 +147,7 @@ impl Handles {
         self.has_drops.load(Acquire)
     }
 
-    /// Forgets the handles that were dropped, and returns what is to do for them.
+    /// Removes the entries of dropped handles, and returns their cleanups.
     pub(super) fn take_dropped(&mut self) -> Vec<Cleanup> {
         let mut cleanups = Vec::new();
         if self.has_drops() && self.has_drops.swap(false, AcqRel) {

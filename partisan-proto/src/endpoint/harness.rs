@@ -1,4 +1,4 @@
-//! Two connected nodes with the application's code on them, under a fuzzer.
+//! A fuzzing harness: two connected nodes that run the application's code.
 
 use alloc::boxed::Box;
 use alloc::rc::Rc;
@@ -22,16 +22,16 @@ use crate::wire::{ControlMessage, Custom, Frame};
 
 /// The harness ignores the rest of an input after this many steps.
 const MAX_STEPS: usize = 200;
-/// How many turns the endpoints take within one wait. Actors may keep each other busy for ever.
+/// The maximum number of turns per wait, because actors may keep each other busy forever.
 const MAX_TURNS: usize = 200;
-/// How long the nodes may take to connect, and to come to rest at the end.
-const SETTLING: Duration = Duration::from_secs(5);
+/// How long the nodes may take to connect, and to quiesce at the end of a run.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Two nodes with the application's actors or manager, and a hostile network between them. The
-/// input of a fuzzer decides what happens:
+/// A fuzzing harness: two nodes that run the application's actors or manager over a hostile
+/// network. The fuzzer's input decides what happens:
 ///
-/// - Clients send messages, calls and exit signals to the actors: any bytes, and typed values.
-/// - The network delays, cuts and damages connections, and forges frames and messages of managers.
+/// - Clients send messages, calls and exit signals to the actors, as raw bytes or typed values.
+/// - The network delays, cuts and corrupts connections, and forges frames and manager messages.
 /// - Nodes restart, leave, join and remove each other.
 ///
 /// Panics are not caught, so that the fuzzer sees them. The same input gives the same run.
@@ -59,28 +59,28 @@ const SETTLING: Duration = Duration::from_secs(5);
 /// # fuzz(b"any bytes");
 /// ```
 ///
-/// The nodes are connected before the input is read, since a fuzzer does not find a handshake by
-/// chance. For the same reason the calls and casts of a server are drawn as values of its types.
+/// The nodes connect before the input is read, because a fuzzer would never produce a valid
+/// handshake. For the same reason, calls and casts are generated as values of the server's types.
 #[derive(Default)]
 #[doc(alias = "fuzzing")]
 pub struct Harness {
     programs: Vec<Program>,
     options: Option<Box<ChangeOptions>>,
     manager: Option<MakeManager>,
-    custom: Option<Draw<ControlMessage>>,
+    custom: Option<Generator<ControlMessage>>,
 }
 
 type ChangeOptions = dyn Fn(usize, &mut EndpointOptions);
 type Spawn = dyn Fn(&mut Endpoint, Instant, SpawnOptions) -> Result<ProcessId, CommandError>;
-/// Draws a message from the input.
-type Draw<T = Bytes> = fn(&mut Unstructured<'_>) -> Option<T>;
+/// Generates a message from the fuzzer's input.
+type Generator<T = Bytes> = fn(&mut Unstructured<'_>) -> Option<T>;
 
 /// An actor that runs on both nodes.
 struct Program {
     name: ProcessName,
     spawn: Box<Spawn>,
-    message: Draw,
-    call: Draw,
+    message: Generator,
+    call: Generator,
 }
 
 /// Why a [`Harness`] could not set up its nodes. It does not depend on the input.
@@ -101,7 +101,7 @@ pub enum HarnessError {
 /// One step of a run. Only one in five is a fault, so that most requests arrive.
 #[derive(Debug, Arbitrary)]
 enum Step {
-    /// So many milliseconds pass.
+    /// Advances the time by this many milliseconds.
     Wait(u16),
     /// The nodes take one turn.
     Turn,
@@ -112,17 +112,17 @@ enum Step {
     Fault(Fault),
 }
 
-/// The boolean names a node, and the number behind it one of its sockets.
+/// In each variant, the first `bool` selects a node, and a `u8` after it one of its sockets.
 #[derive(Debug, Arbitrary)]
 enum Fault {
     Exit(ClientAction, ExitReason),
-    /// The bytes for a socket wait, or go on.
+    /// Pauses (`true`) or resumes delivery to a socket.
     Clog(bool, u8, bool),
     Cut(bool, u8),
-    /// A byte that waits at a socket changes.
+    /// Overwrites one byte in flight: its offset, then the new value.
     Damage(bool, u8, u16, u8),
     Forge(bool, u8, Box<Frame>),
-    /// A node gets a message for a custom manager that its peer did not send.
+    /// Injects a forged message for a custom manager.
     ForgeCustom(bool),
     Restart(bool),
     Join(bool),
@@ -136,7 +136,7 @@ struct ClientAction {
     from: bool,
     to: bool,
     program: u8,
-    /// Three of four payloads are typed.
+    /// Selects the kind of payload. Three in four are typed, and the rest are raw bytes.
     typed: u8,
 }
 
@@ -147,20 +147,20 @@ impl Harness {
         Self::default()
     }
 
-    /// Runs an actor under this name on both nodes. It gets messages and calls of any bytes.
+    /// Runs an actor under this name on both nodes. It gets messages and calls of arbitrary bytes.
     #[must_use]
     pub fn actor<A: Actor + 'static>(
         self,
         name: ProcessName,
         create: impl Fn() -> A + 'static,
     ) -> Self {
-        self.program(name, create, draw_bytes, draw_bytes)
+        self.program(name, create, generate_bytes, generate_bytes)
     }
 
-    /// As [`Harness::actor`], for a server of the protocol `P`, or for a supervisor that has one with
-    /// this name. Most of its calls and casts are values of their types.
+    /// Like [`Harness::actor`], for a server of protocol `P`, or for a supervisor whose child is
+    /// such a server with this name. Most calls and casts are well-formed values.
     ///
-    /// For a server with an `#[interface]`, write `#[derive(Arbitrary)]` below that attribute on the trait.
+    /// For an `#[interface]` trait, add `#[derive(Arbitrary)]` below that attribute.
     #[must_use]
     pub fn server<P: Protocol, A: Actor + 'static>(
         self,
@@ -171,8 +171,8 @@ impl Harness {
         P::Call: for<'a> Arbitrary<'a>,
         P::Cast: for<'a> Arbitrary<'a>,
     {
-        let cast: Draw = |data| ServerRef::<P>::write_cast(&data.arbitrary().ok()?).ok();
-        let call: Draw = |data| ServerRef::<P>::write_call(&data.arbitrary().ok()?).ok();
+        let cast: Generator = |data| ServerRef::<P>::write_cast(&data.arbitrary().ok()?).ok();
+        let call: Generator = |data| ServerRef::<P>::write_call(&data.arbitrary().ok()?).ok();
         self.program(name, create, cast, call)
     }
 
@@ -200,8 +200,8 @@ impl Harness {
         self
     }
 
-    /// Connects two new nodes, does what the input says, and ends all delays. Returns the nodes, for
-    /// the checks of the application.
+    /// Connects two new nodes, runs the steps that the input encodes, and resumes all paused
+    /// sockets. Returns the network, so that the application can check its invariants.
     ///
     /// # Errors
     /// [`HarnessError`].
@@ -215,7 +215,7 @@ impl Harness {
         }
         let now = network.now();
         network[1].join(now, Contact::at(Network::address(0)))?;
-        network.run_at_most(SETTLING, MAX_TURNS);
+        network.run_at_most(SETTLE_TIME, MAX_TURNS);
         if network[0].node().routes().peer(network[1].id()).is_none() {
             return Err(HarnessError::NotConnected);
         }
@@ -225,8 +225,8 @@ impl Harness {
             let Some(Ok(step)) = step else { break };
             run.step(step)?;
         }
-        run.network.unclog();
-        run.network.run_at_most(SETTLING, MAX_TURNS);
+        run.network.resume_all();
+        run.network.run_at_most(SETTLE_TIME, MAX_TURNS);
         Ok(run.network)
     }
 
@@ -234,8 +234,8 @@ impl Harness {
         mut self,
         name: ProcessName,
         create: impl Fn() -> A + 'static,
-        message: Draw,
-        call: Draw,
+        message: Generator,
+        call: Generator,
     ) -> Self {
         let spawn = move |node: &mut Endpoint, now, options| node.spawn(now, create(), options);
         self.programs.push(Program { name, spawn: Box::new(spawn), message, call });
@@ -286,25 +286,27 @@ impl Run<'_> {
                 self.network.run_at_most(Duration::from_millis(span.into()), MAX_TURNS);
             }
             Step::Turn => _ = self.network.step(),
-            Step::Send(request) => self.request(request, Verb::Send),
-            Step::Call(request, timeout) => self.request(request, Verb::Call(timeout)),
-            Step::Fault(fault) => self.strike(fault)?,
+            Step::Send(request) => self.request(request, Operation::Send),
+            Step::Call(request, timeout) => self.request(request, Operation::Call(timeout)),
+            Step::Fault(fault) => self.inject_fault(fault)?,
         }
         Ok(())
     }
 
-    fn strike(&mut self, fault: Fault) -> Result<(), HarnessError> {
+    fn inject_fault(&mut self, fault: Fault) -> Result<(), HarnessError> {
         let now = self.network.now();
         let network = &mut self.network;
         let other = |node: bool| usize::from(!node);
         match fault {
-            Fault::Exit(request, reason) => self.request(request, Verb::Exit(reason)),
-            Fault::Clog(node, socket, on) => network.clog(node.into(), socket, on),
+            Fault::Exit(request, reason) => self.request(request, Operation::Exit(reason)),
+            Fault::Clog(node, socket, on) => network.set_paused(node.into(), socket, on),
             Fault::Cut(node, socket) => network.cut(node.into(), socket),
             Fault::Damage(node, socket, at, byte) => network.damage(node.into(), socket, at, byte),
             Fault::Forge(node, socket, frame) => network.forge(node.into(), socket, &frame),
             Fault::ForgeCustom(node) => {
-                if let Some(message) = self.harness.custom.and_then(|draw| draw(&mut self.data)) {
+                if let Some(message) =
+                    self.harness.custom.and_then(|generate| generate(&mut self.data))
+                {
                     network.forge_control(node.into(), message);
                 }
             }
@@ -327,38 +329,39 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn request(&mut self, request: ClientAction, verb: Verb) {
+    fn request(&mut self, request: ClientAction, operation: Operation) {
         let programs = &self.harness.programs;
         let Some(place) = usize::from(request.program).checked_rem(programs.len()) else { return };
         let Program { name, message, call, .. } = &programs[place];
-        let draw = match verb {
-            _ if request.typed % 4 == 3 => draw_bytes,
-            Verb::Call(_) => *call,
-            Verb::Send | Verb::Exit(_) => *message,
+        let generate = match operation {
+            _ if request.typed % 4 == 3 => generate_bytes,
+            Operation::Call(_) => *call,
+            Operation::Send | Operation::Exit(_) => *message,
         };
-        let Some(payload) = draw(&mut self.data) else { return };
+        let Some(payload) = generate(&mut self.data) else { return };
         let target = Target::Name(self.network[request.to.into()].id(), name.clone());
         let from = usize::from(request.from);
         let now = self.network.now();
-        // A forged signal may have ended the client, and its lane may be full.
-        _ = self.network[from].act(now, self.clients[from], |cx| match verb {
-            Verb::Send => cx.send(&target, payload),
-            Verb::Call(timeout) => {
+        // Ignore errors, because a forged signal may have killed the client or its lane may be
+        // full.
+        _ = self.network[from].act(now, self.clients[from], |cx| match operation {
+            Operation::Send => cx.send(&target, payload),
+            Operation::Call(timeout) => {
                 let timeout = Duration::from_millis(timeout.into());
                 cx.call(Server::Process(target), payload, Some(timeout));
             }
-            Verb::Exit(reason) => cx.exit(target, reason),
+            Operation::Exit(reason) => cx.exit(target, reason),
         });
     }
 }
 
-enum Verb {
+enum Operation {
     Send,
     Call(u8),
     Exit(ExitReason),
 }
 
-fn draw_bytes(data: &mut Unstructured<'_>) -> Option<Bytes> {
+fn generate_bytes(data: &mut Unstructured<'_>) -> Option<Bytes> {
     let length = data.arbitrary::<u8>().ok()?;
     data.bytes(data.len().min(length.into())).ok().map(Bytes::copy_from_slice)
 }
@@ -379,7 +382,7 @@ mod tests {
         type Cast = u8;
     }
 
-    /// Panics, if it is faulty, at one typed call of another node.
+    /// If its flag is set, panics on certain typed calls from a remote node.
     #[derive(Debug)]
     struct Divider(bool);
 
@@ -388,8 +391,8 @@ mod tests {
             let Input::Request { reply_to, payload } = input else { return };
             let is_remote = reply_to.caller().node != cx.me().node;
             let mut calls = (0..64).map(|n| ServerRef::<Division>::write_call(&(n, Some(true))));
-            let is_odd_one = calls.any(|call| call.as_ref() == Ok(&payload));
-            assert!(!(self.0 && is_remote && is_odd_one), "the planted panic");
+            let is_trigger = calls.any(|call| call.as_ref() == Ok(&payload));
+            assert!(!(self.0 && is_remote && is_trigger), "the planted panic");
             cx.reply(reply_to, Ok(payload));
         }
     }
@@ -412,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn one_input_gives_one_run() {
+    fn the_same_input_gives_the_same_run() {
         for seed in 0..5 {
             let [a, b] = [(); 2].map(|()| harness(false).run(&input(seed)).unwrap());
             assert_eq!(a[0].node().fingerprint(), b[0].node().fingerprint());

@@ -1,4 +1,4 @@
-//! The messages and broadcasts of the application.
+//! Sending and receiving the application's messages and broadcasts, with backpressure.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -11,28 +11,29 @@ use crate::processes::mailbox::{Load, Next, Subscription};
 use crate::types::{CommandError, Duration, HandlerId, Instant, MessageId, Ticket};
 use crate::wire::{BroadcastMessage, Destination};
 
-/// After this time a sender is told to try again, even without a sign of room.
-const RETRY: Duration = Duration::from_millis(100);
+/// A blocked sender gets `Writable` after this interval, even if no capacity was freed.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// When the application gets [`EndpointEvent::Writable`].
+/// Tracks when to send [`EndpointEvent::Writable`] to the application.
 #[derive(Debug, Default)]
 pub(super) struct Senders {
-    /// `None` while no sender waits.
+    /// `None` while no sender is blocked.
     pub(super) wake_at: Option<Instant>,
-    /// The version of the routes when the wait began. It changes when a receiver resumes or a lane opens.
+    /// The routes version when the sender was blocked. The version changes when a receiver resumes
+    /// or a lane opens.
     routes_version: u64,
-    /// A broadcast waits for a neighbor's confirmation.
+    /// Pacing has blocked a broadcast until a neighbor acknowledges earlier ones.
     is_paced: bool,
-    /// For each share, whether it was the application's turn when that share last got room.
-    went_first: u8,
-    /// The actors go on after the application has had its chance.
-    actors_wait: bool,
-    /// The application has sent something since the actors began to wait.
+    /// One bit per queue share: whether the application went first when it last freed capacity.
+    app_went_first: u8,
+    /// Blocked actors stay paused until the application has had a chance to send.
+    are_actors_paused: bool,
+    /// The application has sent something since the actors were paused.
     has_sent: bool,
 }
 
 impl Senders {
-    /// There may be room now.
+    /// Wakes a blocked sender, because capacity may have been freed.
     pub(super) fn on_room(&mut self) {
         self.wake_at = self.wake_at.and(Some(Instant::ZERO));
     }
@@ -40,11 +41,11 @@ impl Senders {
 
 /// Messages and broadcasts.
 impl Endpoint {
-    /// Sends a message without a guarantee that it arrives: see [`Command::Send`].
+    /// Sends a message with best-effort delivery: see [`Command::Send`].
     ///
     /// # Errors
-    /// After `QueueFull` or `LaneDown`, try again at [`EndpointEvent::Writable`]. Other errors say why
-    /// the message cannot be sent. In each case nothing was sent.
+    /// After `QueueFull` or `LaneDown`, try again at [`EndpointEvent::Writable`]. Other errors say
+    /// why the message cannot be sent. In each case nothing was sent.
     pub fn send(&mut self, now: Instant, send: Send) -> Result<Answer, CommandError> {
         self.set_time(now);
         self.senders.has_sent = true;
@@ -55,8 +56,8 @@ impl Endpoint {
         result.inspect_err(|error| self.on_refused(error))
     }
 
-    /// Sends a message until its receiver acknowledges it: see [`Command::SendReliable`].
-    /// [`EndpointEvent::Reply`] with the returned ticket tells the outcome.
+    /// Sends a message, and retransmits it until it is acknowledged: see [`Command::SendReliable`].
+    /// The outcome arrives as an [`EndpointEvent::Reply`] with the returned ticket.
     ///
     /// # Errors
     /// After `TooManyOutstanding`, `TooManyOutstandingBytes` or `QueueFull`, try again at
@@ -67,7 +68,7 @@ impl Endpoint {
         send: SendReliable,
     ) -> Result<Ticket, CommandError> {
         self.set_time(now);
-        // The node keeps a message while another node's mailbox is full, but not one for its own.
+        // The node buffers a message for a full remote mailbox, but not for a full local one.
         let is_full = send.to == self.id()
             && self.host.admission(&send.destination).is_some_and(|(to, _)| !to.admits_local());
         let result = match is_full {
@@ -87,8 +88,8 @@ impl Endpoint {
     /// Sends a message to all nodes of the cluster: see [`Command::Broadcast`].
     ///
     /// # Errors
-    /// As [`Endpoint::send`]. `QueueFull` also asks a very fast sender to wait for a neighbor: see
-    /// [`Pace`].
+    /// The same as for [`Endpoint::send`]. `QueueFull` is also returned when pacing makes a very
+    /// fast sender wait for a neighbor: see [`Pace`].
     pub fn broadcast(
         &mut self,
         now: Instant,
@@ -110,13 +111,14 @@ impl Endpoint {
         }
     }
 
-    /// Opens a mailbox with a name, which is full at `limit`. Its senders then wait.
+    /// Opens a named mailbox that applies backpressure to its senders once it reaches `limit`.
     ///
-    /// The inbox exists from the start, with the limit of [`HostOptions::mailbox`], and the first
-    /// [`Endpoint::recv`] opens it. If it is not open after [`INBOX_GRACE`], it drops messages when full.
+    /// The inbox always exists, with the limit [`HostOptions::mailbox`], and the first
+    /// [`Endpoint::recv`] opens it. If it is still unopened after [`INBOX_GRACE`], it drops
+    /// messages when it is full.
     ///
     /// # Errors
-    /// The name is not free, or the destination is a process.
+    /// The name is not available, or the destination is a process.
     ///
     /// [`HostOptions::mailbox`]: crate::process_host::HostOptions::mailbox
     /// [`INBOX_GRACE`]: crate::processes::mailbox::INBOX_GRACE
@@ -129,20 +131,20 @@ impl Endpoint {
         if *mailbox == Destination::Inbox {
             self.host.admission(mailbox)?.0.open();
         }
-        self.host.recv(mailbox).inspect(|_| self.on_room_made())
+        self.host.recv(mailbox).inspect(|_| self.on_capacity_freed())
     }
 
     /// Removes a mailbox and the messages in it. Later messages for it are dropped and counted.
     pub fn close_mailbox(&mut self, mailbox: &Destination) {
         self.host.close(mailbox);
-        self.on_room_made();
+        self.on_capacity_freed();
     }
 
-    /// Keeps the broadcasts of a handler in `queue`, from the next one on. It replaces an earlier queue.
-    /// Processes subscribe for themselves, with [`ActorContext::subscribe`].
+    /// Subscribes to a handler: its future broadcasts go into `queue`, which replaces any earlier
+    /// queue. Processes use [`ActorContext::subscribe`] instead.
     ///
     /// # Errors
-    /// `UnknownHandler` if the handler is not configured, or if the application stores its broadcasts.
+    /// `UnknownHandler` if the handler is not configured, or if the application provides its store.
     ///
     /// [`ActorContext::subscribe`]: crate::processes::ActorContext::subscribe
     pub fn subscribe(
@@ -158,17 +160,17 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Takes the next broadcast of a subscription, or the number of those that a lossy one has dropped.
+    /// Takes the next broadcast of a subscription, or the count that a lossy one has dropped.
     pub fn recv_broadcast(&mut self, handler: HandlerId) -> Option<Next> {
         let next = self.subscriptions.get_mut(&handler)?.pop(self.host.flow());
-        next.inspect(|_| self.on_room_made())
+        next.inspect(|_| self.on_capacity_freed())
     }
 
     /// Ends a subscription, and drops the broadcasts in it.
     pub fn unsubscribe(&mut self, handler: HandlerId) {
         if let Some(mut queue) = self.subscriptions.remove(&handler) {
             queue.close(self.host.flow());
-            self.on_room_made();
+            self.on_capacity_freed();
         }
     }
 
@@ -182,46 +184,50 @@ impl Endpoint {
         }
     }
 
-    /// The application has made room at a receiver. The next turn lets the senders go on.
-    pub(super) fn on_room_made(&mut self) {
-        self.has_made_room = true;
+    /// The application has freed capacity at a receiver. The next turn resumes blocked senders.
+    pub(super) fn on_capacity_freed(&mut self) {
+        self.has_freed_capacity = true;
         self.senders.on_room();
     }
 
-    /// These shares of a lane have room again. The application and the actors take turns at going first. Actors
-    /// go on at once, so they would otherwise take all the room before the application learns of it.
-    pub(super) fn on_lane_room(&mut self, shares: u8) {
-        let Senders { wake_at, went_first, actors_wait, has_sent, .. } = &mut self.senders;
-        *actors_wait &= !core::mem::take(has_sent);
-        if !*actors_wait {
-            *went_first ^= shares;
+    /// Handles freed capacity in a lane's send queue. `shares` has one bit per queue share.
+    ///
+    /// The application and the actors alternate in going first. Actors resume immediately, so they
+    /// would otherwise use up the capacity before the application gets `Writable`, and starve it.
+    pub(super) fn on_lane_capacity(&mut self, shares: u8) {
+        let Senders { wake_at, app_went_first, are_actors_paused, has_sent, .. } =
+            &mut self.senders;
+        *are_actors_paused &= !core::mem::take(has_sent);
+        if !*are_actors_paused {
+            *app_went_first ^= shares;
         }
-        match *actors_wait || wake_at.is_some() && *went_first & shares != 0 {
-            true => (*actors_wait, self.has_made_room) = (true, true),
+        match *are_actors_paused || wake_at.is_some() && *app_went_first & shares != 0 {
+            true => (*are_actors_paused, self.has_freed_capacity) = (true, true),
             false => self.host.retry_blocked(),
         }
         self.senders.on_room();
     }
 
-    /// Lets the actors use the room of a lane, once the application has used it or taken all its events.
-    pub(super) fn continue_actors(&mut self) {
-        if self.senders.actors_wait && (self.senders.has_sent || self.events.is_empty()) {
-            self.senders.actors_wait = false;
+    /// Resumes the paused actors once the application has sent something or drained its events.
+    pub(super) fn resume_actors(&mut self) {
+        if self.senders.are_actors_paused && (self.senders.has_sent || self.events.is_empty()) {
+            self.senders.are_actors_paused = false;
             self.host.retry_blocked();
         }
-        self.has_made_room |= self.senders.actors_wait;
+        self.has_freed_capacity |= self.senders.are_actors_paused;
     }
 
-    /// Begins the wait for [`EndpointEvent::Writable`], if waiting helps against this error.
+    /// Schedules [`EndpointEvent::Writable`] if the error is one that a retry can resolve.
     pub(super) fn on_refused(&mut self, error: &CommandError) {
         use CommandError::{LaneDown, QueueFull, TooManyOutstanding, TooManyOutstandingBytes};
-        let helps = matches!(
+        let is_retryable = matches!(
             error,
             QueueFull(_) | LaneDown(_) | TooManyOutstanding { .. } | TooManyOutstandingBytes { .. }
         );
-        if helps && self.senders.wake_at.is_none() {
+        if is_retryable && self.senders.wake_at.is_none() {
             self.senders.routes_version = self.node.routes().version();
-            (self.senders.wake_at, self.senders.is_paced) = (Some(self.now + RETRY), false);
+            (self.senders.wake_at, self.senders.is_paced) =
+                (Some(self.now + RETRY_INTERVAL), false);
         }
     }
 

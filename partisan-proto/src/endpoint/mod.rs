@@ -1,9 +1,10 @@
-//! A whole node for one thread: bytes and time go in; bytes, messages and events come out.
+//! A complete single-threaded, sans-IO node: bytes and time go in; bytes and events come out.
 //!
-//! An [`Endpoint`] joins a [`Node`] with all that a driver would otherwise write: framing, the
-//! priority of control frames, compression, congestion, flow control, mailboxes, actors, built-in
-//! functions, interposers, discovery, readiness and the orderly stop. With the feature `tls` it
-//! encrypts by the shared secret. The driver opens sockets, moves bytes, stores a file and sleeps.
+//! An [`Endpoint`] combines a [`Node`] with everything that a driver would otherwise implement:
+//! framing, priority for control frames, compression, congestion and flow control, mailboxes,
+//! actors, built-in functions, interposers, discovery, readiness and graceful shutdown. With the
+//! `tls` feature, it encrypts connections and authenticates them with the shared secret. The driver
+//! only opens sockets, moves bytes, stores a file and sleeps.
 //!
 //! # The loop
 //!
@@ -11,42 +12,46 @@
 //! 2. Report new sockets ([`Endpoint::accept`], [`Endpoint::on_connected`]). Read and write those
 //!    that are ready ([`Endpoint::read_buffer`], [`Endpoint::write_buffer`]).
 //! 3. Perform each [`Io`] of [`Endpoint::poll_io`].
-//! 4. Handle each [`EndpointEvent`] of [`Endpoint::poll_event`], and do what the application likes.
+//! 4. Handle each [`EndpointEvent`] of [`Endpoint::poll_event`], and run the application's logic.
 //!
-//! Each `now` is the time of one clock that never goes back. `examples/mio.rs` is such a loop, and
-//! the example `tick` of `partisan-tokio` is one with a fixed tick.
+//! One iteration of this loop is called a *turn*. Every `now` must come from the same monotonic
+//! clock. `examples/mio.rs` shows such a loop, and the `tick` example of `partisan-tokio` shows one
+//! with a fixed tick.
 //!
-//! | to | use |
+//! | Task | Methods |
 //! |---|---|
-//! | join, leave, and ask about members | [`join`](Endpoint::join), [`discover`](Endpoint::discover), [`command`](Endpoint::command), [`node`](Endpoint::node) |
+//! | join, leave, and list members | [`join`](Endpoint::join), [`discover`](Endpoint::discover), [`command`](Endpoint::command), [`node`](Endpoint::node) |
 //! | send | [`send`](Endpoint::send), [`send_reliable`](Endpoint::send_reliable), [`broadcast`](Endpoint::broadcast) |
 //! | receive | [`open_mailbox`](Endpoint::open_mailbox) and [`recv`](Endpoint::recv), [`subscribe`](Endpoint::subscribe) and [`recv_broadcast`](Endpoint::recv_broadcast) |
 //! | run actors, servers and supervisors | [`spawn`](Endpoint::spawn), [`register_function`](Endpoint::register_function) |
 //! | use groups, topics, leases and keys | the handles of [`client`](crate::processes::client), with [`request`](Endpoint::request) and [`take_outcome`](Endpoint::take_outcome), [`listen`](Endpoint::listen) and [`take_event`](Endpoint::take_event) |
 //! | vote, hold a lease, host keyed servers | [`leases`](Endpoint::leases), [`check_lease`](Endpoint::check_lease), [`start_keyed`](Endpoint::start_keyed) |
 //! | call, monitor, use streams | [`attach`](Endpoint::attach), [`act`](Endpoint::act), [`receive`](Endpoint::receive) |
-//! | end | [`stop`](Endpoint::stop), [`retire`](Endpoint::retire), [`is_stopped`](Endpoint::is_stopped) |
+//! | shut down | [`stop`](Endpoint::stop), [`retire`](Endpoint::retire), [`is_stopped`](Endpoint::is_stopped) |
 //!
 //! # Memory is bounded in both directions
 //!
-//! A send that finds no room fails, and [`EndpointEvent::Writable`] says when to try again. The output
-//! of an actor waits by itself. A full mailbox asks its senders to wait; until they do, the endpoint
-//! gives out no buffer for the socket that fills it. So a driver cannot read too much by mistake.
+//! A send fails if its queue is full, and [`EndpointEvent::Writable`] says when to retry. Actors
+//! are paused and resumed automatically. A full mailbox applies backpressure to its senders. Until
+//! they pause, the endpoint provides no read buffer for the socket that fills the mailbox, so a
+//! driver cannot read too much by mistake.
 //!
-//! # Every frame passes the node
+//! # There is no fast path
 //!
-//! The tokio driver lets plain messages and calls go past the node, so that its threads do not meet
-//! there. On one thread that would gain little, and would need rules for the order of the two ways.
-//! The price here is one copy of each payload in each direction.
+//! In the tokio driver, plain messages and calls bypass the node, so that threads do not contend
+//! for it. On one thread a bypass would gain little, and would need ordering rules between the two
+//! paths. So every frame goes through the node, at the cost of one payload copy in each direction.
 //!
 //! # A turn is bounded
 //!
-//! Actors run inside [`Endpoint::poll_io`], within [`Limits::turn_steps`] and [`Limits::turn_time`], and a
-//! socket is read once in a turn. So a busy actor or a fast peer cannot keep the loop from its other
-//! sockets and timers, nor from its tick. While work is left, [`Endpoint::wake_at`] is the present time.
+//! Actors run inside [`Endpoint::poll_io`], within [`Limits::turn_steps`] and
+//! [`Limits::turn_time`], and each socket is read once per turn. So neither a busy actor nor a fast
+//! peer can starve the loop's other sockets, timers or tick. While work remains,
+//! [`Endpoint::wake_at`] returns the current time.
 //!
-//! A keyed server or the holder of a lease begins each step on a new reading of the clock. Without
-//! [`EndpointOptions::set_clocks`], each call of [`Endpoint::poll_io`] therefore runs at most one such step.
+//! A keyed server or a lease holder needs a fresh clock reading before each step, because its lease
+//! may have expired. Without [`EndpointOptions::set_clocks`], each call of [`Endpoint::poll_io`]
+//! therefore runs at most one such step.
 
 mod connection;
 mod discovery;
@@ -78,7 +83,7 @@ pub use network::Network;
 pub use options::{EncryptionMode, EndpointOptions, Limits, StartError};
 pub use output::{EndpointEvent, Io};
 
-// The types of its signatures that are documented with those for drivers.
+// Types that appear in this module's signatures but are documented with the driver API.
 #[doc(no_inline)]
 pub use crate::{
     node::{
@@ -124,16 +129,16 @@ use crate::types::{
     Serial, Ticket,
 };
 
-/// The ticket of the endpoint's own [`Command::Stop`]. Those of the application begin at 1.
+/// The ticket of the endpoint's internal [`Command::Stop`]. Application tickets start at 1.
 const STOP_TICKET: Ticket = Ticket(0);
 
-/// A whole node for one thread. The [module](self) says how to drive it.
+/// A complete single-threaded node. The [module documentation](self) explains how to drive it.
 #[derive(Debug)]
 #[doc(alias("sans-io", "event loop"))]
 pub struct Endpoint {
     now: Instant,
     clocks: Option<DriverClocks>,
-    /// Notices suspends by those clocks.
+    /// Detects system suspends by comparing the two `clocks`.
     suspends: Option<Clocks>,
     node: Node,
     out: Outbox,
@@ -149,14 +154,14 @@ pub struct Endpoint {
     events: Events,
     store: Store,
     turns: Turns,
-    /// The application has made room at a receiver since the last turn.
-    has_made_room: bool,
+    /// The application has freed capacity at a receiver since the last turn.
+    has_freed_capacity: bool,
 
     connections: OrderedMap<ConnectionId, Connection>,
     accepted: u64,
-    /// The deadlines of the connections that are dialed or closed.
+    /// The deadlines of connections that are dialing or closing.
     deadlines: OrderedSet<(Instant, ConnectionId)>,
-    /// The connections whose next frame waits for room at its receiver.
+    /// The connections whose next frame is blocked by a full receiver.
     blocked: OrderedSet<ConnectionId>,
     /// The connections that are read again in the next turn.
     next_reads: OrderedSet<ConnectionId>,
@@ -168,29 +173,29 @@ pub struct Endpoint {
     host: ProcessHost,
     /// The process of the lease server, and its options.
     lease_server: Option<(Serial, LeaseOptions)>,
-    /// The pools that kinds of keyed servers share.
+    /// The concurrency pools that different kinds of keyed servers share.
     keyed_limits: SharedLimits,
     requests: Requests,
     group_sends: GroupSends,
     /// Why the node refused the process that the application is spawning.
-    not_spawned: Option<CommandError>,
+    spawn_error: Option<CommandError>,
     catch: Catch,
     subscriptions: OrderedMap<HandlerId, Subscription>,
     senders: Senders,
 }
 
 impl Endpoint {
-    /// Starts a node. With a secret and the feature `tls` this takes a part of a second, in which the
-    /// key is derived.
+    /// Starts a node. With a secret and the `tls` feature, this blocks for a fraction of a second
+    /// to derive the key.
     ///
     /// # Errors
     /// [`StartError`].
     pub fn start(now: Instant, options: EndpointOptions) -> Result<Self, StartError> {
-        Self::start_as(now, options, &mut |_| Ok(None))
+        Self::start_inner(now, options, &mut |_| Ok(None))
     }
 
-    /// As [`Endpoint::start`], with a membership manager of the application in place of the configured
-    /// one. `manager` creates it when the incarnation and the seed are known.
+    /// Like [`Endpoint::start`], with a custom membership manager in place of the configured one.
+    /// `manager` is called to create it once the incarnation and the seed are known.
     ///
     /// # Errors
     /// [`StartError`].
@@ -199,10 +204,10 @@ impl Endpoint {
         options: EndpointOptions,
         mut manager: impl FnMut(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>,
     ) -> Result<Self, StartError> {
-        Self::start_as(now, options, &mut |options| manager(options).map(Some))
+        Self::start_inner(now, options, &mut |options| manager(options).map(Some))
     }
 
-    fn start_as(
+    fn start_inner(
         now: Instant,
         options: EndpointOptions,
         manager: &mut MakeManager<'_>,
@@ -247,7 +252,7 @@ impl Endpoint {
             events: Events::new(limits.events),
             store,
             turns: Turns::new(options.waker),
-            has_made_room: false,
+            has_freed_capacity: false,
             connections: OrderedMap::new(),
             accepted: 0,
             deadlines: OrderedSet::new(),
@@ -261,12 +266,12 @@ impl Endpoint {
             keyed_limits: SharedLimits::default(),
             requests: Requests::default(),
             group_sends: GroupSends::default(),
-            not_spawned: None,
+            spawn_error: None,
             subscriptions: OrderedMap::new(),
             senders: Senders::default(),
         };
         endpoint.use_secrets();
-        endpoint.settle();
+        endpoint.run_to_completion();
         Ok(endpoint)
     }
 
@@ -276,27 +281,29 @@ impl Endpoint {
         self.node.instance().node
     }
 
-    /// The node, which answers questions about members, peers, processes and counters.
+    /// The underlying node, for inspecting members, peers, processes and counters.
     #[must_use]
     pub const fn node(&self) -> &Node {
         &self.node
     }
 
-    /// The next event for the application. Call it until it returns `None`, in each turn of the loop. While
-    /// an event waits, [`Endpoint::wake_at`] is the present time, so a loop that leaves events never sleeps.
+    /// Returns the next event for the application. In each turn, call this until it returns `None`.
+    ///
+    /// While an event is queued, [`Endpoint::wake_at`] returns the current time, so a loop that
+    /// does not drain the events never sleeps.
     pub fn poll_event(&mut self) -> Option<EndpointEvent> {
         self.events.pop()
     }
 
-    /// When the next turn must begin at the latest. Ask right before the driver sleeps, since each
-    /// other call may change it. A time that has passed means at once.
+    /// The deadline for the next turn. Call this right before sleeping, because any other call may
+    /// change it. A time in the past means that the next turn is due now.
     #[must_use]
     pub fn wake_at(&self) -> Option<Instant> {
         let is_idle = self.io.is_empty() && self.events.is_empty() && !self.turns.has_steps();
-        let has_news = self.requests.has_news
+        let has_activity = self.requests.has_activity
             || self.requests.handles.has_drops()
             || self.store.has_confirmations();
-        if !is_idle || has_news || self.has_made_room || !self.next_reads.is_empty() {
+        if !is_idle || has_activity || self.has_freed_capacity || !self.next_reads.is_empty() {
             return Some(self.now);
         }
         let timers = [
@@ -309,21 +316,21 @@ impl Endpoint {
             self.group_sends.wake_at(),
             self.requests.wake_at(),
         ];
-        let patience = self.blocked.iter().map(|id| self.connections.get(id)?.patient_until);
+        let patience = self.blocked.iter().map(|id| self.connections.get(id)?.admission_deadline);
         timers.into_iter().chain(patience).flatten().min()
     }
 
     /// Joins the cluster of a contact, in the background: see [`Command::Join`].
     ///
     /// # Errors
-    /// The contact is this node or has no address, or too many joins are under way.
+    /// The contact is this node or has no address, or too many joins are in progress.
     pub fn join(&mut self, now: Instant, contact: Contact) -> Result<(), CommandError> {
         self.set_time(now);
         self.execute(Command::Join(contact)).map(drop)
     }
 
-    /// Gives the node any command. [`EndpointEvent::Reply`] with the returned ticket follows exactly
-    /// once. Sends and [`Command::Stop`] do what the methods of these names do.
+    /// Submits any command. Exactly one [`EndpointEvent::Reply`] with the returned ticket follows.
+    /// Send commands and [`Command::Stop`] behave like the methods of the same names.
     pub fn command(&mut self, now: Instant, command: Command) -> Ticket {
         self.set_time(now);
         let result = match command {
@@ -354,13 +361,13 @@ impl Endpoint {
         ticket
     }
 
-    /// Answers an [`EndpointEvent::Question`].
+    /// Responds to a query from an [`EndpointEvent::Question`].
     pub fn answer(&mut self, now: Instant, id: QuestionId, response: Response) {
         self.set_time(now);
         self.handle(Event::Answered { id, response });
     }
 
-    /// Whether the node has met its cluster, and so is ready for traffic: see [`Readiness`].
+    /// Checks that the node has reached its cluster and is ready for traffic: see [`Readiness`].
     ///
     /// # Errors
     /// [`NotReady`].
@@ -368,11 +375,11 @@ impl Endpoint {
         self.readiness.check_ready(&self.node, now)
     }
 
-    /// Replaces the shared secret for new connections. The `previous` one is accepted, too. With the
-    /// feature `tls` this takes a part of a second.
+    /// Rotates the shared secret for new connections. The `previous` secret is also accepted. With
+    /// the `tls` feature, this blocks for a fraction of a second to derive the keys.
     ///
     /// # Errors
-    /// A secret is too short, or the node was started without one. Nothing has changed then.
+    /// A secret is too short, or the node was started without one. The old secrets stay in use.
     pub fn change_secret(
         &mut self,
         secret: Secret,
@@ -384,25 +391,25 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Begins the orderly stop: shards move, the processes end, the node says goodbye, and the connections write
-    /// their queues. The node stays a member for its peers. Go on with the loop until
-    /// [`Endpoint::is_stopped`].
+    /// Starts a graceful shutdown: shards move to other hosts, processes exit, the node notifies
+    /// its peers, and connections flush their queues. The node remains a member of its cluster.
+    /// Keep running the loop until [`Endpoint::is_stopped`].
     pub fn stop(&mut self, now: Instant) {
         self.set_time(now);
         self.readiness.on_stop();
         self.host.stop(self.now, self.limits.process_grace);
-        self.settle();
+        self.run_to_completion();
     }
 
-    /// As [`Endpoint::stop`], for good: the node leaves its cluster before it says goodbye.
+    /// Like [`Endpoint::stop`], but permanent: the node also leaves its cluster.
     pub fn retire(&mut self, now: Instant) {
         self.set_time(now);
         self.readiness.on_stop();
         self.host.retire(self.now, self.limits.process_grace);
-        self.settle();
+        self.run_to_completion();
     }
 
-    /// Whether the stop is complete, and the driver has no task left. Mailboxes can still be read.
+    /// Whether the shutdown is complete and no I/O task is left. Mailboxes can still be read.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.node.is_stopping() && self.connections.is_empty() && self.io.is_empty()
@@ -430,13 +437,13 @@ impl Endpoint {
         Ticket(self.last_ticket)
     }
 
-    /// Gives the node an event, and performs all that follows from it.
+    /// Passes an event to the node, and performs all resulting actions.
     fn handle(&mut self, event: Event) {
         self.feedback.push_back(event);
-        self.settle();
+        self.run_to_completion();
     }
 
-    /// Gives the node a command. Returns its ticket, and its result if the node answers at once.
+    /// Passes a command to the node. Returns its ticket, and its result if that is immediate.
     fn submit(&mut self, command: Command) -> (Ticket, Option<Result<Answer, CommandError>>) {
         let ticket = self.ticket();
         let event = Event::Command { ticket, command };
@@ -447,17 +454,17 @@ impl Endpoint {
             Some(Action::Reply { result, .. }) => Some(result),
             _ => None,
         };
-        self.settle();
+        self.run_to_completion();
         (ticket, result)
     }
 
-    /// As [`Endpoint::submit`], for a command that the node always answers at once.
+    /// Like [`Endpoint::submit`], for a command whose result is always immediate.
     fn execute(&mut self, command: Command) -> Result<Answer, CommandError> {
         self.submit(command).1.unwrap_or(Ok(Answer::Done))
     }
 
     /// Performs the actions of the node and the events of the host, until none is left.
-    fn settle(&mut self) {
+    fn run_to_completion(&mut self) {
         loop {
             let mut actions = mem::take(&mut self.out.actions);
             actions.drain(..).for_each(|action| self.perform(action));
@@ -470,7 +477,7 @@ impl Endpoint {
         }
     }
 
-    /// Performs one action. Events that follow from it wait in `feedback`.
+    /// Performs one action. Any resulting events are queued in `feedback`.
     fn perform(&mut self, action: Action) {
         if Downs::concerns(self.id(), &action) {
             self.requests.downs.on_action(self.now, &action);
@@ -511,7 +518,7 @@ impl Endpoint {
     }
 }
 
-/// Creates the manager of the application, if it has one.
+/// Creates the application's custom manager, if there is one.
 type MakeManager<'a> =
     dyn FnMut(&NodeOptions) -> Result<Option<Box<dyn Manager>>, ConfigError> + 'a;
 

@@ -1,4 +1,4 @@
-//! Stands in for `tls.rs` in a build without the feature `tls`. Its types have no values.
+//! Replaces `tls.rs` in builds without the `tls` feature. Its types are uninhabited.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

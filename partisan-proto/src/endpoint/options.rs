@@ -1,4 +1,4 @@
-//! What an endpoint starts with.
+//! The options and limits of an endpoint.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -18,7 +18,7 @@ use crate::processes::host::PROCESS_GRACE;
 use crate::services::leases::Clocks;
 use crate::types::{Address, ConfigError, Duration, Instant, NodeName, Seed, SpecError, Tag};
 
-/// What an [`Endpoint`](super::Endpoint) starts with.
+/// The options for starting an [`Endpoint`](super::Endpoint).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct EndpointOptions {
@@ -32,15 +32,16 @@ pub struct EndpointOptions {
     pub config: Config,
     /// Whether a node with a secret encrypts.
     pub encryption: EncryptionMode,
-    /// The bytes of the last [`Io::Store`](super::Io::Store), after [`Snapshot::decode`].
+    /// The state from the last [`Io::Store`](super::Io::Store), decoded by [`Snapshot::decode`].
     pub stored: Option<Snapshot>,
     /// The limits of mailboxes and functions.
     pub host: HostOptions,
     /// The other limits.
     pub limits: Limits,
-    /// Ends the sleep of the driver, from any thread. With it the handlers of an `AsyncServer` may await
-    /// any future, such as a channel from a worker thread. Each turn then asks every actor that
-    /// [waits](crate::processes::Actor::is_waiting). Without it they may await only their context.
+    /// Wakes the driver from any thread. With a waker, the handlers of an `AsyncServer` may await
+    /// any future, such as a channel from a worker thread, and each turn polls every
+    /// [waiting](crate::processes::Actor::is_waiting) actor. Without one, handlers may await only
+    /// the futures of their context.
     pub waker: Option<Waker>,
     pub(super) clocks: Option<DriverClocks>,
     pub(super) since_1970: Duration,
@@ -50,9 +51,9 @@ pub struct EndpointOptions {
 impl EndpointOptions {
     /// The default options for a node with this name and these addresses.
     ///
-    /// `since_1970` is the time of day. It makes the incarnation greater than all earlier ones; with
-    /// stored state it may be zero. `entropy` returns random bytes of the operating system. The
-    /// endpoint calls it at its start and for each new connection.
+    /// `since_1970` is the wall-clock time. It makes the incarnation greater than all earlier ones,
+    /// and may be zero if there is stored state. `entropy` must return random bytes from the
+    /// operating system. The endpoint calls it at startup and for each new connection.
     pub fn new(
         name: NodeName,
         addresses: Vec<Address>,
@@ -75,12 +76,12 @@ impl EndpointOptions {
         }
     }
 
-    /// Lets the endpoint read the clocks of the driver. `now` is the clock of all other calls, and
-    /// `since_1970` the time of day.
+    /// Lets the endpoint read the driver's clocks. `now` is the monotonic clock that you pass to
+    /// all other methods, and `since_1970` is the wall clock.
     ///
-    /// Each step of an actor then has its own time. So [`Limits::turn_time`] holds, and any number of keyed
-    /// servers and holders of leases run in one turn. The endpoint also notices a suspend of the machine,
-    /// during which only the time of day goes on.
+    /// The endpoint then reads the time before each actor step. This enforces
+    /// [`Limits::turn_time`], and lets any number of keyed servers and lease holders run in one
+    /// turn. The endpoint also detects a system suspend, during which only the wall clock advances.
     pub fn set_clocks(
         &mut self,
         now: impl Fn() -> Instant + Send + Sync + RefUnwindSafe + 'static,
@@ -90,12 +91,12 @@ impl EndpointOptions {
     }
 }
 
-/// Whether an endpoint encrypts. It needs a shared secret and the feature `tls` for that.
+/// Whether an endpoint encrypts. Encryption needs a shared secret and the `tls` feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EncryptionMode {
     /// The endpoint refuses peers that do not encrypt. It does not start if it cannot encrypt.
     Required,
-    /// The endpoint encrypts if it can, with each peer that can.
+    /// The endpoint encrypts a connection if both sides support it.
     #[default]
     Preferred,
     /// The endpoint does not encrypt.
@@ -106,24 +107,24 @@ pub enum EncryptionMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// What may wait to be written on each connection.
+    /// The limits of each connection's send queue.
     pub queue: QueueLimits,
-    /// The bytes of one read from a socket. Default 64 KiB.
+    /// The maximum size of one socket read, in bytes. Default 64 KiB.
     pub read_chunk: usize,
-    /// How many events may wait before the endpoint drops those that only inform:
+    /// How many events may be queued before the endpoint drops informational ones:
     /// see [`EndpointEvent::Missed`](super::EndpointEvent::Missed). Default 65,536.
     pub events: usize,
-    /// How many messages interposers may delay at a time. Further ones pass at once. Default 65,536.
+    /// How many messages interposers may delay at once. Others pass undelayed. Default 65,536.
     pub delayed_messages: usize,
-    /// How long a connection that is closed on purpose may take to write its queue and to see the
-    /// peer close its side. Default 5 s.
+    /// How long a graceful close may take to flush the send queue and to see the peer close its
+    /// side. Default 5 s.
     pub flush_deadline: Duration,
-    /// How long processes may take to end when the node stops. Then they are killed. Default 5 s.
+    /// How long processes may take to exit at shutdown before they are killed. Default 5 s.
     pub process_grace: Duration,
-    /// How many steps of actors run in one turn. Default 1,024.
+    /// The maximum number of actor steps in one turn. Default 1,024.
     pub turn_steps: usize,
-    /// No further step begins in a turn that has lasted this long. An endpoint without
-    /// [clocks](EndpointOptions::set_clocks) sees no time pass within one call. Default 10 ms.
+    /// The time budget of a turn, after which no further actor step starts. Without
+    /// [clocks](EndpointOptions::set_clocks), time does not advance within one call. Default 10 ms.
     pub turn_time: Duration,
 }
 
@@ -160,18 +161,18 @@ impl Limits {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting is not valid, or the stored state is that of another node.
+    /// A setting is not valid, or the stored state belongs to another node.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The addresses or the tags are not valid.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// [`EncryptionMode::Required`] cannot be kept.
+    /// The mode is [`EncryptionMode::Required`], but the secret or the `tls` feature is missing.
     #[error(
         "encryption is required; set a secret, and build partisan-proto with the feature `tls`"
     )]
     CannotEncrypt,
-    /// The key for TLS could not be made, for this reason.
+    /// Generating the TLS key failed for this reason.
     #[error("no key for TLS could be made: {0}")]
     NoTlsKey(String),
 }
@@ -209,7 +210,7 @@ impl fmt::Debug for Entropy {
     }
 }
 
-/// The time of day for actors: that of the driver's clocks, or else counted from the start.
+/// The wall clock for actors: the driver's if it is set, or else extrapolated from the start time.
 pub(super) fn time_of_day(
     clocks: Option<&DriverClocks>,
     now: Instant,

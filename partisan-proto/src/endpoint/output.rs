@@ -1,4 +1,4 @@
-//! What an endpoint asks of its driver, and what it tells its application.
+//! The output of an endpoint: I/O tasks for the driver, and events for the application.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -14,65 +14,65 @@ use crate::types::{
 };
 use crate::wire::Destination;
 
-/// A task for the driver, from [`Endpoint::poll_io`](super::Endpoint::poll_io). A driver performs all of
-/// them, in their order, and ignores one about a socket that it has dropped.
+/// A task for the driver, from [`Endpoint::poll_io`](super::Endpoint::poll_io). The driver must
+/// perform all tasks in FIFO order, and ignore those for a socket that it has already dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Io {
     /// Begin to connect a socket. Report [`on_connected`](super::Endpoint::on_connected) or
-    /// [`on_connect_failed`](super::Endpoint::on_connect_failed). The endpoint keeps the time limit,
-    /// and tries the next address under the same identifier.
+    /// [`on_connect_failed`](super::Endpoint::on_connect_failed). The endpoint enforces the
+    /// timeout, and tries the next address under the same identifier.
     Connect(ConnectionId, Address),
     /// Read from the socket, now or when it is readable: see
     /// [`read_buffer`](super::Endpoint::read_buffer).
     Read(ConnectionId),
     /// Write to the socket: see [`write_buffer`](super::Endpoint::write_buffer).
     Write(ConnectionId),
-    /// Shut down the writing side of the socket. Reading goes on.
+    /// Shut down the write side of the socket, and keep reading.
     Shutdown(ConnectionId),
     /// Drop the socket.
     Close(ConnectionId),
-    /// Replace the stored state with these bytes, so that a crash leaves the old or the new ones. They
-    /// are for [`EndpointOptions::stored`](super::EndpointOptions::stored) at the next start. A node
-    /// that stores nothing must join its cluster again after a restart.
+    /// Atomically replace the stored state with these bytes. Pass them to
+    /// [`EndpointOptions::stored`](super::EndpointOptions::stored) at the next start. A node that
+    /// stores nothing must join its cluster again after a restart.
     ///
-    /// A voter of leases keeps its highest fencing number there. It relies on the bytes from the next turn
-    /// on, so a loss of power must not undo them by then.
+    /// A lease voter keeps its highest fencing token in this state and relies on it from the next
+    /// turn on, so the write must be durable against power loss by then.
     Store(Bytes),
 }
 
-/// News for the application, from [`Endpoint::poll_event`](super::Endpoint::poll_event).
+/// An event for the application, from [`Endpoint::poll_event`](super::Endpoint::poll_event).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EndpointEvent {
-    /// A mailbox that was empty has messages. Take them with [`recv`](super::Endpoint::recv), now or
-    /// later: no further event comes before the mailbox is empty again.
+    /// An empty mailbox has received messages. Take them with [`recv`](super::Endpoint::recv), now
+    /// or later. The event is edge-triggered: it does not recur until the mailbox has been drained.
     Messages(Destination),
-    /// The same for an attached process and [`receive`](super::Endpoint::receive), or a listener and
-    /// [`take_event`](super::Endpoint::take_event).
+    /// Like `Messages`, for an attached process ([`receive`](super::Endpoint::receive)) or a
+    /// listener ([`take_event`](super::Endpoint::take_event)).
     Inputs(ProcessId),
-    /// The same for a subscription and [`recv_broadcast`](super::Endpoint::recv_broadcast).
+    /// Like `Messages`, for a subscription ([`recv_broadcast`](super::Endpoint::recv_broadcast)).
     Broadcasts(HandlerId),
-    /// A sender that found no room may try again. One event stands for all failures before it. The next
-    /// attempt may fail, too; then another event follows.
+    /// Sends that failed because of backpressure may be retried. One event covers all earlier
+    /// failures. If the retry fails too, another event follows.
     Writable,
-    /// The one answer to a command, or the outcome of an acknowledged message.
+    /// The single reply to a command, or the outcome of an acknowledged message.
     Reply {
         /// The ticket of the command or message.
         ticket: Ticket,
-        /// The answer.
+        /// The result.
         result: Result<Answer, CommandError>,
     },
     /// Something happened in the cluster.
     Notification(Notification),
-    /// A question to a broadcast store or to a cost oracle of the application: see
+    /// A query to the application's broadcast store or cost oracle: see
     /// [`answer`](super::Endpoint::answer).
     Question {
-        /// The identifier of the question.
+        /// The identifier of the query.
         id: QuestionId,
-        /// The question.
+        /// The query.
         question: Question,
     },
-    /// A discovery asks for the nodes of the cluster: see [`on_lookup`](super::Endpoint::on_lookup).
+    /// A discovery needs a provider lookup: see [`on_lookup`](super::Endpoint::on_lookup).
     LookUp {
         /// The discovery.
         discovery: DiscoveryId,
@@ -86,29 +86,29 @@ pub enum EndpointEvent {
         /// The report.
         report: Box<Report>,
     },
-    /// A process has ended.
+    /// A process has exited.
     Ended {
         /// The process.
         process: ProcessId,
         /// The reason.
         reason: ExitReason,
     },
-    /// The node has a secret and does not encrypt, so its messages can be read on the network. The
-    /// feature `tls` is missing, or encryption is off. This is the first event.
+    /// The node has a secret but does not encrypt, so its traffic is readable on the network.
+    /// Either the `tls` feature is missing or encryption is off. This is the first event.
     NotEncrypting,
-    /// This many notifications, questions, reports and ends were dropped here, because
-    /// [`Limits::events`](super::Limits::events) events waited.
+    /// This many notifications, queries, reports and process exits were dropped at this point,
+    /// because the event queue had reached [`Limits::events`](super::Limits::events).
     Missed(u64),
-    /// A request has its outcome: see [`take_outcome`](super::Endpoint::take_outcome).
+    /// A request has completed: see [`take_outcome`](super::Endpoint::take_outcome).
     Outcome(Ticket),
 }
 
-/// The events that the application has not taken.
+/// The bounded queue of events for the application.
 #[derive(Debug)]
 pub(super) struct Events {
     queue: VecDeque<EndpointEvent>,
     max: usize,
-    /// How many events were dropped behind the last one in the queue.
+    /// How many events were dropped after the last one in the queue.
     missed: u64,
 }
 
@@ -121,22 +121,22 @@ impl Events {
         self.queue.is_empty() && self.missed == 0
     }
 
-    /// Adds an event that is never dropped. Each follows from a call of the application, which
-    /// bounds their number.
+    /// Adds an event that must not be dropped. Each such event results from a call by the
+    /// application, which bounds their number.
     pub(super) fn push(&mut self, event: EndpointEvent) {
         let missed = self.take_missed();
         self.queue.extend(missed.into_iter().chain([event]));
     }
 
-    /// Adds an event that says that the application can go on with something. Beyond the limit it is
-    /// added only if no equal one waits.
+    /// Adds a readiness event, such as `Messages` or `Writable`. Once the queue is at its limit,
+    /// duplicates are coalesced.
     pub(super) fn announce(&mut self, event: EndpointEvent) {
         if self.queue.len() < self.max || !self.queue.iter().rev().any(|other| *other == event) {
             self.push(event);
         }
     }
 
-    /// Adds an event if there is room.
+    /// Adds an informational event, or counts it as missed if the queue is full.
     pub(super) fn offer(&mut self, event: EndpointEvent) {
         match self.queue.len() < self.max {
             true => self.push(event),
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_beyond_the_limit_are_counted_in_their_place_and_promised_ones_are_kept() {
+    fn overflow_is_reported_as_missed_in_order_and_mandatory_events_are_kept() {
         let mut events = Events::new(1);
         (0..3).for_each(|_| events.offer(NotEncrypting));
         events.push(Writable);

@@ -18,8 +18,8 @@ use crate::wire::{Destination, ProcessAt};
 
 /// Processes and functions.
 impl Endpoint {
-    /// Spawns a process that runs an actor, such as a server or a supervisor. It takes its steps inside
-    /// [`Endpoint::poll_io`], so it must not block. With the feature `std` its panics are caught.
+    /// Spawns a process that runs an actor, such as a server or a supervisor. The actor runs inside
+    /// [`Endpoint::poll_io`], so it must not block. With the `std` feature its panics are caught.
     ///
     /// # Errors
     /// The name is taken, too many processes run, or the node is stopping.
@@ -32,7 +32,7 @@ impl Endpoint {
         self.spawn_boxed(now, Box::new(actor), options)
     }
 
-    /// Spawns a process that the application plays itself, with [`Endpoint::act`] and
+    /// Spawns a process that the application drives itself, with [`Endpoint::act`] and
     /// [`Endpoint::receive`].
     ///
     /// # Errors
@@ -46,14 +46,16 @@ impl Endpoint {
         self.confirm_spawn(now, process)
     }
 
-    /// Lets an attached process do all that an actor can: call servers and functions, reply, send,
-    /// monitor, link, set timers, and write or read [streams](crate::processes::streams). Its output for
-    /// a slow receiver waits.
+    /// Runs `code` on behalf of an attached process. It can do anything that an actor can: call
+    /// servers and functions, reply, send, monitor, link, set timers, and use
+    /// [streams](crate::processes::streams). Output for a slow receiver is buffered.
     ///
     /// # Errors
-    /// `QueueFull` while too much output waits: try again at [`EndpointEvent::Writable`].
-    /// `NoSuchProcess` if the process has ended or is not attached; a holder ends with its lease. `code`
-    /// has not run then.
+    /// - `QueueFull` if too much output is buffered. Retry at [`EndpointEvent::Writable`].
+    /// - `NoSuchProcess` if the process has exited or is not attached. A lease holder is killed
+    ///   when it loses its lease.
+    ///
+    /// In both cases `code` is not run.
     pub fn act<R>(
         &mut self,
         now: Instant,
@@ -65,28 +67,28 @@ impl Endpoint {
             self.read_clock();
             self.fire_timers();
         }
-        let result = self.host.act(self.now, self.own(process)?, code);
-        self.settle();
+        let result = self.host.act(self.now, self.local_serial(process)?, code);
+        self.run_to_completion();
         result.inspect_err(|error| self.on_refused(error))
     }
 
     /// Takes the next message, request or signal of an attached process.
     pub fn receive(&mut self, process: ProcessId) -> Option<Input> {
-        self.host.receive(self.own(process).ok()?).inspect(|_| self.on_room_made())
+        self.host.receive(self.local_serial(process).ok()?).inspect(|_| self.on_capacity_freed())
     }
 
-    /// Ends a process of this node at once, whether or not it traps exits.
+    /// Terminates a local process immediately, even if it traps exits.
     pub fn end(&mut self, now: Instant, process: ProcessId, reason: ExitReason) {
         self.set_time(now);
-        if let Ok(process) = self.own(process) {
+        if let Ok(process) = self.local_serial(process) {
             self.host.end(process, reason);
-            self.on_room_made();
-            self.settle();
+            self.on_capacity_freed();
+            self.run_to_completion();
         }
     }
 
-    /// Offers a function that all nodes may call by name. It runs in the driver's thread, so it must be
-    /// short. The [built-in functions](crate::built_in) are always there.
+    /// Registers a function that any node may call by name. It runs on the driver's thread, so it
+    /// must return quickly. The [built-in functions](crate::built_in) are always available.
     ///
     /// # Errors
     /// The name is reserved, or another function has it.
@@ -103,7 +105,8 @@ impl Endpoint {
         self.host.unregister_function(name)
     }
 
-    /// Offers a program that all nodes may spawn here. `create` makes its actor from an argument.
+    /// Registers a program that any node may spawn here. `create` builds its actor from an
+    /// argument.
     ///
     /// # Errors
     /// The name is reserved, or another program has it.
@@ -115,29 +118,29 @@ impl Endpoint {
         self.host.register_spawnable(name, Arc::new(create))
     }
 
-    /// Removes a program. Its processes run on. Returns whether there was one with this name.
+    /// Removes a program, and returns whether it existed. Its processes keep running.
     pub fn unregister_spawnable(&mut self, name: &str) -> bool {
         self.host.unregister_spawnable(name)
     }
 
-    /// Changes the tags that the node tells when it is asked for them.
+    /// Sets the tags that the node returns when it is queried for them.
     pub fn set_tags(&mut self, tags: Tags) {
         self.host.set_tags(tags);
     }
 
-    /// The host of the processes, which tells what waits in each mailbox and counts what was dropped.
+    /// The process host, for inspecting mailbox sizes and counters of dropped messages.
     #[must_use]
     pub const fn host(&self) -> &ProcessHost {
         &self.host
     }
 
-    /// The number of a process, if it belongs to this run of this node.
-    pub(super) fn own(&self, process: ProcessId) -> Result<Serial, CommandError> {
-        let is_own = process == self.process_id(process.serial);
-        is_own.then_some(process.serial).ok_or(CommandError::NoSuchProcess(process.serial))
+    /// The serial number of a process, if it belongs to the current incarnation of this node.
+    pub(super) fn local_serial(&self, process: ProcessId) -> Result<Serial, CommandError> {
+        let is_local = process == self.process_id(process.serial);
+        is_local.then_some(process.serial).ok_or(CommandError::NoSuchProcess(process.serial))
     }
 
-    pub(super) fn lives(&self, process: Serial) -> bool {
+    pub(super) fn is_alive(&self, process: Serial) -> bool {
         self.host.waiting(&Destination::of(&self.process_id(process).into())).is_some()
     }
 
@@ -151,11 +154,11 @@ impl Endpoint {
         self.confirm_spawn(now, process)
     }
 
-    /// A process has got an input, or has ended. Returns whether the endpoint plays it itself.
-    fn on_news(&mut self, process: Serial) -> bool {
+    /// Handles an input or the exit of a process. Returns whether it is internal to the endpoint.
+    fn on_process_activity(&mut self, process: Serial) -> bool {
         let is_caller = self.requests.caller.is_some_and(|caller| caller.serial == process);
-        self.requests.has_news |= is_caller;
-        is_caller || self.group_sends.on_news(process)
+        self.requests.has_activity |= is_caller;
+        is_caller || self.group_sends.on_process_activity(process)
     }
 
     fn process_id(&self, serial: Serial) -> ProcessId {
@@ -168,8 +171,8 @@ impl Endpoint {
         process: ProcessId,
     ) -> Result<ProcessId, CommandError> {
         self.set_time(now);
-        self.settle();
-        self.not_spawned.take().map_or(Ok(process), Err)
+        self.run_to_completion();
+        self.spawn_error.take().map_or(Ok(process), Err)
     }
 
     pub(super) fn on_host_event(&mut self, event: HostEvent) {
@@ -178,12 +181,12 @@ impl Endpoint {
                 self.host.handle(&mut self.node, self.now, event, &mut self.out)
             }
             HostEvent::Ready(process) => {
-                // A renewal must not wait behind the steps of the holders.
+                // The lease server goes first, so that busy lease holders cannot delay a renewal.
                 let is_urgent = self.lease_server.as_ref().is_some_and(|(it, _)| *it == process);
                 self.turns.on_ready(process, is_urgent);
             }
             HostEvent::Readable(Destination::Process(ProcessAt { serial, .. })) => {
-                if !self.on_news(serial) {
+                if !self.on_process_activity(serial) {
                     self.events.announce(EndpointEvent::Inputs(self.process_id(serial)));
                 }
             }
@@ -191,16 +194,16 @@ impl Endpoint {
             HostEvent::Report { process, report } => {
                 self.events.offer(EndpointEvent::Report { process, report });
             }
-            HostEvent::NotSpawned { error, .. } => self.not_spawned = Some(error),
+            HostEvent::NotSpawned { error, .. } => self.spawn_error = Some(error),
             HostEvent::Ended { process, reason } => {
-                if !self.on_news(process.serial) {
+                if !self.on_process_activity(process.serial) {
                     self.events.offer(EndpointEvent::Ended { process, reason });
                 }
             }
             HostEvent::Stopped => {
                 let stop = Event::Command { ticket: STOP_TICKET, command: Command::Stop };
                 self.host.handle(&mut self.node, self.now, stop, &mut self.out);
-                // The node would keep the connections of a peer that is leaving.
+                // Close everything here, because the node keeps the connections of a leaving peer.
                 let reason = CloseReason::Stopped;
                 let close = |&connection| Action::Close { connection, reason, flush: true };
                 self.out.actions.extend(self.connections.keys().map(close));

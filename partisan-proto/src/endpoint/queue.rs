@@ -1,4 +1,4 @@
-//! The encoded frames that wait to be written on one connection.
+//! The send queue of one connection.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -7,10 +7,11 @@ use crate::connections::{LaneShares, QueueGauge, QueueLimits, RecordFrame};
 use crate::interface::Share;
 use crate::wire::{self, AppHeader, Frame};
 
-/// The capacity, in bytes, that a buffer of an empty queue keeps.
-const KEEP: usize = 16 << 10;
+/// The capacity, in bytes, that each buffer retains when the queue is empty.
+const RETAINED_CAPACITY: usize = 16 << 10;
 
-/// The frames that wait to be written. Control frames pass the others, unless writing has begun.
+/// Encoded frames that are waiting to be written. Control frames overtake payload frames, except
+/// for those in the batch that is being written.
 #[derive(Debug)]
 pub(super) struct SendQueue {
     pub(super) gauge: QueueGauge,
@@ -18,7 +19,7 @@ pub(super) struct SendQueue {
     control: Vec<u8>,
     payloads: Vec<u8>,
     records: RecordFrame,
-    /// The frames that are being written: all that were in one of the two buffers above.
+    /// The batch being written: the former contents of either `control` or `payloads`.
     batch: Vec<u8>,
     batch_has_payloads: bool,
     /// How many bytes of `batch` are written.
@@ -63,14 +64,14 @@ impl SendQueue {
         true
     }
 
-    /// Adds a publication, which is not compressed.
+    /// Adds a topic publication, without compression.
     pub(super) fn enqueue_record(&mut self, header: &AppHeader, record: &[u8]) {
         let start = self.payloads.len();
         self.records.put(header, record, &mut self.payloads);
         self.shares.on_queued(Share::Messages, self.payloads.len() - start);
     }
 
-    /// The bytes to write next. Empty if nothing waits.
+    /// The bytes to write next, or an empty slice if there are none.
     pub(super) fn front(&mut self) -> &[u8] {
         if self.written == self.batch.len() {
             self.batch.clear();
@@ -81,14 +82,14 @@ impl SendQueue {
             self.gauge.on_control_taken();
             if self.batch.is_empty() {
                 for buffer in [&mut self.batch, &mut self.control, &mut self.payloads] {
-                    buffer.shrink_to(KEEP);
+                    buffer.shrink_to(RETAINED_CAPACITY);
                 }
             }
         }
         &self.batch[self.written..]
     }
 
-    /// The first `count` bytes of [`SendQueue::front`] are written.
+    /// Marks the first `count` bytes of [`SendQueue::front`] as written.
     pub(super) fn consume(&mut self, count: usize) {
         let count = count.min(self.batch.len() - self.written);
         self.written += count;
@@ -106,7 +107,7 @@ mod tests {
     use bytes::BytesMut;
 
     #[test]
-    fn control_frames_pass_the_messages_whose_writing_has_not_begun() {
+    fn control_frames_overtake_messages_outside_the_current_batch() {
         let message = |text: &'static str| Frame::App {
             destination: Destination::Inbox,
             payload: text.into(),

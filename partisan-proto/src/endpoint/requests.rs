@@ -1,6 +1,6 @@
-//! Carries the typed [requests](crate::processes::client) of the application, and feeds its listeners.
+//! Runs the application's typed [requests](crate::processes::client) and its listeners.
 //!
-//! One attached process makes all calls, so they reach each server in their order.
+//! A single attached process makes all calls, so that they reach each server in FIFO order.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -24,14 +24,14 @@ use crate::types::{
 /// The requests of an endpoint.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
-    /// The process that makes the calls, from the first request on.
+    /// The process that makes the calls. The first request spawns it.
     pub(super) caller: Option<ProcessId>,
-    /// Whether that process has inputs, or has ended.
-    pub(super) has_news: bool,
-    /// The requests that wait for an answer, by the number of their call.
+    /// Whether that process has received inputs or exited.
+    pub(super) has_activity: bool,
+    /// The requests that are awaiting a reply, by call number.
     open: OrderedMap<u64, OpenRequest>,
-    /// The calls to keys that wait for earlier ones, in their order.
-    held: Vec<OpenRequest>,
+    /// Keyed calls that are paused so that they do not overtake earlier ones, in FIFO order.
+    paused: Vec<OpenRequest>,
     /// The calls to keyed servers, by the router of their kind.
     pub(super) keyed: OrderedMap<ProcessId, DirectCalls>,
     pub(super) handles: Handles,
@@ -42,23 +42,23 @@ pub(super) struct Requests {
 struct OpenRequest {
     ticket: Ticket,
     request: Box<dyn AnyRequest>,
-    /// For a call to a key: its router, and the path that it has taken.
+    /// For a keyed call: its router, and the state of the current attempt.
     keyed: Option<(ProcessId, Attempt)>,
 }
 
 impl Requests {
-    /// The first deadline of a held call.
+    /// The earliest deadline among the paused calls.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.held.iter().filter_map(|open| open.keyed.as_ref()?.1.held_until()).min()
+        self.paused.iter().filter_map(|open| open.keyed.as_ref()?.1.held_until()).min()
     }
 
-    /// Ignores the answer to a request.
+    /// Abandons a request, so that its reply is ignored.
     pub(super) fn forget(&mut self, ticket: Ticket) {
         self.open.retain(|_, open| open.ticket != ticket);
     }
 }
 
-/// A [`Request`] with an outcome of any type.
+/// A type-erased [`Request`].
 trait AnyRequest: fmt::Debug + Send {
     fn write(&self, me: NodeId) -> Result<(Target, Bytes, Duration), ServiceError>;
 
@@ -84,9 +84,11 @@ impl<T: Send + 'static> AnyRequest for Request<T> {
 
 /// Typed requests and events.
 impl Endpoint {
-    /// Makes a request about a group, a topic, a lease or a key. It has exactly one outcome, of which
-    /// [`EndpointEvent::Outcome`] tells. Each server gets the requests in their order. Only
-    /// the calls to a key whose server stops or moves meanwhile may overtake each other.
+    /// Makes a request about a group, a topic, a lease or a keyed server. Each request has exactly
+    /// one outcome, which [`EndpointEvent::Outcome`] announces.
+    ///
+    /// Each server receives requests in FIFO order. The one exception is that calls to a keyed
+    /// server may be reordered while it stops or moves to another node.
     ///
     /// ```
     /// use partisan_proto::endpoint::Network;
@@ -112,10 +114,10 @@ impl Endpoint {
         self.set_time(now);
         let withdrawal = request.withdrawal(self.id());
         if withdrawal.is_some() {
-            // So that a suspend is noticed before the request, and does not count against its votes.
+            // Detect any earlier suspend now, so that it does not invalidate this request's votes.
             self.trusted_from();
-            // A dropped bid or holder must not beat this one.
-            self.end_dropped();
+            // Withdraw dropped lease requests first, so that they cannot win against this one.
+            self.clean_up_dropped();
         }
         let cleanup = withdrawal.map(|(server, payload)| Cleanup::Send(server, payload));
         let handle = self.new_handle(cleanup);
@@ -123,7 +125,7 @@ impl Endpoint {
         handle
     }
 
-    /// Takes the outcome of a request. `None` before it has come, and after it was taken.
+    /// Takes the outcome of a request. Returns `None` if it is pending or was already taken.
     pub fn take_outcome<T: 'static>(
         &mut self,
         request: &RequestHandle<T>,
@@ -132,8 +134,8 @@ impl Endpoint {
         outcome.map(|value| value.downcast().ok().map(|value| *value)).transpose()
     }
 
-    /// Attaches a process that gets the events of a topic or a group. [`EndpointEvent::Inputs`] tells when
-    /// it has some.
+    /// Attaches a process that receives the events of a topic or a group.
+    /// [`EndpointEvent::Inputs`] announces when events are available.
     ///
     /// # Errors
     /// [`ServiceError::Node`], as for [`Endpoint::attach`].
@@ -149,9 +151,9 @@ impl Endpoint {
         Ok(Listener { process, source, feed, has_ended: false, _owner: owner })
     }
 
-    /// Whether a listener gets all later events. For a topic that is so when the connected nodes have
-    /// confirmed the subscription. An [`EndpointEvent::Outcome`] with [`Listener::ticket`] comes then, and
-    /// also if that has failed.
+    /// Whether the listener is established and will receive all future events. For a topic, this
+    /// means that the connected nodes have acknowledged the subscription. An
+    /// [`EndpointEvent::Outcome`] with [`Listener::ticket`] announces both success and failure.
     #[must_use]
     pub fn is_listening<E>(&self, listener: &Listener<E>) -> bool {
         matches!(self.requests.handles.outcome(&listener.feed.owner), Some(Ok(_)))
@@ -160,9 +162,9 @@ impl Endpoint {
 
     /// Takes the next event of a listener.
     ///
-    /// A message of another type is a [`ServiceError::Decode`], and the listener goes on. Every other error
-    /// is its last event: it could not subscribe or join, or its process has ended. [`EndpointEvent::Ended`]
-    /// tells of that end.
+    /// A message of the wrong type gives [`ServiceError::Decode`], and the listener continues. Any
+    /// other error is final: the listener could not subscribe or join, or its process has exited.
+    /// [`EndpointEvent::Ended`] announces that exit.
     pub fn take_event<E>(&mut self, listener: &mut Listener<E>) -> Option<Result<E, ServiceError>> {
         let process = Some(listener.process).filter(|_| !listener.has_ended)?;
         while let Some(input) = self.receive(process) {
@@ -193,10 +195,11 @@ impl Endpoint {
         RequestHandle::new(self.requests.handles.add(ticket, cleanup))
     }
 
-    /// Adds the calls of a kind of keyed servers, and forgets those of routers that have ended.
+    /// Registers the router for a kind of keyed server, and removes unused routers that have
+    /// exited.
     pub(super) fn add_router(&mut self, router: ProcessId, calls: DirectCalls) {
         let is_used = |router| {
-            let mut open = self.requests.open.values().chain(&self.requests.held);
+            let mut open = self.requests.open.values().chain(&self.requests.paused);
             open.any(|open| open.keyed.as_ref().is_some_and(|(of, _)| *of == router))
         };
         let routers = self.requests.keyed.keys().copied();
@@ -220,9 +223,9 @@ impl Endpoint {
         }
     }
 
-    /// Gives the open requests their answers. They fail if the process that made them has ended.
-    pub(super) fn take_answers(&mut self) {
-        while mem::take(&mut self.requests.has_news)
+    /// Dispatches replies to the open requests. All requests fail if the caller process has exited.
+    pub(super) fn process_replies(&mut self) {
+        while mem::take(&mut self.requests.has_activity)
             && let Some(caller) = self.requests.caller
         {
             while let Some(input) = self.host.receive(caller.serial) {
@@ -230,10 +233,10 @@ impl Endpoint {
                     self.on_answer(number, result);
                 }
             }
-            self.resume_held();
+            self.resume_paused_calls();
             if self.is_down(caller) {
                 let open = mem::take(&mut self.requests.open).into_values();
-                for open in open.chain(mem::take(&mut self.requests.held)) {
+                for open in open.chain(mem::take(&mut self.requests.paused)) {
                     self.end_attempt(&open);
                     let ended = CallError::Failed(Failure::Exited(ExitReason::Shutdown));
                     self.continue_request(open.ticket, open.request, Err(ended));
@@ -241,15 +244,15 @@ impl Endpoint {
                 self.requests.caller = None;
             }
         }
-        self.continue_sends();
+        self.poll_group_sends();
     }
 
-    /// Ends what belongs to the handles that the application has dropped.
-    pub(super) fn end_dropped(&mut self) {
+    /// Cleans up after the handles that the application has dropped.
+    pub(super) fn clean_up_dropped(&mut self) {
         self.requests.handles.take_dropped().into_iter().for_each(|it| self.clean_up(it));
     }
 
-    /// Gives the application an outcome.
+    /// Delivers an outcome to the application.
     pub(super) fn complete(&mut self, ticket: Ticket, outcome: Outcome) {
         let (is_awaited, cleanup) = self.requests.handles.complete(ticket, outcome);
         cleanup.into_iter().for_each(|it| self.clean_up(it));
@@ -263,7 +266,7 @@ impl Endpoint {
             Ok(call) => call,
             Err(error) => return self.on_outcome(ticket, Err(error)),
         };
-        // The cache of a router that has ended is not kept current.
+        // Once a router has exited, its location cache is stale and must not be used.
         let keyed = match server {
             Target::Process(router) if !self.is_down(router) => {
                 let calls = self.requests.keyed.get_mut(&router);
@@ -292,12 +295,12 @@ impl Endpoint {
             Some((server, payload, timeout)) => {
                 self.send_call(open, server.into(), payload, timeout)
             }
-            None => self.requests.held.push(open),
+            None => self.requests.paused.push(open),
         }
     }
 
-    pub(super) fn resume_held(&mut self) {
-        for OpenRequest { ticket, request, keyed } in mem::take(&mut self.requests.held) {
+    pub(super) fn resume_paused_calls(&mut self) {
+        for OpenRequest { ticket, request, keyed } in mem::take(&mut self.requests.paused) {
             if let Some((router, mut attempt)) = keyed
                 && let Some(calls) = self.requests.keyed.get_mut(&router)
             {
@@ -318,7 +321,7 @@ impl Endpoint {
     }
 
     fn send_call(&mut self, open: OpenRequest, server: Target, payload: Bytes, timeout: Duration) {
-        let number = self.as_caller(|cx| {
+        let number = self.act_as_caller(|cx| {
             cx.set_trace(open.request.trace());
             cx.call(Server::Process(server), payload, Some(timeout))
         });
@@ -368,10 +371,10 @@ impl Endpoint {
     fn clean_up(&mut self, cleanup: Cleanup) {
         match cleanup {
             Cleanup::Send(server, payload) => {
-                // Any other error means that the node stops, which ends the holder too.
-                let sent = self.as_caller(|cx| cx.send(&server, payload.clone()));
+                // Any other error means that the node is shutting down, which ends the holder too.
+                let sent = self.act_as_caller(|cx| cx.send(&server, payload.clone()));
                 if matches!(sent, Err(ServiceError::Node(CommandError::QueueFull(_)))) {
-                    // The next turn finds it among the dropped handles again.
+                    // Requeue the cleanup as a dropped handle, so that the next turn retries it.
                     drop(self.new_handle::<()>(Some(Cleanup::Send(server, payload))));
                 }
             }
@@ -379,7 +382,7 @@ impl Endpoint {
         }
     }
 
-    fn as_caller<R>(
+    fn act_as_caller<R>(
         &mut self,
         code: impl FnOnce(&mut ActorContext<'_>) -> R,
     ) -> Result<R, ServiceError> {
@@ -392,8 +395,8 @@ impl Endpoint {
     }
 
     fn is_down(&self, process: ProcessId) -> bool {
-        match self.own(process) {
-            Ok(serial) => !self.lives(serial),
+        match self.local_serial(process) {
+            Ok(serial) => !self.is_alive(serial),
             Err(_) => {
                 process.node == self.id() || self.requests.downs.contains(process, || self.now)
             }

@@ -1,4 +1,4 @@
-//! The servers of the library on an endpoint: their start, and the check of a lease.
+//! Starts the built-in cluster services on an endpoint, and checks leases.
 
 use alloc::boxed::Box;
 
@@ -13,8 +13,8 @@ use crate::types::{CommandError, Duration, Instant, ProcessId, ProcessName};
 
 /// Leases and keyed servers.
 impl Endpoint {
-    /// Starts a server of the library. A [request](Endpoint::request) starts those of groups and topics by
-    /// itself. A voter of leases keeps its highest fencing number in the state of
+    /// Starts a built-in service. A [request](Endpoint::request) starts the group and topic
+    /// services automatically. A lease voter persists its highest fencing token through
     /// [`Io::Store`](super::Io::Store).
     ///
     /// # Errors
@@ -44,17 +44,18 @@ impl Endpoint {
         Ok(process)
     }
 
-    /// Returns the leases of the cluster, and starts the lease server unless it runs.
+    /// Returns a client for the cluster's leases, and starts the lease server if necessary.
     ///
-    /// Call this right after the start of each voter, and on each node that holds leases or hosts keyed
-    /// servers. A voter is not [ready](Endpoint::check_ready) until it votes, which takes the length of a
-    /// lease.
+    /// Call this right after starting each voter, and on each node that holds leases or hosts keyed
+    /// servers. A voter is not [ready](Endpoint::check_ready) until it starts voting, which takes
+    /// one lease duration.
     ///
     /// # Errors
-    /// [`ServiceError::OtherOptions`] if the node uses others already; [`ServiceError::Node`].
+    /// [`ServiceError::OtherOptions`] if the lease server already runs with different options, or
+    /// [`ServiceError::Node`].
     pub fn leases(&mut self, now: Instant, options: LeaseOptions) -> Result<Leases, ServiceError> {
         let leases = Leases::new(&options, self.ticket().0);
-        match self.lease_server.as_ref().filter(|(server, _)| self.lives(*server)) {
+        match self.lease_server.as_ref().filter(|(server, _)| self.is_alive(*server)) {
             Some((_, own)) if *own == options => {}
             Some(_) => return Err(ServiceError::OtherOptions(self.id())),
             None => _ = self.start_service(now, Service::Leases(options))?,
@@ -62,29 +63,34 @@ impl Endpoint {
         Ok(leases)
     }
 
-    /// Checks that the holder of a lease may take a step now. Returns for how long no other process can get
-    /// the lease, unless the holder ends or gives it back. This checks the process and the name: if that
-    /// process has held the lease anew, ask for its fencing number again.
+    /// Checks that a lease is still valid. Returns for how long no other process can acquire it,
+    /// unless the holder exits or releases it.
+    ///
+    /// Only the process and the lease name are checked. If the same process has acquired the lease
+    /// again, request a new fencing token.
     ///
     /// # Errors
-    /// [`ServiceError::Ended`] if the lease is lost or given back. [`ServiceError::Suspended`] after a suspend
-    /// of the machine, until the next renewal; only an endpoint with
-    /// [clocks](super::EndpointOptions::set_clocks) notices that. A
-    /// [single node](LeaseOptions::single_node) needs no renewal.
+    /// - [`ServiceError::Ended`] if the lease was lost or released.
+    /// - [`ServiceError::Suspended`] after a system suspend, until the next renewal. Only an
+    ///   endpoint with [clocks](super::EndpointOptions::set_clocks) detects a suspend. A
+    ///   [single node](LeaseOptions::single_node) needs no renewal.
     pub fn check_lease(&mut self, now: Instant, lease: &Lease) -> Result<Duration, ServiceError> {
         self.set_time(now);
         let trusted_from = self.trusted_from();
         let holder = lease.holder();
         self.fire_timers();
-        let kill_at =
-            self.own(holder).ok().and_then(|it| self.node.kill_time(it, lease.wire_name()));
+        let kill_at = self
+            .local_serial(holder)
+            .ok()
+            .and_then(|it| self.node.kill_time(it, lease.wire_name()));
         let kill_at = kill_at.ok_or(ServiceError::Ended(holder))?;
         let remaining = lease.remaining_by(kill_at, self.now, trusted_from);
         if remaining.is_zero() { Err(ServiceError::Suspended) } else { Ok(remaining) }
     }
 
-    /// Lets this node run its share of the [keyed servers](crate::processes::keyed) of one kind, and call all
-    /// of them. `create` makes the server of a key. The node takes no share before [`Endpoint::leases`].
+    /// Makes this node a host and a client for one kind of [keyed server](crate::processes::keyed).
+    /// `create` builds the server for a key. The node hosts no shard until you call
+    /// [`Endpoint::leases`].
     ///
     /// # Errors
     /// As [`Endpoint::spawn`]. The name is taken if the node has this kind already.
@@ -112,7 +118,7 @@ impl Endpoint {
         self.start_router(now, options.router_name().clone(), KeyRouter::client(options))
     }
 
-    /// Reads the clocks. Returns the time since which the machine has not been suspended.
+    /// Reads the clocks. Returns the time since which no system suspend has been detected.
     pub(super) fn trusted_from(&mut self) -> Instant {
         self.read_clock();
         match self.suspends.as_mut().zip(self.clocks.as_ref()) {

@@ -1,4 +1,4 @@
-//! What the driver reports of its sockets, and the life of a connection from its dial to its end.
+//! The socket interface for drivers, and the life cycle of a connection from dial to close.
 
 use alloc::sync::Arc;
 use core::net::IpAddr;
@@ -9,12 +9,12 @@ use crate::connections::HEARD_EVERY;
 use crate::interface::Event;
 use crate::types::{Address, CloseReason, ConnectionId, Duration, Instant, OpenError};
 
-/// Sockets. All of these methods ignore a connection that has ended.
+/// Sockets. These methods all ignore connections that are already closed.
 impl Endpoint {
-    /// The listener has accepted a socket. Returns its identifier.
+    /// Reports a socket that the listener has accepted. Returns its identifier.
     ///
-    /// Pass the peer's address if you know it. Idle connections from one address then keep no other
-    /// peer out.
+    /// Pass the peer's address if you know it, so that idle connections from one address cannot
+    /// lock out other peers.
     pub fn accept(&mut self, now: Instant, source: Option<IpAddr>) -> ConnectionId {
         self.set_time(now);
         let id = ConnectionId::accepted(self.accepted);
@@ -48,23 +48,23 @@ impl Endpoint {
         if let Some(Connection { phase: Phase::Dialing { .. }, .. }) = self.connections.get(&id) {
             self.io.push_back(Io::Close(id));
             self.dial_next(id, error);
-            self.settle();
+            self.run_to_completion();
         }
     }
 
     /// The buffer for one read from a socket. Report the read with [`Endpoint::on_read`] before you
     /// call any other method.
     ///
-    /// `None` if the socket must not be read now, because a receiver is full or other sockets come
-    /// first. [`Io::Read`] then says when to go on.
+    /// Returns `None` if the socket must not be read now, because a receiver is full or it is the
+    /// turn of other sockets. [`Io::Read`] signals when to resume.
     pub fn read_buffer(&mut self, id: ConnectionId) -> Option<&mut [u8]> {
         let is_dialing = matches!(self.connections.get(&id)?.phase, Phase::Dialing { .. });
-        let waits = is_dialing || self.blocked.contains(&id) || self.next_reads.contains(&id);
-        (!waits).then_some(&mut self.read_buffer)
+        let is_paused = is_dialing || self.blocked.contains(&id) || self.next_reads.contains(&id);
+        (!is_paused).then_some(&mut self.read_buffer)
     }
 
-    /// A read has put `count` bytes into [`Endpoint::read_buffer`]. Zero means that the peer has closed
-    /// its side.
+    /// A read has put `count` bytes into [`Endpoint::read_buffer`]. Zero means that the peer has
+    /// closed its side.
     pub fn on_read(&mut self, now: Instant, id: ConnectionId, count: usize) {
         self.set_time(now);
         let Some(connection) = self.connections.get_mut(&id) else { return };
@@ -76,13 +76,13 @@ impl Endpoint {
             (Phase::Lingering, 0) => self.release(id),
             (Phase::Flushing { .. } | Phase::Lingering, _) => _ = self.next_reads.insert(id),
         }
-        self.settle();
+        self.run_to_completion();
     }
 
-    /// A read from the socket has failed.
+    /// Reports that a read from the socket has failed.
     ///
-    /// Do not report a write that fails. The last bytes of the peer may say why it has gone, and the
-    /// read behind them ends the connection.
+    /// Do not report a failed write. The peer's last bytes may explain why it disconnected, and the
+    /// read after them closes the connection.
     pub fn on_broken(&mut self, now: Instant, id: ConnectionId) {
         self.set_time(now);
         match self.connections.get(&id).map(|connection| &connection.phase) {
@@ -91,45 +91,47 @@ impl Endpoint {
             Some(Phase::Flushing { .. } | Phase::Lingering) => self.release(id),
             None => {}
         }
-        self.settle();
+        self.run_to_completion();
     }
 
     /// The bytes to write to a socket next, or `None` if there are none. Report each write with
     /// [`Endpoint::on_written`].
     ///
-    /// Write until this returns `None`. If the socket would block before that, go on when it is
-    /// writable: no further [`Io::Write`] comes meanwhile.
+    /// Write until this returns `None`. If the socket would block first, continue when it becomes
+    /// writable. There is no further [`Io::Write`] until then.
     pub fn write_buffer(&mut self, id: ConnectionId) -> Option<&[u8]> {
         let connection = self.connections.get_mut(&id)?;
         connection.is_writing = !connection.front().is_empty();
         connection.is_writing.then(|| connection.front())
     }
 
-    /// The socket has taken the first `count` bytes of [`Endpoint::write_buffer`].
+    /// Reports that the first `count` bytes of [`Endpoint::write_buffer`] were written.
     pub fn on_written(&mut self, now: Instant, id: ConnectionId, count: usize) {
         self.set_time(now);
         let Some(connection) = self.connections.get_mut(&id) else { return };
         connection.consume(count);
         if !connection.is_open() {
-            return self.end_flush(id);
+            return self.continue_close(id);
         }
         let freed = connection.queue.shares.freed();
         if freed != 0 {
-            self.on_lane_room(freed);
+            self.on_lane_capacity(freed);
         }
-        self.report_room(id);
-        self.settle();
+        self.report_congestion(id);
+        self.run_to_completion();
     }
 
-    /// Whether a connection has turned to TLS. [`Node::connections`](crate::Node::connections) lists
+    /// Whether a connection uses TLS. [`Node::connections`](crate::Node::connections) lists
     /// the connections.
     #[must_use]
     pub fn is_encrypted(&self, id: ConnectionId) -> bool {
         self.connections.get(&id).is_some_and(Connection::is_encrypted)
     }
 
-    /// Gives the node fresh randomness, and then the new connection. A virtual machine that is restored
-    /// from a snapshot would otherwise repeat its nonces. It always opens new connections.
+    /// Reseeds the node, and then reports the new connection to it.
+    ///
+    /// Without reseeding, a virtual machine that is restored from a snapshot would repeat its
+    /// nonces. Such a machine always has to open new connections, so this is the place to reseed.
     fn begin_handshake(&mut self, id: ConnectionId, event: Event) {
         self.next_reads.insert(id);
         let seed = (self.entropy.0)();
@@ -137,7 +139,7 @@ impl Endpoint {
         self.handle(event);
     }
 
-    /// Takes the first `count` bytes of the read buffer.
+    /// Processes the first `count` bytes of the read buffer.
     fn on_bytes(&mut self, id: ConnectionId, count: usize) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match connection.on_read(&self.read_buffer[..count]) {
@@ -145,9 +147,9 @@ impl Endpoint {
             Ok(Some(binding)) => self.handle(Event::Secured { connection: id, binding }),
             Err(error) => return self.fail(id, CloseReason::Tls(error)),
         }
-        self.take_frames(id);
-        // TLS answers by itself.
-        self.announce_write(id);
+        self.process_frames(id);
+        // TLS may have produced output of its own, such as a handshake message.
+        self.request_write(id);
         if let Some(connection) = self.connections.get_mut(&id)
             && connection.is_busy
             && self.now.since(connection.heard_at) >= HEARD_EVERY
@@ -157,8 +159,8 @@ impl Endpoint {
         }
     }
 
-    /// Tells the driver that a connection has bytes to write, unless it knows.
-    pub(super) fn announce_write(&mut self, id: ConnectionId) {
+    /// Emits [`Io::Write`] if a connection has bytes to write and the driver is not yet writing.
+    pub(super) fn request_write(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id)
             && !connection.is_writing
             && connection.has_output()
@@ -182,7 +184,7 @@ impl Endpoint {
             return;
         };
         let Some(address) = addresses.get(*next).cloned() else {
-            self.forget(id);
+            self.remove_connection(id);
             return self.feedback.push_back(Event::OpenFailed { connection: id, error });
         };
         *next += 1;
@@ -191,7 +193,7 @@ impl Endpoint {
         self.io.push_back(Io::Connect(id, address));
     }
 
-    /// Ends the dials and the closes that have taken too long.
+    /// Aborts the dials and graceful closes that have timed out.
     pub(super) fn expire_connections(&mut self) {
         while let Some(&(at, id)) = self.deadlines.first()
             && at <= self.now
@@ -206,16 +208,16 @@ impl Endpoint {
         }
     }
 
-    /// Ends an open connection that the node has not closed, and tells the node why.
+    /// Closes a connection after a failure, and reports the reason to the node.
     pub(super) fn fail(&mut self, id: ConnectionId, reason: CloseReason) {
-        // After an error of TLS, the peer gets the alert.
+        // After a TLS error, flush so that the peer receives the alert.
         self.close(id, matches!(reason, CloseReason::Tls(_)));
         self.feedback.push_back(Event::Closed { connection: id, reason });
     }
 
     /// Closes a connection. No frame of it reaches the node after this.
     pub(super) fn close(&mut self, id: ConnectionId, flush: bool) {
-        // Refused strangers that stay must not use up the sockets of the process.
+        // Limit lingering for unauthenticated peers, so that they cannot exhaust our sockets.
         let has_room = self.deadlines.len() < self.node.config().connections.max_pending;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match connection.phase {
@@ -226,13 +228,13 @@ impl Endpoint {
         self.set_deadline(id, Some(self.now + self.limits.flush_deadline));
         self.blocked.remove(&id);
         self.next_reads.insert(id);
-        self.update_signal_room(id);
-        self.announce_write(id);
-        self.end_flush(id);
+        self.update_signal_backpressure(id);
+        self.request_write(id);
+        self.continue_close(id);
     }
 
-    /// Goes on with the close of a connection if all of its queue is written.
-    fn end_flush(&mut self, id: ConnectionId) {
+    /// Advances a graceful close once the send queue is flushed.
+    fn continue_close(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let is_written = connection.front().is_empty();
         match connection.phase {
@@ -245,18 +247,18 @@ impl Endpoint {
         }
     }
 
-    /// Lets the driver drop a socket.
+    /// Removes a connection, and tells the driver to drop its socket.
     fn release(&mut self, id: ConnectionId) {
-        self.forget(id);
+        self.remove_connection(id);
         self.io.push_back(Io::Close(id));
     }
 
-    fn forget(&mut self, id: ConnectionId) {
+    fn remove_connection(&mut self, id: ConnectionId) {
         self.set_deadline(id, None);
         self.blocked.remove(&id);
         self.next_reads.remove(&id);
-        if let Some(peer) = self.connections.remove(&id).and_then(|gone| gone.holds_signals_to) {
-            self.publish_signal_room(peer);
+        if let Some(peer) = self.connections.remove(&id).and_then(|gone| gone.signals_paused_to) {
+            self.publish_signal_backpressure(peer);
         }
     }
 

@@ -1,7 +1,8 @@
-//! The stored state of an endpoint: the membership, and the highest fencing number of a voter.
+//! The persistent state of an endpoint: the membership, and a voter's highest fencing token.
 //!
-//! A driver stores one value. So the number stands in the last entry of the [`Snapshot`], in the form of a
-//! removed node, and the manager never sees it. A release that does not know the entry still reads the state.
+//! A driver stores only one value, so the token is appended to the [`Snapshot`] as an entry for a
+//! fake removed node, which the manager never sees. Releases that do not know about this entry can
+//! still read the snapshot.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -16,34 +17,36 @@ use crate::services::leases::FENCE_STORE;
 use crate::types::{Failure, Incarnation, NodeId, ReplyTo, read_whole};
 use crate::wire::Entry;
 
-/// Mixed with the identifier of the node, so that no node takes the number of another for its own.
-const MARK: u64 = u64::from_be_bytes(*b"#fences#");
+/// XORed with the local node's ID to get the ID of the fake entry, so that no node mistakes another
+/// node's token for its own.
+const FENCE_ENTRY_MASK: u64 = u64::from_be_bytes(*b"#fences#");
 
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    /// What the manager has stored last.
+    /// The manager's most recent snapshot.
     membership: Option<Bytes>,
     pub(super) fence: Option<u64>,
-    /// The calls of the lease server whose numbers wait for the driver, and those whose numbers it has taken.
+    /// The lease server's store calls whose [`Io::Store`] the driver has not taken yet.
     waiting: Vec<ReplyTo>,
+    /// The store calls whose [`Io::Store`] the driver has taken. The next turn replies to them.
     taken: Vec<ReplyTo>,
 }
 
 impl Store {
-    /// Takes the fencing number out of the state of the last run.
+    /// Removes the fencing token from the previous incarnation's snapshot.
     pub(super) fn open(stored: &mut Option<Snapshot>, manager: &ManagerConfig) -> Self {
         let mut fence = None;
         if let Some(Snapshot { name, entries, .. }) = stored {
-            let numbers = entries.extract_if(.., |entry| entry.node == mark_of(name.id()));
+            let numbers = entries.extract_if(.., |entry| entry.node == fence_entry_id(name.id()));
             fence = numbers.map(|entry| entry.removed.0).max();
         }
-        // Only the number was stored.
+        // If a custom manager stored nothing, the snapshot only carried the token, so discard it.
         let is_custom = matches!(manager, ManagerConfig::Custom);
         stored.take_if(|stored| fence.is_some() && is_custom && stored.entries.is_empty());
         Self { membership: stored.as_ref().map(Snapshot::encode), fence, ..Self::default() }
     }
 
-    /// The driver has taken an [`Io::Store`]. It performs that before its next turn.
+    /// The driver has taken an [`Io::Store`], which it completes before its next turn.
     pub(super) fn on_taken(&mut self) {
         self.taken.append(&mut self.waiting);
     }
@@ -52,7 +55,7 @@ impl Store {
         !self.taken.is_empty()
     }
 
-    /// The answers for the lease server, at the beginning of a turn.
+    /// Takes the replies for the lease server. Called at the start of a turn.
     pub(super) fn confirmations(&mut self) -> impl Iterator<Item = Event> + use<> {
         mem::take(&mut self.taken).into_iter().map(|call| built_in::reply(call, Ok(Bytes::new())))
     }
@@ -64,7 +67,7 @@ impl Endpoint {
         self.store();
     }
 
-    /// Whether this is a request of the lease server to store its number.
+    /// Whether this is the lease server's request to persist its fencing token.
     pub(super) fn is_for_store(&self, request: &Request) -> bool {
         matches!(&request.servant, Servant::Function(name) if name.as_str() == FENCE_STORE)
             && request.reply_to.node == self.id()
@@ -91,7 +94,7 @@ impl Endpoint {
         let with_fence = self.store.fence.and_then(|fence| {
             let membership = self.store.membership.as_deref();
             let mut snapshot = membership.map_or_else(|| Ok(empty()), Snapshot::decode).ok()?;
-            let node = mark_of(name.id());
+            let node = fence_entry_id(name.id());
             let removed = Incarnation(fence);
             snapshot.entries.push(Entry { node, removed, presence: None });
             Some(snapshot.encode())
@@ -102,6 +105,6 @@ impl Endpoint {
     }
 }
 
-const fn mark_of(node: NodeId) -> NodeId {
-    NodeId::from_u64(node.as_u64() ^ MARK)
+const fn fence_entry_id(node: NodeId) -> NodeId {
+    NodeId::from_u64(node.as_u64() ^ FENCE_ENTRY_MASK)
 }

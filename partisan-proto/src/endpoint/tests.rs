@@ -1,5 +1,6 @@
-//! Endpoints that are wired in memory.
+//! Tests of endpoints on an in-memory network.
 
+mod encryption;
 mod keyed;
 mod leases;
 mod requests;
@@ -81,7 +82,7 @@ fn attach(net: &mut Network, index: usize) -> ProcessId {
     net[index].attach(now, SpawnOptions::default()).unwrap()
 }
 
-/// Sends the numbers below `end`, one for each message that it sends itself.
+/// Sends the numbers below `end`, in batches of 100. A message to itself triggers each batch.
 #[derive(Debug)]
 struct Counting {
     to: NodeId,
@@ -117,7 +118,8 @@ fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
     while next < 60_000 {
         let before = next;
         net.run_for(SECOND);
-        // The mailbox, the sender's queue, the socket and one read: each message has 106 bytes.
+        // The bound covers the mailbox, the send queue, the socket and one read. A frame is 106
+        // bytes.
         let waiting = net[1].host().waiting(INBOX).unwrap().messages;
         assert!(waiting <= 100 + (16 + 64 + 64) * 1024 / 106, "{waiting}");
         for payload in inbox(&mut net, 1) {
@@ -130,7 +132,7 @@ fn all_messages_of_an_actor_reach_a_slow_receiver_in_bounded_memory() {
 }
 
 #[test]
-fn a_refused_sender_is_told_as_soon_as_the_queue_has_drained() {
+fn a_blocked_sender_gets_writable_as_soon_as_the_queue_drains() {
     let mut net = small_pair();
     let sent = (0..).take_while(|_| send(&mut net, vec![0; 1018]).is_ok()).count();
     assert_eq!((sent, send(&mut net, "")), (16, Err(CommandError::QueueFull(net[1].id()))));
@@ -141,7 +143,7 @@ fn a_refused_sender_is_told_as_soon_as_the_queue_has_drained() {
 }
 
 #[test]
-fn a_paused_receiver_holds_its_senders_and_no_other_mailbox() {
+fn a_full_mailbox_pauses_only_its_own_senders() {
     let mut net = small_pair();
     let other = Destination::name("other").unwrap();
     net[1].open_mailbox(&other, Load::MAILBOX).unwrap();
@@ -163,7 +165,7 @@ fn a_paused_receiver_holds_its_senders_and_no_other_mailbox() {
 }
 
 #[test]
-fn beyond_the_overflow_a_socket_is_not_read_until_there_is_room() {
+fn a_socket_is_not_read_while_the_mailbox_overflow_is_exhausted() {
     let mut net = cluster(2, |_, options| {
         (options.host.mailbox.messages, options.host.overflow_bytes) = (10, 0);
     });
@@ -179,7 +181,7 @@ fn beyond_the_overflow_a_socket_is_not_read_until_there_is_room() {
 }
 
 #[test]
-fn a_sender_waits_for_a_full_mailbox_of_its_own_node() {
+fn a_full_local_mailbox_applies_backpressure() {
     let mut net = small_pair();
     let now = net.now();
     let me = net[0].id();
@@ -238,7 +240,7 @@ fn acknowledged_messages_and_broadcasts_arrive_and_are_announced() {
 }
 
 #[test]
-fn a_fast_broadcaster_waits_for_its_neighbors_and_loses_nothing() {
+fn a_fast_broadcaster_is_paced_and_loses_nothing() {
     let mut net = cluster(3, |_, _| {});
     let handler = HandlerId::of(&"default".parse().unwrap());
     net[2].subscribe(handler, Subscription::lossless(Load::MAILBOX)).unwrap();
@@ -267,7 +269,7 @@ fn a_fast_broadcaster_waits_for_its_neighbors_and_loses_nothing() {
 }
 
 #[test]
-fn functions_of_the_application_and_built_in_ones_answer() {
+fn registered_and_built_in_functions_reply() {
     let mut net = small_pair();
     let now = net.now();
     let there = net[1].id();
@@ -336,7 +338,7 @@ fn attached_processes_carry_a_stream_that_is_longer_than_all_queues() {
 }
 
 #[test]
-fn the_signals_of_a_process_wait_only_while_their_own_share_is_full() {
+fn signals_are_paused_only_while_their_own_queue_share_is_full() {
     let mut net = small_pair();
     let now = net.now();
     let watcher = attach(&mut net, 0);
@@ -383,11 +385,11 @@ fn interposers_drop_delay_repeat_and_rewrite_on_both_sides() {
     }
 }
 
-/// Says goodbye to a process when it is asked to end.
+/// Sends a last message to a process when it is asked to exit.
 #[derive(Debug)]
-struct Polite(Target);
+struct SendsOnExit(Target);
 
-impl Actor for Polite {
+impl Actor for SendsOnExit {
     fn handle(&mut self, cx: &mut ActorContext<'_>, _: Input) {
         cx.send(&self.0, "goodbye".into());
         cx.end(ExitReason::Shutdown);
@@ -395,12 +397,12 @@ impl Actor for Polite {
 }
 
 #[test]
-fn a_stop_ends_the_processes_and_writes_the_queues_before_the_sockets_close() {
+fn graceful_shutdown_stops_processes_and_flushes_queues_before_closing_sockets() {
     let mut net = cluster(2, |_, _| {});
     let now = net.now();
     let listener = attach(&mut net, 1);
     let traps = SpawnOptions { trap_exit: true, ..SpawnOptions::default() };
-    net[0].spawn(now, Polite(listener.into()), traps).unwrap();
+    net[0].spawn(now, SendsOnExit(listener.into()), traps).unwrap();
     send(&mut net, vec![0; 500_000]).unwrap();
     net[0].stop(now);
     assert!(!net[0].is_stopped());
@@ -416,7 +418,7 @@ fn a_stop_ends_the_processes_and_writes_the_queues_before_the_sockets_close() {
 }
 
 #[test]
-fn a_stop_ends_at_the_flush_deadline_if_the_peer_does_not_read() {
+fn shutdown_completes_at_the_flush_deadline_if_the_peer_does_not_read() {
     let mut net = small_pair();
     let now = net.now();
     net[0].stop(now);
@@ -427,7 +429,7 @@ fn a_stop_ends_at_the_flush_deadline_if_the_peer_does_not_read() {
 }
 
 #[test]
-fn each_address_of_a_contact_is_dialed_for_a_limited_time() {
+fn a_dial_timeout_moves_on_to_the_next_address() {
     let mut net = cluster(1, |_, _| {});
     let now = net.now();
     let addresses = vec![Network::address(7), Network::address(8)];
@@ -448,7 +450,7 @@ fn each_address_of_a_contact_is_dialed_for_a_limited_time() {
 }
 
 #[test]
-fn a_stranger_that_announces_a_long_frame_is_dropped_at_once() {
+fn an_oversized_frame_before_the_handshake_closes_the_connection() {
     let mut net = cluster(1, |_, _| {});
     let now = net.now();
     let endpoint = &mut net[0];
@@ -463,7 +465,7 @@ fn a_stranger_that_announces_a_long_frame_is_dropped_at_once() {
 }
 
 #[test]
-fn a_busy_actor_leaves_time_for_the_sockets() {
+fn a_busy_actor_does_not_starve_the_sockets() {
     let mut net = small_pair();
     let now = net.now();
     let me = net[0].id();
@@ -499,74 +501,8 @@ fn discovery_joins_what_a_lookup_finds_and_makes_the_node_ready() {
     assert!(!net.events(0).iter().any(|event| matches!(event, EndpointEvent::Reply { .. })));
 }
 
-fn with_secret(options: &mut EndpointOptions, encryption: EncryptionMode) {
-    options.config.secret = Some(Secret("a secret of the cluster".into()));
-    options.encryption = encryption;
-}
-
 #[test]
-fn a_node_with_a_secret_says_that_it_does_not_encrypt() {
-    let mut net = cluster(2, |_, options| with_secret(options, EncryptionMode::Off));
-    assert_eq!(net.events(0)[0], EndpointEvent::NotEncrypting);
-    assert_eq!(net[0].node().members().len(), 2);
-    let without_secret = net.start(|options| options.encryption = EncryptionMode::Required);
-    assert_eq!(without_secret, Err(StartError::CannotEncrypt));
-}
-
-#[test]
-fn a_changed_secret_admits_the_nodes_that_have_it() {
-    let new = Secret("another secret of the cluster".into());
-    let mut net = cluster(2, |index, options| {
-        with_secret(options, EncryptionMode::Off);
-        if index == 1 {
-            options.config.secret = Some(new.clone());
-        }
-    });
-    assert_eq!(net[0].node().members().len(), 1);
-    net[0].change_secret(new.clone(), None).unwrap();
-    net.run_for(10 * SECOND);
-    assert_eq!(net[0].node().members().len(), 2);
-    assert_eq!(cluster(1, |_, _| {})[0].change_secret(new, None), Err(SecretError::NoSecret));
-}
-
-#[cfg(feature = "tls")]
-#[test]
-fn a_damaged_record_ends_its_connection_and_the_peer_is_told() {
-    let mut net = cluster(2, |_, options| with_secret(options, EncryptionMode::Required));
-    let now = net.now();
-    let lane = net[1].node().connections()[1].connection;
-    let record = [&[23, 3, 3, 0, 20][..], &[0; 20]].concat();
-    net[1].read_buffer(lane).unwrap()[..25].copy_from_slice(&record);
-    net[1].on_read(now, lane, 25);
-    net.run_for(5 * SECOND);
-    assert_eq!([0, 1].map(|index| net[index].node().counters().tls_failures), [1, 1]);
-    send(&mut net, "on a new lane").unwrap();
-    net.run_for(Duration::ZERO);
-    assert_eq!(inbox(&mut net, 1), ["on a new lane"]);
-}
-
-#[cfg(feature = "tls")]
-#[test]
-fn endpoints_encrypt_with_those_that_can_and_a_requirement_refuses_the_others() {
-    let modes = [EncryptionMode::Preferred, EncryptionMode::Required, EncryptionMode::Off];
-    let mut net = cluster(3, |index, options| with_secret(options, modes[index]));
-    let encrypted = |endpoint: &Endpoint, peer: NodeId| -> Vec<bool> {
-        let to_peer = endpoint.node().connections().into_iter().filter(|one| one.peer == peer);
-        to_peer.map(|one| endpoint.is_encrypted(one.connection)).collect()
-    };
-    assert_eq!(encrypted(&net[0], net[1].id()), [true, true]);
-    assert_eq!(encrypted(&net[0], net[2].id()), [false, false]);
-    assert!(encrypted(&net[1], net[2].id()).is_empty());
-    assert!(!net.events(0).contains(&EndpointEvent::NotEncrypting));
-    send(&mut net, vec![7; 300_000]).unwrap();
-    let now = net.now();
-    net[0].stop(now);
-    net.run_for(Duration::ZERO);
-    assert!(net[0].is_stopped() && inbox(&mut net, 1) == [vec![7; 300_000]]);
-}
-
-#[test]
-fn a_subscriber_that_has_taken_the_last_broadcast_is_told_of_the_next() {
+fn a_drained_subscription_is_notified_of_the_next_broadcast() {
     let mut net = cluster(2, |_, _| {});
     let handler = HandlerId::of(&"default".parse().unwrap());
     net[1].subscribe(handler, Subscription::lossy(Load::MAILBOX)).unwrap();
@@ -595,7 +531,7 @@ fn the_events_of_an_application_that_only_receives_stay_bounded() {
 }
 
 #[test]
-fn a_command_gives_no_process_the_name_of_a_mailbox() {
+fn a_process_cannot_register_the_name_of_a_mailbox() {
     let mut net = cluster(1, |_, _| {});
     net[0].open_mailbox(&Destination::name("mail").unwrap(), Load::MAILBOX).unwrap();
     let now = net.now();
@@ -615,7 +551,7 @@ fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
 
     use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
 
-    /// Answers when another thread has called the waker that it has left here.
+    /// Publishes its waker, and replies after that waker is woken.
     #[derive(Debug)]
     struct Waits(Arc<OnceLock<Waker>>);
 
@@ -627,8 +563,8 @@ fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
 
     impl AsyncServer for Waits {
         async fn handle_call(&mut self, (): (), _: &AsyncContext) {
-            let left = &*self.0;
-            core::future::poll_fn(|task| match left.set(task.waker().clone()) {
+            let waker_slot = &*self.0;
+            core::future::poll_fn(|task| match waker_slot.set(task.waker().clone()) {
                 Ok(()) => Poll::Pending,
                 Err(_) => Poll::Ready(()),
             })
@@ -644,12 +580,12 @@ fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
         }
     }
 
-    let left = Arc::new(OnceLock::new());
+    let waker_slot = Arc::new(OnceLock::new());
     let driver = Arc::new(Woken(AtomicBool::new(false)));
     let mut net = cluster(1, |_, options| options.waker = Some(Arc::clone(&driver).into()));
     let now = net.now();
     let me = attach(&mut net, 0);
-    let server = AsyncServerProcess::of_async(Waits(Arc::clone(&left)));
+    let server = AsyncServerProcess::of_async(Waits(Arc::clone(&waker_slot)));
     let options = SpawnOptions { name: Some(name("waits")), ..SpawnOptions::default() };
     net[0].spawn(now, server, options).unwrap();
     let server = ServerRef::<Waits>::named(me.node, name("waits"));
@@ -658,7 +594,7 @@ fn an_async_server_may_await_any_future_if_the_driver_has_a_waker() {
     assert_eq!(net[0].receive(me), None);
 
     driver.0.store(false, Ordering::Relaxed);
-    left.get().unwrap().wake_by_ref();
+    waker_slot.get().unwrap().wake_by_ref();
     assert!(driver.0.load(Ordering::Relaxed));
     let now = net.now();
     assert_eq!(net[0].poll_io(now), None);

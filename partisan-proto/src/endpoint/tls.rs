@@ -1,4 +1,4 @@
-//! Encrypts the bytes of connections. [`connections::tls`](crate::connections::tls) has the rules.
+//! TLS for an endpoint's connections. [`connections::tls`](crate::connections::tls) has the rules.
 
 use alloc::boxed::Box;
 use alloc::string::ToString;
@@ -19,7 +19,7 @@ use crate::wire::{Hello, Role};
 /// How many bytes are encrypted at a time.
 const CHUNK: usize = 64 << 10;
 
-/// Turns the connections of a node to TLS.
+/// Upgrades a node's connections to TLS.
 #[derive(Debug)]
 pub(super) struct Encryptor(Credentials);
 
@@ -37,7 +37,7 @@ impl Encryptor {
         secrets.map(|secret| tls::stretch(secret, &config.cluster)).collect()
     }
 
-    /// Begins a session after these hellos. The frames that are in the queue now stay unencrypted.
+    /// Starts TLS after the two hellos. Frames that are already queued are sent in plaintext.
     pub(super) fn begin(
         &self,
         ours: &Hello,
@@ -57,7 +57,7 @@ impl Encryptor {
                 .map(Connection::from),
         };
         let mut tls = tls.map_err(|error| tls::cause(&error))?;
-        // `front` gives it one chunk at a time.
+        // rustls needs no buffer limit, because `front` feeds it one chunk at a time.
         tls.set_buffer_limit(None);
         let output = queue.front().to_vec();
         queue.consume(output.len());
@@ -84,7 +84,7 @@ enum State {
 }
 
 impl Session {
-    /// Appends the plain text in `bytes` to `input`. Returns the binding if they end the handshake.
+    /// Decrypts `bytes` into `input`. Returns the channel binding if they complete the handshake.
     pub(super) fn decrypt(
         &mut self,
         bytes: &[u8],
@@ -103,7 +103,7 @@ impl Session {
     }
 
     fn read(&mut self, mut bytes: &[u8], input: &mut BytesMut) -> Result<(), TlsError> {
-        // After the peer's `close_notify`, rustls takes no more bytes. The end of the socket follows.
+        // After the peer's `close_notify`, rustls accepts no more bytes. EOF follows on the socket.
         while !bytes.is_empty() && self.tls.read_tls(&mut bytes).or(Err(TlsError::Corrupt))? > 0 {
             self.tls.process_new_packets().map_err(|error| tls::cause(&error))?;
             let mut reader = self.tls.reader();
@@ -136,7 +136,7 @@ impl Session {
         &self.output[self.written..]
     }
 
-    /// The first `count` bytes of [`Session::front`] are written.
+    /// Marks the first `count` bytes of [`Session::front`] as written.
     pub(super) fn consume(&mut self, count: usize) {
         self.written += count.min(self.output.len() - self.written);
     }

@@ -1,8 +1,9 @@
-//! One turn of the driver's loop: which actors take a step in it, and on which time.
+//! Schedules actor steps within one turn (iteration) of the driver's loop.
 //!
-//! A keyed server or the holder of a lease must not begin a step after its lease has ended. Any step may take
-//! long, so the time is *stale* after each. With the driver's clocks the endpoint reads it again. Without
-//! them these actors wait until the driver tells a new time, and all others go on.
+//! A keyed server or a lease holder must not start a step after its lease has expired. Any step may
+//! take long, so the current time is *stale* after each one. If the endpoint has the driver's
+//! clocks, it reads the time again. Otherwise it defers these actors until the driver passes a
+//! newer time, while all other actors keep running.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -15,36 +16,36 @@ use super::{Endpoint, Io};
 use crate::interface::Event;
 use crate::types::{Instant, Serial};
 
-/// The steps that wait, and what the present turn has used.
+/// The run queue, and the budget that the current turn has used.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     ready: VecDeque<Step>,
-    /// The steps that wait for a new time.
+    /// Steps that are deferred until the time is fresh again.
     deferred: VecDeque<Step>,
-    /// How many of all these steps are a [`Step::Resume`].
+    /// How many steps in both queues are a [`Step::Resume`].
     resumes: usize,
     wakeup: Option<Arc<Wakeup>>,
     /// `None` between two turns.
-    present: Option<Turn>,
+    current: Option<Turn>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Turn {
     began: Instant,
     steps: usize,
-    /// The time on which the last step ran.
+    /// The time at which the last step started.
     stepped_at: Instant,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// The actor starts, or takes an input.
+    /// Starts the actor, or passes it an input.
     Run(Serial),
-    /// The actor waits for something outside its context, and is asked whether that is ready.
+    /// Polls an actor that awaits an external future.
     Resume(Serial),
 }
 
-/// Remembers a wake that comes while the waiting actors are asked. That may take several turns.
+/// Records a wake, so that it is not lost during a round of polling, which can span several turns.
 #[derive(Debug)]
 struct Wakeup {
     is_due: AtomicBool,
@@ -61,7 +62,7 @@ impl Turns {
         !self.ready.is_empty() || !self.deferred.is_empty()
     }
 
-    /// An actor has a step to take.
+    /// Schedules a step of an actor.
     pub(super) fn on_ready(&mut self, process: Serial, is_urgent: bool) {
         match is_urgent {
             true => self.ready.push_front(Step::Run(process)),
@@ -69,7 +70,7 @@ impl Turns {
         }
     }
 
-    fn ask_waiting_soon(&self) {
+    fn request_poll(&self) {
         self.wakeup.iter().for_each(|it| it.is_due.store(true, Ordering::Release));
     }
 }
@@ -83,13 +84,13 @@ impl Wake for Wakeup {
 
 /// The turn.
 impl Endpoint {
-    /// The next task for the driver. Call it until it returns `None`, once in each turn of the loop. Timers
-    /// fire and actors run in these calls, within the [`Limits`](super::Limits) of a turn.
+    /// Returns the next task for the driver. In each turn, call this until it returns `None`.
+    /// Timers fire and actors run inside these calls, within the turn's [`Limits`](super::Limits).
     ///
-    /// Read the clock for each call. Keyed servers and the holders of leases rely on `now`.
+    /// Read the clock before each call, because keyed servers and lease holders rely on `now`.
     pub fn poll_io(&mut self, now: Instant) -> Option<Io> {
         self.set_time(now);
-        match self.turns.present {
+        match self.turns.current {
             None => self.begin_turn(),
             Some(turn) if self.io.is_empty() && !self.turns.deferred.is_empty() => {
                 if now > turn.stepped_at {
@@ -102,7 +103,7 @@ impl Endpoint {
         match io {
             Some(Io::Store(_)) => self.store.on_taken(),
             Some(_) => {}
-            None => self.turns.present = None,
+            None => self.turns.current = None,
         }
         io
     }
@@ -114,43 +115,43 @@ impl Endpoint {
         }
     }
 
-    /// Fires the timers of the node that are due. One of them kills the holders whose leases end.
+    /// Fires the node's due timers, including the one that kills holders of expiring leases.
     pub(super) fn fire_timers(&mut self) {
         if self.out.wake_at.is_some_and(|(at, _)| at <= self.now) {
             self.handle(Event::Wake);
         }
     }
 
-    /// Does a bounded part of the work that waits.
+    /// Starts a turn, and does a bounded amount of the pending work.
     fn begin_turn(&mut self) {
-        self.has_made_room = false;
-        // These are the application's, and so take turns with the actors at a lane that has room again.
-        self.continue_sends();
-        self.resume_held();
-        self.continue_actors();
+        self.has_freed_capacity = false;
+        // These sends are the application's, so they go before the actors that were paused for it.
+        self.poll_group_sends();
+        self.resume_paused_calls();
+        self.resume_actors();
         self.feedback.extend(self.store.confirmations());
-        self.end_dropped();
+        self.clean_up_dropped();
         self.fire_timers();
         self.expire_connections();
-        self.end_delays();
+        self.release_delayed_frames();
         self.poll_discoveries();
-        self.settle();
+        self.run_to_completion();
         if self.turns.resumes == 0 {
-            self.turns.ask_waiting_soon();
+            self.turns.request_poll();
         }
         self.run_steps(Turn { began: self.now, steps: 0, stepped_at: self.now });
         for id in self.blocked.clone() {
-            self.take_frames(id);
+            self.process_frames(id);
         }
-        self.settle();
+        self.run_to_completion();
         self.io.extend(mem::take(&mut self.next_reads).into_iter().map(Io::Read));
     }
 
-    /// Runs steps until none is left that may run, or the turn has reached a limit. The driver has just
-    /// told the time.
+    /// Runs steps until none is runnable or the turn reaches a limit. The caller guarantees that
+    /// `self.now` is fresh.
     fn run_steps(&mut self, mut turn: Turn) {
         let mut is_stale = false;
-        let mut has_asked = false;
+        let mut has_polled = false;
         loop {
             if self.clocks.is_some() {
                 self.read_clock();
@@ -162,10 +163,10 @@ impl Endpoint {
             }
             let deferred = if is_stale { None } else { self.turns.deferred.pop_front() };
             let Some(step) = deferred.or_else(|| self.turns.ready.pop_front()) else {
-                if mem::replace(&mut has_asked, true) {
+                if mem::replace(&mut has_polled, true) {
                     break;
                 }
-                self.ask_waiting();
+                self.poll_waiting_actors();
                 continue;
             };
             let (Step::Run(process) | Step::Resume(process)) = step;
@@ -179,16 +180,16 @@ impl Endpoint {
             (turn.steps, turn.stepped_at, is_stale) = (turn.steps + 1, self.now, true);
             self.take_step(step);
         }
-        self.ask_waiting();
-        self.take_answers();
-        self.turns.present = Some(turn);
+        self.poll_waiting_actors();
+        self.process_replies();
+        self.turns.current = Some(turn);
     }
 
     fn take_step(&mut self, step: Step) {
         match step {
             Step::Run(process) => {
                 self.host.run(self.now, process);
-                self.turns.ask_waiting_soon();
+                self.turns.request_poll();
                 self.senders.on_room();
             }
             Step::Resume(process) => {
@@ -198,11 +199,11 @@ impl Endpoint {
                 }
             }
         }
-        self.settle();
+        self.run_to_completion();
     }
 
-    /// Queues a step for each actor that waits, unless none can have news or some are queued already.
-    fn ask_waiting(&mut self) {
+    /// Queues a poll of each waiting actor, if a poll is due and the previous round has finished.
+    fn poll_waiting_actors(&mut self) {
         let Turns { ready, resumes, wakeup: Some(wakeup), .. } = &mut self.turns else { return };
         if *resumes == 0 && wakeup.is_due.swap(false, Ordering::Acquire) {
             ready.extend(self.host.resumable().inspect(|_| *resumes += 1).map(Step::Resume));

@@ -1,5 +1,5 @@
-//! What a hostile network does to sockets. A number picks one of the sockets of an endpoint, so that
-//! every number of a fuzzer means one.
+//! Fault injection for sockets. `index` selects an endpoint, and `pick` one of its sockets. `pick`
+//! wraps around, so that every value from a fuzzer is valid.
 
 use alloc::vec::Vec;
 
@@ -7,19 +7,19 @@ use super::{Network, Socket, SocketId};
 use crate::wire::{ControlMessage, Frame, encode};
 
 impl Network {
-    /// Holds back the bytes for a socket, or lets them arrive.
-    pub(crate) fn clog(&mut self, index: usize, pick: u8, is_clogged: bool) {
+    /// Pauses or resumes delivery to a socket.
+    pub(crate) fn set_paused(&mut self, index: usize, pick: u8, is_paused: bool) {
         if let Some(socket) = self.socket(index, pick) {
-            socket.is_clogged = is_clogged;
+            socket.is_paused = is_paused;
         }
     }
 
-    /// Lets the bytes for all sockets arrive.
-    pub(crate) fn unclog(&mut self) {
-        self.sockets.values_mut().for_each(|socket| socket.is_clogged = false);
+    /// Resumes delivery to all sockets.
+    pub(crate) fn resume_all(&mut self) {
+        self.sockets.values_mut().for_each(|socket| socket.is_paused = false);
     }
 
-    /// Breaks a connection. The bytes on their way are lost.
+    /// Breaks a connection. The bytes in flight are lost.
     pub(crate) fn cut(&mut self, index: usize, pick: u8) {
         let own = self.pick(index, pick);
         let peer = own.and_then(|own| self.sockets.get(&own)?.peer);
@@ -31,7 +31,7 @@ impl Network {
         }
     }
 
-    /// Changes one of the bytes on their way to a socket.
+    /// Overwrites one of the bytes in flight to a socket.
     pub(crate) fn damage(&mut self, index: usize, pick: u8, place: u16, byte: u8) {
         if let Some(socket) = self.socket(index, pick)
             && let Some(place) = usize::from(place).checked_rem(socket.unread.len())
@@ -40,7 +40,7 @@ impl Network {
         }
     }
 
-    /// Adds a frame behind the bytes on their way to a socket.
+    /// Appends a forged frame to the bytes in flight to a socket.
     pub(crate) fn forge(&mut self, index: usize, pick: u8, frame: &Frame) {
         if let Some(id) = self.pick(index, pick) {
             self.append(id, frame);

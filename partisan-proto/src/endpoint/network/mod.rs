@@ -27,10 +27,10 @@ use crate::types::{
 /// How many unread bytes a socket holds before its writer would block.
 const SOCKET_BYTES: usize = 64 << 10;
 
-/// Endpoints, numbered from 0, and the sockets between them. Bytes take no time to arrive.
+/// An in-memory network of endpoints, with virtual time and zero latency.
 ///
-/// It serves tests of code that uses an [`Endpoint`]. `network[number]` is an endpoint; a number
-/// without one panics.
+/// Use it to test code that uses an [`Endpoint`]. Endpoints are numbered from 0, and
+/// `network[number]` returns one. It panics if there is no such endpoint.
 #[derive(Debug, Default)]
 pub struct Network {
     now: Instant,
@@ -68,12 +68,12 @@ struct Socket {
     /// `None` once the other end is dropped.
     peer: Option<SocketId>,
     unread: VecDeque<u8>,
-    /// The peer writes no more.
+    /// The peer has closed its write side.
     has_ended: bool,
-    /// The unread bytes have not arrived yet.
-    is_clogged: bool,
-    /// The endpoint has asked for reads, and for writes. As with edge-triggered polling, the network
-    /// does neither on its own.
+    /// Delivery is paused, so `unread` counts as still in flight.
+    is_paused: bool,
+    /// Whether the endpoint has requested a read (and, below, a write). As with edge-triggered
+    /// polling, the network does neither unless it is requested.
     wants_read: bool,
     wants_write: bool,
 }
@@ -87,7 +87,7 @@ impl Network {
         Self { manager: Some(MakeManager(Rc::new(create))), ..Self::default() }
     }
 
-    /// The present time.
+    /// The current virtual time.
     #[must_use]
     pub const fn now(&self) -> Instant {
         self.now
@@ -99,7 +99,7 @@ impl Network {
         SocketAddr::from((Ipv4Addr::from_bits(0x0A00_0001 + index as u32), 9000)).into()
     }
 
-    /// Starts one more endpoint, with the options that `change` leaves. Returns its number.
+    /// Starts another endpoint, whose options `change` may adjust. Returns its number.
     ///
     /// # Errors
     /// [`StartError`].
@@ -138,12 +138,12 @@ impl Network {
         events.drain(..).chain(core::iter::from_fn(|| endpoint.poll_event())).collect()
     }
 
-    /// Runs all endpoints until nothing is left to do within `span`, and moves the clock by it.
+    /// Runs all endpoints for `span` of virtual time.
     pub fn run_for(&mut self, span: Duration) {
         self.run_at_most(span, usize::MAX);
     }
 
-    /// As [`Network::run_for`], but the work beyond so many turns stays undone.
+    /// Like [`Network::run_for`], but skips any work that is left after `turns` turns.
     pub(super) fn run_at_most(&mut self, span: Duration, turns: usize) {
         let until = self.now + span;
         for _ in 0..turns {
@@ -156,7 +156,7 @@ impl Network {
         self.now = until;
     }
 
-    /// Gives each endpoint one turn of its loop, if it has something to do. Returns whether one had.
+    /// Runs one turn of each endpoint that has work to do. Returns whether any had.
     pub fn step(&mut self) -> bool {
         let mut has_worked = false;
         for index in 0..self.machines.len() {
@@ -246,7 +246,7 @@ impl Network {
     /// Reads a socket once, if it is readable. Returns whether it did.
     fn read(&mut self, (index, id): SocketId) -> bool {
         let Some(socket) = self.sockets.get_mut(&(index, id)) else { return false };
-        let is_readable = !socket.is_clogged && (socket.has_ended || !socket.unread.is_empty());
+        let is_readable = !socket.is_paused && (socket.has_ended || !socket.unread.is_empty());
         if !is_readable || !core::mem::take(&mut socket.wants_read) {
             return false;
         }

@@ -1,4 +1,4 @@
-//! The paths of calls to keyed servers, and the limits that their kinds share.
+//! Tests of direct and routed calls to keyed servers, and of shared concurrency limits.
 
 use super::*;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, Never};
@@ -8,7 +8,7 @@ use crate::services::leases::LeaseOptions;
 
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Sleeps for as many milliseconds as a call says, and answers with the number of its calls.
+/// Sleeps for the requested milliseconds, and replies with the number of calls it has handled.
 #[derive(Debug)]
 struct Counter(u32);
 
@@ -41,7 +41,7 @@ fn pair<const N: usize>(kinds: [KeyedOptions; N]) -> (Network, [Keyed<Counter>; 
     (net, kinds)
 }
 
-/// Calls one key three times at once. Returns the replies, and how many calls the endpoint has made for that.
+/// Makes three concurrent requests to one key. Returns the replies and the underlying call count.
 fn call_thrice(net: &mut Network, counters: Keyed<Counter>) -> ([u32; 3], u64) {
     let now = net.now();
     let before = net[0].node().counters().calls.asked;
@@ -52,7 +52,7 @@ fn call_thrice(net: &mut Network, counters: Keyed<Counter>) -> ([u32; 3], u64) {
 }
 
 #[test]
-fn calls_go_past_the_router_while_their_server_is_known_and_keep_their_order() {
+fn calls_to_a_cached_server_bypass_the_router_and_stay_in_order() {
     let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
     assert_eq!(call_thrice(&mut net, counters).0, [1, 2, 3]);
     assert_eq!(call_thrice(&mut net, counters), ([4, 5, 6], 3));
@@ -63,7 +63,7 @@ fn calls_go_past_the_router_while_their_server_is_known_and_keep_their_order() {
 }
 
 #[test]
-fn the_kinds_of_an_endpoint_share_the_limit_of_their_pool() {
+fn kinds_in_one_pool_share_its_concurrency_limit() {
     let kind = |name| KeyedOptions::new(name).unwrap().shared_concurrency("pool", 1);
     let (mut net, kinds) = pair([kind("a"), kind("b")]);
     kinds.into_iter().for_each(|kind| _ = call_thrice(&mut net, kind));
@@ -77,7 +77,7 @@ fn the_kinds_of_an_endpoint_share_the_limit_of_their_pool() {
 }
 
 #[test]
-fn no_call_overtakes_those_that_return_from_a_stopped_server() {
+fn no_call_overtakes_calls_that_are_retried_after_their_server_stopped() {
     let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
     call_thrice(&mut net, counters);
     net.run_for(2 * IDLE);
@@ -105,12 +105,12 @@ fn a_direct_call_fails_like_a_routed_one_when_its_endpoint_stops() {
 }
 
 #[test]
-fn a_call_that_waits_for_earlier_ones_to_return_ends_at_its_own_timeout() {
+fn a_call_paused_behind_retried_calls_fails_at_its_own_timeout() {
     let (mut net, [counters]) = pair([KeyedOptions::new("counters").unwrap().idle(IDLE)]);
     call_thrice(&mut net, counters);
     net.run_for(2 * IDLE);
     let now = net.now();
-    // The first call returns from the stopped server. The bytes of the second are never written.
+    // The stopped server's node rejects the first call. The second is never written to the socket.
     let _first = net[0].request(now, counters.call("a", &0));
     net.step();
     let _second = net[0].request(now, counters.call("a", &0));

@@ -1,10 +1,10 @@
-//! Leases and keyed servers on endpoints: the time of their steps, the bounds of a turn, fencing numbers.
+//! Tests of leases and keyed servers: expiry between steps, turn limits and fencing tokens.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use core::task::{Poll, Waker};
 use std::sync::Mutex;
 
-use super::requests::{ask, outcome};
+use super::requests::{outcome, run_request};
 use super::*;
 use crate::interface::Snapshot;
 use crate::processes::behaviour::{AsyncContext, AsyncServer, AsyncServerProcess};
@@ -16,7 +16,7 @@ const LENGTH: Duration = Duration::from_secs(2);
 /// How long a slow step takes.
 const STEP: Duration = Duration::from_millis(20);
 
-/// The clocks of a machine, which slow steps move, and the times at which these steps began.
+/// A machine's mock clocks, which slow steps advance, and the start time of each such step.
 #[derive(Debug, Default)]
 struct Machine {
     nanos: AtomicU64,
@@ -39,7 +39,7 @@ impl Machine {
         self.set(self.now() + STEP);
     }
 
-    fn lend_clocks(self: &Arc<Self>, options: &mut EndpointOptions) {
+    fn install_clocks(self: &Arc<Self>, options: &mut EndpointOptions) {
         let one = Arc::clone(self);
         let other = Arc::clone(self);
         let suspended = move |it: &Self| Duration::from_millis(it.suspended_millis.load(Relaxed));
@@ -47,7 +47,7 @@ impl Machine {
         options.set_clocks(move || one.now(), of_day);
     }
 
-    /// Runs the network, with these clocks at its time.
+    /// Runs the network, and keeps these clocks in sync with its time.
     fn run(&self, net: &mut Network, span: Duration) {
         for _ in 0..span.as_millis() / 10 {
             net.run_for(Duration::from_millis(10));
@@ -55,21 +55,21 @@ impl Machine {
         }
     }
 
-    /// Runs an endpoint whose bytes go nowhere, until it has nothing to do at once. A careless driver reads
-    /// its clock once in a turn.
-    fn run_alone(&self, endpoint: &mut Endpoint, is_careless: bool) {
-        // Keyed servers that block their thread leave gaps of this length.
+    /// Runs an endpoint without a network until it is idle. If `reuses_time`, the driver reads its
+    /// clock only once per turn instead of before each `poll_io`.
+    fn run_alone(&self, endpoint: &mut Endpoint, reuses_time: bool) {
+        // Keyed servers that block their thread pause for this long between steps.
         let gap = Duration::from_millis(1);
         while let Some(at) = endpoint.wake_at().filter(|at| *at <= self.now() + gap) {
             self.set(at);
             let began = self.now();
-            while endpoint.poll_io(if is_careless { began } else { self.now() }).is_some() {}
+            while endpoint.poll_io(if reuses_time { began } else { self.now() }).is_some() {}
             while endpoint.poll_event().is_some() {}
         }
     }
 }
 
-/// Takes one slow step for each input. As a server, it first waits for the moment that the call names.
+/// Takes one slow step for each input. As a server, it first waits until the time in the call.
 #[derive(Debug)]
 struct Slow(Arc<Machine>);
 
@@ -107,7 +107,8 @@ fn leases(net: &mut Network, index: usize) -> Leases {
     net[index].leases(now, LeaseOptions::new(&[voter]).length(LENGTH)).unwrap()
 }
 
-/// Two endpoints that are ready for leases. Endpoint 1 runs on the machine, and hosts keyed servers.
+/// Two endpoints that are ready for leases. Endpoint 1 runs on the machine, and hosts keyed
+/// servers.
 fn pair(has_clocks: bool) -> (Network, Arc<Machine>, Leases, Keyed<Slow>) {
     let machine = Arc::<Machine>::default();
     let mut net = cluster(2, |index, options| {
@@ -115,7 +116,7 @@ fn pair(has_clocks: bool) -> (Network, Arc<Machine>, Leases, Keyed<Slow>) {
         // So that only the lease can end a turn.
         options.limits.turn_time = Duration::MAX;
         if index == 1 && has_clocks {
-            machine.lend_clocks(options);
+            machine.install_clocks(options);
         }
     });
     machine.set(net.now());
@@ -130,22 +131,23 @@ fn pair(has_clocks: bool) -> (Network, Arc<Machine>, Leases, Keyed<Slow>) {
 
 fn hold(net: &mut Network, machine: &Machine, leases: &Leases, holder: ProcessId) -> Lease {
     let now = net.now();
-    let bid = net[1].request(now, leases.hold("writer", holder));
+    let lease_request = net[1].request(now, leases.hold("writer", holder));
     machine.run(net, STEP);
-    net[1].take_outcome(&bid).unwrap().unwrap()
+    net[1].take_outcome(&lease_request).unwrap().unwrap()
 }
 
-/// Checks that the slow steps have gone on for a good part of a lease that is not renewed, and no longer.
+/// Asserts that the slow steps ran well into the unrenewed lease, and stopped before it expired.
 fn assert_steps_end_in_time(machine: &Machine, cut_off: Instant) {
     let last = machine.steps.lock().unwrap().last().unwrap().since(cut_off);
     assert!(LENGTH / 4 < last && last < LENGTH * 7 / 8, "the last step began after {last:?}");
 }
 
+/// The driver variants to test, as `(has_clocks, reuses_time)`.
 const DRIVERS: [(bool, bool); 3] = [(false, false), (false, true), (true, true)];
 
 #[test]
-fn a_holder_begins_no_step_after_its_lease_however_long_a_turn_takes() {
-    for (has_clocks, is_careless) in DRIVERS {
+fn a_holder_starts_no_step_after_its_lease_expires_even_in_a_long_turn() {
+    for (has_clocks, reuses_time) in DRIVERS {
         let (mut net, machine, leases, _) = pair(has_clocks);
         let now = net.now();
         let holder =
@@ -155,7 +157,7 @@ fn a_holder_begins_no_step_after_its_lease_however_long_a_turn_takes() {
         let now = net.now();
         let work = |cx: &mut ActorContext<'_>| cx.send(&holder.into(), Bytes::new());
         (0..500).for_each(|_| net[1].act(now, me, work).unwrap());
-        machine.run_alone(&mut net[1], is_careless);
+        machine.run_alone(&mut net[1], reuses_time);
         assert_steps_end_in_time(&machine, now);
         assert_eq!(net[1].check_lease(machine.now(), &lease), Err(ServiceError::Ended(holder)));
     }
@@ -163,8 +165,8 @@ fn a_holder_begins_no_step_after_its_lease_however_long_a_turn_takes() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_keyed_server_begins_and_resumes_no_handler_after_its_lease_however_long_a_turn_takes() {
-    for ((has_clocks, is_careless), keys) in DRIVERS.into_iter().flat_map(|it| [(it, 1), (it, 150)])
+fn a_keyed_server_runs_no_handler_after_its_lease_expires_even_in_a_long_turn() {
+    for ((has_clocks, reuses_time), keys) in DRIVERS.into_iter().flat_map(|it| [(it, 1), (it, 150)])
     {
         let (mut net, machine, _, keyed) = pair(has_clocks);
         let now = net.now();
@@ -178,13 +180,13 @@ fn a_keyed_server_begins_and_resumes_no_handler_after_its_lease_however_long_a_t
         machine.set(from);
         mem::take(&mut *machine.waiting.lock().unwrap()).into_iter().for_each(Waker::wake);
         while net[1].poll_io(from).is_some() {}
-        machine.run_alone(&mut net[1], is_careless);
+        machine.run_alone(&mut net[1], reuses_time);
         assert_steps_end_in_time(&machine, now);
     }
 }
 
 #[test]
-fn an_attached_holder_cannot_act_after_its_lease() {
+fn an_attached_holder_cannot_act_after_its_lease_expires() {
     let (mut net, machine, leases, _) = pair(false);
     let me = attach(&mut net, 1);
     let lease = hold(&mut net, &machine, &leases, me);
@@ -220,13 +222,13 @@ fn a_lease_that_has_expired_during_a_suspend_is_never_valid_again() {
 #[test]
 fn the_lease_of_a_single_node_is_valid_right_after_any_jump_of_its_clocks() {
     let machine = Arc::<Machine>::default();
-    let mut net = cluster(1, |_, options| machine.lend_clocks(options));
+    let mut net = cluster(1, |_, options| machine.install_clocks(options));
     machine.set(net.now());
     let now = net.now();
     let me = attach(&mut net, 0);
     let options = LeaseOptions::single_node(net[0].node().spec().name()).length(LENGTH);
     let leases = net[0].leases(now, options.clone()).unwrap();
-    let lease = ask(&mut net, 0, leases.hold("writer", me)).unwrap();
+    let lease = run_request(&mut net, 0, leases.hold("writer", me)).unwrap();
     // The wall clock jumps forward, then backward, and then both clocks jump forward.
     for (ahead_millis, pause) in [(60_000, Duration::ZERO), (0, Duration::ZERO), (0, 30 * LENGTH)] {
         machine.suspended_millis.store(ahead_millis, Relaxed);
@@ -240,14 +242,14 @@ fn the_lease_of_a_single_node_is_valid_right_after_any_jump_of_its_clocks() {
 }
 
 #[test]
-fn a_turn_ends_at_its_steps_or_its_time() {
+fn a_turn_ends_at_its_step_limit_or_time_budget() {
     for (turn_steps, turn_time, expected) in
         [(3, SECOND, 3), (100, 5 * STEP, 5), (9, Duration::ZERO, 1)]
     {
         let machine = Arc::<Machine>::default();
         let mut net = cluster(1, |_, options| {
             (options.limits.turn_steps, options.limits.turn_time) = (turn_steps, turn_time);
-            machine.lend_clocks(options);
+            machine.install_clocks(options);
         });
         let now = net.now();
         let me = attach(&mut net, 0);
@@ -262,7 +264,7 @@ fn a_turn_ends_at_its_steps_or_its_time() {
 }
 
 #[test]
-fn fencing_numbers_grow_across_restarts_of_a_machine_without_a_time_of_day() {
+fn fencing_tokens_increase_across_restarts_without_a_wall_clock() {
     let without_time = |options: &mut EndpointOptions| options.since_1970 = Duration::ZERO;
     let mut net = cluster(1, |_, options| without_time(options));
     let mut last = 0;
@@ -270,10 +272,10 @@ fn fencing_numbers_grow_across_restarts_of_a_machine_without_a_time_of_day() {
         let leases = leases(&mut net, 0);
         let me = attach(&mut net, 0);
         net.run_for(2 * LENGTH);
-        let lease = ask(&mut net, 0, leases.hold("writer", me)).unwrap();
-        // More than the voter stores at once.
+        let lease = run_request(&mut net, 0, leases.hold("writer", me)).unwrap();
+        // Request more tokens than the voter reserves with one store.
         for _ in 0..300 {
-            let fence = ask(&mut net, 0, lease.fence()).unwrap();
+            let fence = run_request(&mut net, 0, lease.fence()).unwrap();
             assert!(fence > last, "{fence} after {last}");
             last = fence;
         }
@@ -283,7 +285,7 @@ fn fencing_numbers_grow_across_restarts_of_a_machine_without_a_time_of_day() {
 }
 
 #[test]
-fn a_voter_confirms_a_number_only_in_the_turn_after_it_is_stored() {
+fn a_voter_issues_a_fencing_token_only_in_the_turn_after_it_is_stored() {
     let mut net = cluster(1, |_, _| {});
     let now = net.now();
     let me = attach(&mut net, 0);
@@ -291,13 +293,13 @@ fn a_voter_confirms_a_number_only_in_the_turn_after_it_is_stored() {
     let endpoint = &mut net[0];
     let mut stored = 0;
     let leases = endpoint.leases(now, LeaseOptions::single_node(&name)).unwrap();
-    let bid = endpoint.request(now, leases.hold("writer", me));
+    let lease_request = endpoint.request(now, leases.hold("writer", me));
     let mut lease = None;
     let mut fence = None;
     let mut numbers = 0;
     for now in (0..2_000).map(|millis| now + Duration::from_millis(millis)) {
         let tasks: Vec<Io> = from_fn(|| endpoint.poll_io(now)).collect();
-        lease = lease.or_else(|| endpoint.take_outcome(&bid)?.ok());
+        lease = lease.or_else(|| endpoint.take_outcome(&lease_request)?.ok());
         if let Some(number) = fence.as_ref().and_then(|it| endpoint.take_outcome(it)) {
             assert!(number.unwrap() <= stored);
             (fence, numbers) = (None, numbers + 1);
@@ -314,18 +316,18 @@ fn a_voter_confirms_a_number_only_in_the_turn_after_it_is_stored() {
 }
 
 #[test]
-fn a_request_for_a_lease_whose_handle_is_dropped_leaves_no_lease() {
+fn dropping_the_handle_of_a_lease_request_releases_the_lease() {
     let (mut net, _, leases, _) = pair(false);
     let me = attach(&mut net, 1);
     for is_answered in [false, true] {
         let now = net.now();
-        let bid = net[1].request(now, leases.hold("writer", me));
+        let lease_request = net[1].request(now, leases.hold("writer", me));
         if is_answered {
             net.run_for(SECOND);
         }
-        drop(bid);
+        drop(lease_request);
         net.run_for(SECOND);
-        assert_eq!(ask(&mut net, 1, leases.holder("writer")), Ok(None));
+        assert_eq!(run_request(&mut net, 1, leases.holder("writer")), Ok(None));
     }
     let now = net.now();
     let [kept, dropped] = [(); 2].map(|()| net[1].request(now, leases.hold("writer", me)));
@@ -334,8 +336,8 @@ fn a_request_for_a_lease_whose_handle_is_dropped_leaves_no_lease() {
     net[1].request(now, leases.hold("writer", me));
     net.run_for(2 * LENGTH);
     assert!(net[1].check_lease(now, &lease).is_ok(), "another request has got it");
-    assert_eq!(ask(&mut net, 1, lease.release()), Ok(()));
-    assert_eq!(ask(&mut net, 1, leases.holder("writer")), Ok(None));
+    assert_eq!(run_request(&mut net, 1, lease.release()), Ok(()));
+    assert_eq!(run_request(&mut net, 1, leases.holder("writer")), Ok(None));
     assert_eq!(net[1].requests.handles.len(), 0);
 }
 
@@ -349,7 +351,7 @@ fn a_second_lease_server_with_other_options_is_refused() {
     assert_eq!(other.unwrap_err(), ServiceError::OtherOptions(me));
 }
 
-/// Tells the time of day.
+/// Replies with the wall-clock time.
 #[derive(Debug)]
 struct Watch;
 
@@ -366,13 +368,13 @@ impl AsyncServer for Watch {
 }
 
 #[test]
-fn the_time_of_day_is_that_of_the_clocks_or_counts_from_the_start() {
+fn the_wall_clock_is_the_drivers_or_is_extrapolated_from_the_start() {
     for (has_clocks, offset) in [(false, 1_000), (true, 77)] {
         let machine = Arc::new(Machine { suspended_millis: 77_000.into(), ..Machine::default() });
         let mut net = cluster(1, |_, options| {
             options.since_1970 = 1_000 * SECOND;
             if has_clocks {
-                machine.lend_clocks(options);
+                machine.install_clocks(options);
             }
         });
         machine.set(net.now());

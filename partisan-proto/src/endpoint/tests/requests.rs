@@ -22,7 +22,7 @@ pub(super) fn outcome<T: 'static>(
     outcomes.next().expect("each request has an outcome")
 }
 
-pub(super) fn ask<T: core::marker::Send + 'static>(
+pub(super) fn run_request<T: core::marker::Send + 'static>(
     net: &mut Network,
     index: usize,
     request: Request<T>,
@@ -45,7 +45,7 @@ fn a_listener_gets_the_publications_of_another_node_until_it_is_dropped() {
     assert!(!net[1].is_listening(&prices));
     net.run_for(SECOND);
     assert!(net[1].is_listening(&prices));
-    ask(&mut net, 0, Topic::<()>::new("other").unwrap().publish(&())).unwrap();
+    run_request(&mut net, 0, Topic::<()>::new("other").unwrap().publish(&())).unwrap();
     net.run_for(SECOND);
     _ = (events(&mut net[1], &mut prices), net.events(0), net.events(1));
 
@@ -58,12 +58,12 @@ fn a_listener_gets_the_publications_of_another_node_until_it_is_dropped() {
     assert_eq!(net.events(1), [EndpointEvent::Inputs(prices.id())]);
     assert_eq!(events(&mut net[1], &mut prices), [1, 2].map(|it| Ok(TopicEvent::Message(it))));
 
-    ask(&mut net, 0, topic.publish(&3)).unwrap();
+    run_request(&mut net, 0, topic.publish(&3)).unwrap();
     net.run_for(SECOND);
     let Some(Input::Message { from, .. }) = net[1].receive(prices.id()) else { panic!() };
     assert_eq!(from, net[0].id(), "the sender is the node of the publisher");
 
-    let reserved = ask(&mut net, 0, topic.on(ChannelId::MEMBERSHIP).publish(&3));
+    let reserved = run_request(&mut net, 0, topic.on(ChannelId::MEMBERSHIP).publish(&3));
     assert_eq!(reserved, Err(CommandError::ReservedChannel.into()));
     let process = prices.id();
     drop(prices);
@@ -80,12 +80,15 @@ fn members_their_values_and_their_messages_are_typed() {
     let mut changes = net[0].listen(now, group.changes()).unwrap();
     let mut members = [(); 2].map(|()| net[1].listen(now, group.messages::<String>()).unwrap());
     let ada = members[0].id();
-    assert_eq!(ask(&mut net, 1, group.join_with(ada, "ada")), Ok(()));
-    assert_eq!(ask(&mut net, 0, group.join(ada)), Err(ServiceError::NotHere(ada)));
+    assert_eq!(run_request(&mut net, 1, group.join_with(ada, "ada")), Ok(()));
+    assert_eq!(run_request(&mut net, 0, group.join(ada)), Err(ServiceError::NotHere(ada)));
     net.run_for(SECOND);
-    assert_eq!(ask(&mut net, 0, group.count()), Ok(2));
-    assert_eq!(ask(&mut net, 0, group.values()), Ok(vec![(ada, String::from("ada"))]));
-    assert!(matches!(ask(&mut net, 0, group.value::<bool>(ada)), Err(ServiceError::Decode(_))));
+    assert_eq!(run_request(&mut net, 0, group.count()), Ok(2));
+    assert_eq!(run_request(&mut net, 0, group.values()), Ok(vec![(ada, String::from("ada"))]));
+    assert!(matches!(
+        run_request(&mut net, 0, group.value::<bool>(ada)),
+        Err(ServiceError::Decode(_))
+    ));
     assert!(matches!(events(&mut net[0], &mut changes)[0], Ok(MemberChange::Joined(..))));
 
     net[0].send_to_group(now, &group, &u64::MAX);
@@ -107,11 +110,11 @@ fn a_cluster_name_has_one_process() {
     let mut net = cluster(2, |_, _| {});
     let name = GlobalName::new("clock").unwrap();
     let [first, second] = [0, 1].map(|index| attach(&mut net, index));
-    assert_eq!(ask(&mut net, 0, name.register(first)), Ok(()));
-    assert_eq!(ask(&mut net, 1, name.register(second)), Err(ServiceError::Taken(first)));
-    assert_eq!(ask(&mut net, 1, name.whereis()), Ok(Some(first)));
-    assert_eq!(ask(&mut net, 0, name.unregister(first)), Ok(()));
-    assert_eq!(ask(&mut net, 0, name.whereis()), Ok(None));
+    assert_eq!(run_request(&mut net, 0, name.register(first)), Ok(()));
+    assert_eq!(run_request(&mut net, 1, name.register(second)), Err(ServiceError::Taken(first)));
+    assert_eq!(run_request(&mut net, 1, name.whereis()), Ok(Some(first)));
+    assert_eq!(run_request(&mut net, 0, name.unregister(first)), Ok(()));
+    assert_eq!(run_request(&mut net, 0, name.whereis()), Ok(None));
 }
 
 /// One endpoint with a group whose one member has a full mailbox.
@@ -129,7 +132,7 @@ fn full_member() -> (Network, Group, Listener<usize>) {
 }
 
 #[test]
-fn messages_for_a_full_member_wait_in_order_and_in_bounds_and_an_offer_passes_it_over() {
+fn sends_to_a_full_member_queue_in_order_up_to_a_limit_and_an_offer_skips_it() {
     let (mut net, group, mut member) = full_member();
     let now = net.now();
     let offer = net[0].offer_to_group(now, &group, &0_usize);
@@ -153,18 +156,18 @@ fn a_message_waits_for_a_full_member_until_its_deadline_or_until_the_member_leav
     let now = net.now();
     let sent = net[0].send_to_group(now, &group, &0);
     net.run_for(SECOND);
-    ask(&mut net, 0, group.leave(member.id())).unwrap();
+    run_request(&mut net, 0, group.leave(member.id())).unwrap();
     assert_eq!(outcome(&mut net, 0, &sent), Ok(Default::default()));
     assert!(net.now() < now + 2 * SECOND);
 }
 
 #[test]
-fn pick_returns_no_process_whose_down_was_seen() {
+fn pick_skips_a_process_that_a_monitor_reported_down() {
     let mut net = cluster(2, |_, _| {});
     let group = Group::new("workers").unwrap();
     let [me, first, second] = [0, 1, 1].map(|index| attach(&mut net, index));
-    _ = [first, second].map(|it| ask(&mut net, 1, group.join(it)));
-    ask(&mut net, 0, group.count()).unwrap();
+    _ = [first, second].map(|it| run_request(&mut net, 1, group.join(it)));
+    run_request(&mut net, 0, group.count()).unwrap();
     let now = net.now();
     net[0].act(now, me, |cx| cx.monitor(first)).unwrap();
     net.run_for(SECOND);
@@ -191,7 +194,7 @@ fn each_request_has_an_outcome_when_the_node_stops() {
     assert!(matches!(outcome(&mut net, 0, &call), Err(ServiceError::Keyed(_))));
     assert!(outcome(&mut net, 0, &sent).is_ok());
     net.run_for(10 * SECOND);
-    assert_eq!(ask(&mut net, 0, group.count()), Err(CommandError::Stopping.into()));
+    assert_eq!(run_request(&mut net, 0, group.count()), Err(CommandError::Stopping.into()));
 }
 
 #[test]
@@ -204,10 +207,10 @@ fn later_requests_do_not_overtake_a_registration() {
     let holder = net[0].request(now, name.whereis());
     net[0].request(now, name.unregister(process));
     assert_eq!(outcome(&mut net, 0, &holder), Ok(Some(process)));
-    assert_eq!(ask(&mut net, 0, name.whereis()), Ok(None));
+    assert_eq!(run_request(&mut net, 0, name.whereis()), Ok(None));
 }
 
-/// One node that votes alone, with small mailboxes, and two of its processes.
+/// Starts a node that is the only voter, with small mailboxes, and attaches two processes.
 fn lone_voter() -> (Network, Leases, [ProcessId; 2]) {
     let mut net = cluster(1, |_, options| options.host.mailbox.messages = 100);
     let now = net.now();
@@ -218,17 +221,20 @@ fn lone_voter() -> (Network, Leases, [ProcessId; 2]) {
 }
 
 #[test]
-fn a_dropped_hold_does_not_beat_the_next_one() {
+fn a_dropped_lease_request_does_not_block_the_next_one() {
     let (mut net, leases, [first, second]) = lone_voter();
     let now = net.now();
     let won = net[0].request(now, leases.hold("boss", first));
     net.run_for(SECOND);
     drop(won);
-    assert_eq!(ask(&mut net, 0, leases.hold("boss", second)).map(|it| it.holder()), Ok(second));
+    assert_eq!(
+        run_request(&mut net, 0, leases.hold("boss", second)).map(|it| it.holder()),
+        Ok(second)
+    );
 }
 
 #[test]
-fn more_dropped_holds_than_a_mailbox_and_an_output_take_leave_no_lease() {
+fn dropped_lease_requests_are_all_withdrawn_despite_backpressure() {
     let (mut net, leases, [process, _]) = lone_voter();
     let mut bids = Vec::new();
     for name in (0..1_300).map(|number| alloc::format!("{number}")) {

@@ -31,7 +31,7 @@ fn trace(number: u8) -> Option<TraceParent> {
     TraceParent::new([number; 16], [7; 8], 1)
 }
 
-/// The payload and the context of each request that an attached process has got.
+/// Takes the payload and trace context of each request that an attached process has received.
 fn requests(net: &mut Network, index: usize, me: ProcessId) -> Vec<(Bytes, Option<TraceParent>)> {
     let now = net.now();
     let inputs: Vec<Input> = from_fn(|| net[index].receive(me)).collect();
@@ -66,7 +66,7 @@ fn each_keyed_call_passes_its_own_context_to_the_calls_of_its_handler() {
     let relays = net[0].keyed_client::<Relay>(now, options).unwrap();
     net.run_for(5 * SECOND);
 
-    // All wait in the router, and then behind the first handler.
+    // The calls queue up in the router, and then behind the first handler.
     let now = net.now();
     let traces = [trace(1), None, trace(2), None];
     let _open = traces.map(|trace| {
@@ -79,7 +79,7 @@ fn each_keyed_call_passes_its_own_context_to_the_calls_of_its_handler() {
 }
 
 #[test]
-fn a_context_gives_way_to_a_long_payload_and_to_a_long_timeout() {
+fn the_trace_context_is_omitted_with_a_large_payload_or_a_long_timeout() {
     let mut net = cluster(2, |_, options| options.config.connections.max_frame = LIMIT as u32);
     let [here, there] = [0, 1].map(|index| attach(&mut net, index));
     let short = Bytes::from_static(b"ask");
@@ -104,14 +104,14 @@ fn a_call_that_waits_for_its_session_keeps_its_context_if_that_fits() {
     });
     net.run_for(10 * SECOND);
     for (length, arrives) in [(3, trace(1)), (LIMIT - 48, None)] {
-        let is_far = |index: &usize| {
+        let is_unconnected = |index: &usize| {
             net[0].node().routes().peers().all(|it| it.instance.node != net[*index].id())
         };
-        let far = (1..14).find(is_far).unwrap();
-        let server = attach(&mut net, far);
+        let unconnected = (1..14).find(is_unconnected).unwrap();
+        let server = attach(&mut net, unconnected);
         let payload = Bytes::from(vec![1; length]);
         call(&mut net, server, payload.clone(), Some(9 * SECOND));
-        assert!(requests(&mut net, far, server) == [(payload, arrives)], "{length}");
+        assert!(requests(&mut net, unconnected, server) == [(payload, arrives)], "{length}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a behaviour consists of, besides what all behaviours do alike.
+//! The [`Engine`] trait: the part of an OTP behavior that differs between behaviors.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,11 +16,11 @@ use crate::processes::ActorContext;
 use crate::processes::overview::Overview;
 use crate::types::{ChannelId, ExitReason, Instant, NodeId, ReplyTo};
 
-/// Whether a behaviour continues, or ends with this reason.
+/// Whether a behavior continues, or exits with this reason.
 pub type Flow = ControlFlow<ExitReason>;
 
-/// The result of a start: the reason if it failed, or `Continue(None)` while the result is not
-/// known.
+/// The result of initialization: `Break` with the exit reason if it failed, or `Continue(None)`
+/// while it is still pending.
 pub type Beginning = ControlFlow<ExitReason, Option<Started>>;
 
 pub(super) type CallOf<E> = <<E as Engine>::Protocol as Protocol>::Call;
@@ -43,37 +43,38 @@ pub enum Info {
     Signal(Signal),
 }
 
-/// The logic of a behaviour, which [`Behaviour`](super::Behaviour) runs as a process. Each of OTP's four behaviours
-/// has an engine here. Users rarely write their own engine. They implement the trait that an engine
-/// runs, such as [`GenServer`](super::GenServer).
+/// The logic of an OTP behavior, which [`Behaviour`](super::Behaviour) runs as a process.
+///
+/// Each of OTP's four behaviors has an engine here. Users rarely write an engine. They implement
+/// the trait that an engine runs, such as [`GenServer`](super::GenServer).
 pub trait Engine: fmt::Debug + Send {
     /// The calls and casts that it accepts and the replies that it sends.
     type Protocol: Protocol;
 
-    /// The name of this behaviour in OTP, for reports.
+    /// The name of this behavior in OTP, for reports.
     const KIND: &'static str = "behaviour";
 
     /// See [`Actor::stops_its_children`](crate::processes::Actor::stops_its_children).
     const STOPS_ITS_CHILDREN: bool = false;
 
-    /// Called by a supervisor before the start, if this process replaces one that ended at this time.
+    /// Called by a supervisor before a restart, with the time at which the predecessor exited.
     #[doc(hidden)]
     fn replaces(&mut self, ended_at: Instant) {
         _ = ended_at;
     }
 
-    /// Called first. Its result answers the `Start` request. If the result is not known yet
-    /// (`None`), each signal goes to [`Engine::beginning`] until it is.
+    /// Called first. Its result is the reply to the `Start` request. While the result is pending
+    /// (`None`), signals go to [`Engine::beginning`].
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning;
 
-    /// Handles a signal that comes before the result of the start is known.
+    /// Handles a signal that arrives while initialization is pending.
     fn beginning(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Beginning {
         _ = (cx, signal);
         ControlFlow::Continue(None)
     }
 
-    /// Whether a start that had to wait has succeeded. Asked after [`Engine::signal`] and
-    /// [`Engine::resume`], while the result of the start is not known.
+    /// Whether a pending initialization has now succeeded. Checked after each [`Engine::signal`]
+    /// and [`Engine::resume`] until it has.
     fn has_started(&self) -> bool {
         false
     }
@@ -100,18 +101,18 @@ pub trait Engine: fmt::Debug + Send {
     /// Handles any other input.
     fn info(&mut self, cx: &mut ActorContext<'_>, info: Info) -> Flow;
 
-    /// Whether a handler still waits. Meanwhile other inputs wait too, and each signal goes to
+    /// Whether an async handler is pending. Meanwhile other inputs are queued, and signals go to
     /// [`Engine::signal`] first.
     fn is_busy(&self) -> bool {
         false
     }
 
-    /// Whether the handler that waits is the last one, which runs when the process ends.
+    /// Whether the pending handler is the one that terminates the process.
     fn is_ending(&self) -> bool {
         false
     }
 
-    /// Whether a timer is set that keeps a keyed server from ending as idle.
+    /// Whether a pending timer keeps a keyed server from being stopped as idle.
     fn is_kept(&self) -> bool {
         false
     }
@@ -121,22 +122,22 @@ pub trait Engine: fmt::Debug + Send {
         self.is_busy()
     }
 
-    /// Whether the handler that waits needs the signal with this number.
+    /// Whether the pending handler awaits the signal with this number.
     fn awaits(&self, number: u64) -> bool {
         _ = number;
         false
     }
 
-    /// Gives the handler that waits a signal. Returns the signal if it is for another one.
+    /// Offers a signal to the pending handler.
     ///
     /// # Errors
-    /// The signal.
+    /// Returns the signal if the handler does not await it.
     fn signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Result<Flow, Signal> {
         _ = cx;
         Err(signal)
     }
 
-    /// Lets the handler that waits go on: see [`Actor::resume`](crate::processes::Actor::resume).
+    /// Resumes the pending handler: see [`Actor::resume`](crate::processes::Actor::resume).
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) -> Flow {
         _ = (cx, task);
         ControlFlow::Continue(())
@@ -161,18 +162,19 @@ pub trait Engine: fmt::Debug + Send {
         ControlFlow::Break(reason)
     }
 
-    /// Called when the parent or the node ends, or when a `Stop` request comes. By default the
-    /// process ends at once. The engine may also continue, and return `Break` with this reason
-    /// later.
+    /// Called when the parent exits, the node shuts down, or a `Stop` request arrives. By default
+    /// the process exits immediately. The engine may instead continue, and return `Break` with this
+    /// reason later.
     fn stop(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) -> Flow {
         _ = cx;
         ControlFlow::Break(reason)
     }
 
-    /// Called before the process ends.
+    /// Called before the process exits.
     fn terminate(&mut self, cx: &mut ActorContext<'_>, reason: &ExitReason);
 
-    /// Called as the last method, even if [`Engine::terminate`] panicked.
+    /// A final cleanup hook. It runs after [`Engine::terminate`], even if that panicked.
+    #[doc(alias = "after_terminate")]
     fn last_words(&mut self, cx: &mut ActorContext<'_>) {
         _ = cx;
     }
@@ -190,7 +192,7 @@ pub trait Engine: fmt::Debug + Send {
         _ = (now, overview);
     }
 
-    /// Returns the state, if the engine discloses it.
+    /// Returns the serialized state, if the engine exposes it.
     fn state(&self) -> Option<Bytes>;
 
     /// Replaces the state. Returns whether it did.

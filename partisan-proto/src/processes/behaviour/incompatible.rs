@@ -1,7 +1,7 @@
-//! Tells the operator and the caller why a server cannot decode a call.
+//! Explains to the operator and the caller why a server cannot decode a call.
 //!
-//! Only a caller that uses a typed interface gets the reason, because other callers match on
-//! [`Failure::NotUnderstood`]. The reason travels in [`Failure::Thrown`], which every node can decode.
+//! Only callers that use a typed interface get the reason, because other callers match on
+//! [`Failure::NotUnderstood`]. It is sent in [`Failure::Thrown`], which every node can decode.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,10 +10,10 @@ use core::any::type_name;
 use super::Term;
 use crate::types::Failure;
 
-/// Precedes the reason in a refusal. It is a part of the wire format.
+/// The prefix of the reason in a rejection. It is part of the wire format.
 const PREFIX: &str = "partisan: incompatible call: ";
 
-/// Returns why a call is no `T`, and the refusal if the caller understands one with a reason.
+/// Returns why `call` does not decode as `T`, and a failure with that reason for typed callers.
 #[cold]
 pub(super) fn explain<T: Term>(call: &[u8]) -> (String, Option<Failure>) {
     #[cfg(feature = "cbor")]
@@ -33,8 +33,8 @@ pub(super) fn explain<T: Term>(call: &[u8]) -> (String, Option<Failure>) {
 }
 
 impl Failure {
-    /// If a server has refused the call of a typed interface as incompatible, returns the reason. Such a call
-    /// has not run.
+    /// Returns the reason if a server has rejected a typed interface call as incompatible. Such a
+    /// call was not executed.
     #[must_use]
     pub fn incompatibility(&self) -> Option<&str> {
         let Self::Thrown(bytes) = self else { return None };

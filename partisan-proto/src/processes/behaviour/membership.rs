@@ -12,10 +12,9 @@
 //! # drop(process);
 //! ```
 //!
-//! Each handler receives the whole list of members after each change. The first list comes when the
-//! manager starts. A handler that is added later waits for the next change, so pass it the current
-//! members as arguments if it needs them. Changes that happen while the manager is busy arrive as
-//! one.
+//! Each handler receives the full member list when the manager starts, and after each change. A
+//! handler that is added later gets nothing until the next change, so pass it the current members
+//! as arguments if it needs them. Changes that happen while the manager is busy are coalesced.
 //!
 //! Otherwise this is an event manager like any other: handlers can be added and removed, they may
 //! have owners, and the panic of one does not affect the others.
@@ -30,21 +29,21 @@ use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::types::NodeSpec;
 
-/// The bus of a manager whose handlers receive the members. The query and the answer of a handler
-/// are plain bytes.
+/// The bus of an event manager whose handlers receive membership updates. Handler queries and
+/// responses are plain bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Membership;
 
 /// The members of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Update {
-    /// Grows with each change that the node has noticed since its start.
+    /// Increases with each membership change that the node has observed since it started.
     pub version: u64,
     /// All members that the node knows, itself included.
     pub members: Vec<NodeSpec>,
 }
 
-/// A function as a handler.
+/// Adapts a function to a [`Handler`].
 #[derive(Clone)]
 pub struct OnMembers<F>(F);
 
@@ -81,7 +80,7 @@ impl<F: FnMut(&Update) + Send> Handler<Membership> for OnMembers<F> {
         Handled::Keep
     }
 
-    /// Answers with no bytes.
+    /// Responds with an empty payload.
     fn handle_call(&mut self, _: Vec<u8>, _: &mut ActorContext<'_>) -> (Vec<u8>, Handled) {
         (Vec::new(), Handled::Keep)
     }
@@ -131,7 +130,7 @@ mod tests {
         (Solo::start(EventManagerProcess::new(manager)), heard)
     }
 
-    /// Takes the number and the known version of the only wait that the manager has started.
+    /// Takes the number and known version of the manager's single `AwaitMembers` request.
     fn awaited(solo: &mut Solo<EventManagerProcess<Membership>>) -> (u64, Option<u64>) {
         let acts = solo.take_effects().into_iter().filter_map(|effect| match effect {
             Effect::Act(ProcessAct::AwaitMembers { number, known }) => Some((number, known)),

@@ -1,19 +1,19 @@
 //! Typed interfaces: a remote call that reads like a method call.
 //!
-//! The attribute `#[interface]` is in `partisan_tokio::behaviour`, and for other drivers in the crate
-//! `partisan-macros`. From a trait `Device` it generates:
+//! The attribute `#[interface]` is in `partisan_tokio::behaviour`, and for other drivers in the
+//! crate `partisan-macros`. From a trait `Device` it generates:
 //!
 //! | item | purpose |
 //! |---|---|
 //! | `DeviceCall`, `DeviceReply` | self-describing enums with one variant per method |
-//! | `DeviceProtocol` | the [`Messages`](super::Messages) of those enums, for handles that do not know the server's type |
+//! | `DeviceProtocol` | the [`Messages`](super::Messages) of those enums, for handles that do not name the server's type |
 //! | `DeviceClient<T>` | the methods, for a caller that reaches its server through the [`Transport`] `T` |
 //!
-//! A `#[derive]` below the attribute applies to `DeviceCall`, for example that of `Arbitrary` for a fuzzer.
+//! A `#[derive]` below the attribute applies to `DeviceCall`, for example `Arbitrary` for fuzzing.
 //!
 //! On an `impl Device`, it makes the type an [`AsyncServer`](super::AsyncServer). The manual's page
-//! `partisan_tokio::manual::interfaces` has examples and the rules for upgrades. Applications seldom
-//! name the traits of this module.
+//! `partisan_tokio::manual::interfaces` has examples and the rules for upgrades. Applications
+//! seldom name the traits of this module.
 
 use alloc::string::String;
 use core::fmt::Debug;
@@ -38,20 +38,20 @@ pub trait Interface: Term {
     /// The name of the method on the wire, in spans and in metrics.
     fn method(&self) -> &'static str;
 
-    /// The error in a reply, if its method has returned `Err`. It becomes the status of the call's spans.
+    /// The error in a reply, if the method returned `Err`. It sets the status of the call's spans.
     fn error(reply: &Self::Reply) -> Option<&dyn Debug> {
         _ = reply;
         None
     }
 }
 
-/// An interface with a client that can be kept and cloned. `#[interface]` implements it.
+/// An interface whose client can be stored and cloned. `#[interface]` implements it.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not the call of an interface",
     note = "declare the server's methods with `#[interface]`, or send this message with `call`"
 )]
 pub trait OwnedInterface: Interface {
-    /// Has the methods of [`Interface::Client`]. They take `&self`, and clone the transport for each call.
+    /// Like [`Interface::Client`], but its methods take `&self` and clone the transport per call.
     type OwnedClient<T>;
 
     /// Wraps a [`Transport`] in that client.
@@ -63,10 +63,10 @@ pub trait Method<I: Interface>: 'static {
     /// What the method returns.
     type Output: Term;
 
-    /// Takes the return value out of a reply.
+    /// Extracts the return value from a reply.
     ///
     /// # Errors
-    /// Says why the reply does not fit this method.
+    /// A description of why the reply does not match this method.
     fn output(reply: I::Reply) -> Result<Self::Output, String>;
 }
 
@@ -74,7 +74,7 @@ pub trait Method<I: Interface>: 'static {
 pub trait Transport {
     /// The calls that the server accepts.
     type Call: Interface;
-    /// What a client returns for a method that returns `R`: a future, or a request for an event loop.
+    /// What the client returns for a method that returns `R`: a future, or an event loop request.
     type Output<R>;
 
     /// Calls the method `M`. Without a timeout, the transport uses its default.
@@ -99,14 +99,15 @@ pub mod __private {
     use crate::types::Binary;
     pub use crate::types::{SelfDescribing, read_or_explain};
 
-    /// Leads from `dyn Trait` to the messages of the trait.
+    /// Maps `dyn Trait` to the trait's call enum.
     #[diagnostic::on_unimplemented(message = "put `#[interface]` on the trait, too")]
     pub trait Declared {
         type Call;
     }
 
-    /// The supertrait of every interface, so that a forgotten attribute fails at the `impl`. For a second
-    /// interface, the compiler reports conflicting implementations under this name.
+    /// The supertrait of every interface, so that a missing attribute is an error at the `impl`. If
+    /// a type implements two interfaces, this name appears in the conflicting implementations
+    /// error.
     #[diagnostic::on_unimplemented(
         message = "put `#[interface]` on this `impl`, to make `{Self}` a server"
     )]
@@ -116,7 +117,7 @@ pub mod __private {
     #[doc(hidden)]
     pub use OneInterfacePerServerType as Server;
 
-    /// A [`Term`], under a name for which the compiler explains the usual mistake.
+    /// An alias for [`Term`] with a diagnostic that explains the most common mistake.
     #[diagnostic::on_unimplemented(
         message = "`{Self}` cannot be sent between nodes",
         label = "this must implement `Serialize`, `Deserialize` and `Debug`, and be `Send + Sync`",
@@ -144,8 +145,9 @@ pub mod __private {
         }
     }
 
-    /// Treats an argument or a result by its type. The compiler takes an inherent function if there is one for
-    /// `T`, and otherwise that of [`Fallback`]. The names avoid those of the user's traits.
+    /// Specializes the handling of an argument or result by type. The compiler prefers an inherent
+    /// function for `T`, and otherwise uses [`Fallback`]. The `__` prefix avoids name clashes with
+    /// the user's traits.
     #[derive(Debug)]
     pub struct Typed<T>(PhantomData<T>);
 

@@ -1,4 +1,4 @@
-//! The calls of a server that wait for their answers.
+//! Tracks a server's outgoing calls until their replies arrive.
 
 use core::fmt;
 
@@ -7,11 +7,11 @@ use crate::interface::Signal;
 use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
 
-/// The calls of a server that wait for replies of type `R`. Each has a value of type `T`, which says what
-/// its reply is for.
+/// A server's outgoing calls that are awaiting replies of type `R`. Each call has an associated
+/// context value of type `T`.
 ///
-/// Nothing in a server waits. A server that must ask another one before it can answer keeps its own caller
-/// here, and answers when the reply comes:
+/// A `GenServer` handler cannot block. If it must call another server before it can reply, it
+/// stores its own caller here, and replies when the other reply arrives:
 ///
 /// ```
 /// use partisan_proto::Duration;
@@ -20,7 +20,7 @@ use crate::types::ordered::OrderedMap;
 ///     CallResult, Caller, GenServer, Info, Never, Next, PendingCalls, Protocol, ServerRef,
 /// };
 ///
-/// /// Tells the price of an article in another currency.
+/// /// Quotes the price of an article in another currency.
 /// #[derive(Debug)]
 /// struct Shop {
 ///     bank: ServerRef<Bank>,
@@ -80,13 +80,13 @@ impl<R, T> PendingCalls<R, T> {
         Self(OrderedMap::new())
     }
 
-    /// Returns the number of calls that wait.
+    /// Returns the number of pending calls.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether no call waits.
+    /// Whether no call is pending.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.len() == 0
@@ -95,27 +95,27 @@ impl<R, T> PendingCalls<R, T> {
 
 impl<R: Term, T> PendingCalls<R, T> {
     /// Adds a call.
-    pub fn push(&mut self, pending: Pending<R>, with: T) {
-        self.0.insert(pending.number(), (pending, with));
+    pub fn push(&mut self, pending: Pending<R>, context: T) {
+        self.0.insert(pending.number(), (pending, context));
     }
 
-    /// Removes the call that this signal answers. Returns its value and the reply. `None` for a signal that
-    /// answers none of these calls.
+    /// Removes the call that this signal completes, and returns its context value and its result.
+    /// Returns `None` if the signal belongs to none of these calls.
     pub fn take(&mut self, signal: &Signal) -> Option<(T, Result<R, AnswerError>)> {
         let number = signal.number()?;
         let answer = self.0.get(&number)?.0.answer(signal)?;
-        let (_, with) = self.0.remove(&number)?;
-        Some((with, answer))
+        let (_, context) = self.0.remove(&number)?;
+        Some((context, answer))
     }
 
-    /// Abandons all calls for whose value `stays` returns `false`.
-    pub fn retain(&mut self, cx: &mut ActorContext<'_>, stays: impl Fn(&T) -> bool) {
-        self.0.retain(|number, (_, with)| {
-            let stays = stays(with);
-            if !stays {
+    /// Abandons every call for whose context value `keep` returns `false`.
+    pub fn retain(&mut self, cx: &mut ActorContext<'_>, keep: impl Fn(&T) -> bool) {
+        self.0.retain(|number, (_, context)| {
+            let keep = keep(context);
+            if !keep {
                 cx.abandon(*number);
             }
-            stays
+            keep
         });
     }
 }
@@ -128,7 +128,9 @@ impl<R, T> Default for PendingCalls<R, T> {
 
 impl<R, T: fmt::Debug> fmt::Debug for PendingCalls<R, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.0.iter().map(|(number, (_, with))| (number, with))).finish()
+        f.debug_map()
+            .entries(self.0.iter().map(|(number, (_, context))| (number, context)))
+            .finish()
     }
 }
 
@@ -146,10 +148,10 @@ mod tests {
     }
 
     #[test]
-    fn each_answer_finds_its_call_once() {
+    fn a_reply_completes_its_call_exactly_once() {
         let mut calls = PendingCalls::new();
-        for (number, with) in [(3, "c"), (1, "a"), (2, "b")] {
-            calls.push(Pending::<u64>::new(number), with);
+        for (number, context) in [(3, "c"), (1, "a"), (2, "b")] {
+            calls.push(Pending::<u64>::new(number), context);
         }
         assert_eq!(calls.take(&answer(2, 20)), Some(("b", Ok(20))));
         assert_eq!(calls.take(&answer(2, 20)), None);
@@ -160,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_that_do_not_stay_are_abandoned() {
+    fn retain_abandons_the_calls_that_it_removes() {
         let mut calls = PendingCalls::new();
         (1..=4).for_each(|number| calls.push(Pending::<u64>::new(number), number));
         let mut numbers = 4;

@@ -1,11 +1,15 @@
-//! The process that runs a behaviour: its start, its end, and the system requests that every
-//! behaviour answers.
+//! The process that runs an OTP behavior. It implements what all behaviors share: startup,
+//! termination and system requests. An [`Engine`] supplies the rest.
 //!
-//! To start a behavior is to spawn it and to call it: the answer says what came of `init`, and an
-//! end says why it failed. So starting needs no protocol of its own.
+//! A parent starts a behavior by spawning it and calling it with [`SystemRequest::Start`]. The
+//! reply carries the result of `init`, and if `init` fails, the call fails with the exit reason. So
+//! startup needs no protocol of its own.
 //!
-//! A timeout of zero is a timer of zero, which comes behind what is in the mailbox. So engines need
-//! not know whether a mailbox is empty.
+//! Inputs are *held* in a bounded FIFO buffer before the start, during a suspension, and while an
+//! async handler is pending.
+//!
+//! A zero timeout is an ordinary timer, which is queued behind the inputs in the mailbox. So
+//! engines never need to know whether the mailbox is empty.
 
 mod held;
 
@@ -32,26 +36,27 @@ use crate::processes::overview::Overview;
 use crate::processes::{Actor, ActorContext, Input};
 use crate::types::{ExitReason, Failure, Instant, ProcessId, ReplyTo, Serial, Target};
 
-/// How many messages and requests may wait while a behaviour is suspended or has not started,
+/// How many messages and requests are buffered while a behavior is suspended or has not started,
 /// unless [`Behaviour::max_held`] sets another limit.
 pub const DEFAULT_HELD: usize = 1_024;
-/// The bytes of their payloads. The one that crosses this limit still waits.
-const HELD_BYTES_MAX: usize = 16 << 20;
+/// The limit on buffered payload bytes. The input that crosses the limit is still accepted.
+const MAX_HELD_BYTES: usize = 16 << 20;
 
-/// A behaviour as a process: an [`Actor`], which runs on tokio and in the simulator.
+/// The [`Actor`] that runs an OTP behavior, on tokio and in the simulators.
 ///
-/// It answers system requests, and holds other inputs back while it is suspended. If it traps
-/// exits, it still ends when its parent or its node does. [`Engine::last_words`] runs before the
-/// end even if the engine panics.
+/// It replies to system requests, and buffers other inputs while it is suspended. Even if it traps
+/// exits, it terminates when its parent or its node does. [`Engine::last_words`] runs before it
+/// exits, even if the engine panics.
+#[doc(alias = "Behavior")]
 #[derive(Debug)]
 pub struct Behaviour<E> {
-    // What most servers do not have is on the heap: there may be a million of them.
+    // Rarely used fields are boxed, because a node may run a million servers.
     engine: E,
     phase: Phase,
     parent: Option<ProcessId>,
     /// The second parent, from [`SystemRequest::StartFor`].
     owner: Option<Box<ProcessId>>,
-    /// The request that the result of the start answers.
+    /// The `Start` request, until it has been replied to.
     starter: Option<Box<ReplyTo>>,
     held: VecDeque<Input>,
     /// How many of those inputs are requests.
@@ -59,11 +64,11 @@ pub struct Behaviour<E> {
     held_bytes: usize,
     max_held: usize,
     is_paced: bool,
-    /// Returns the answer to a request that does not decode.
+    /// Returns the failure for a request that does not decode.
     refusal: fn() -> Failure,
-    /// The input that is being handled, or was when the process ended.
+    /// The input that is being handled. It is kept for the crash report.
     handling: Option<Input>,
-    /// Whether the end was reported. It is reported once at most.
+    /// Whether the exit has been reported, so that it is reported at most once.
     reported: bool,
     tracer: Option<Box<ProcessId>>,
     since: Instant,
@@ -74,7 +79,7 @@ pub struct Behaviour<E> {
 enum Phase {
     /// Waits for a `Start` request.
     Waiting,
-    /// `init` was called, and the result of the start is not known yet.
+    /// `init` was called, and its result is pending.
     Beginning,
     Running,
     Suspended,
@@ -83,7 +88,7 @@ enum Phase {
 }
 
 impl<E: Engine> Behaviour<E> {
-    /// Starts with its process. Only a monitor shows whether `init` succeeded.
+    /// Creates a behavior that starts with its process. Only a monitor reveals if `init` fails.
     pub(super) fn of(engine: E) -> Self {
         Self {
             engine,
@@ -105,20 +110,21 @@ impl<E: Engine> Behaviour<E> {
         }
     }
 
-    /// Waits for a [`SystemRequest::Start`], and answers it with the result of `init`. Messages and
-    /// calls that come earlier wait.
+    /// Defers `init` until a [`SystemRequest::Start`] arrives, and replies with its result.
+    /// Messages and calls that arrive earlier are buffered.
     #[must_use]
     pub fn awaiting_start(mut self) -> Self {
         self.phase = Phase::Waiting;
         self
     }
 
-    /// Sets how many messages and requests may wait while the process is suspended or has not
-    /// started. They may have 16 MiB together. Further messages are dropped and counted ([`Statistics::dropped`]), and further
-    /// requests get [`Failure::Overloaded`]. Signals always wait.
+    /// Sets how many messages and requests are buffered while the process is suspended or has not
+    /// started. Their payloads are also limited to 16 MiB in total. Beyond these limits, messages
+    /// are dropped and counted ([`Statistics::dropped`]), and requests fail with
+    /// [`Failure::Overloaded`]. Signals are always buffered.
     ///
-    /// While a handler of an [`AsyncServer`](super::AsyncServer) waits, further inputs stay in the
-    /// mailbox instead, and none is dropped.
+    /// While a handler of an [`AsyncServer`](super::AsyncServer) is pending, excess inputs stay in
+    /// the mailbox instead, and none is dropped.
     #[must_use]
     pub const fn max_held(mut self, inputs: usize) -> Self {
         self.max_held = inputs;
@@ -135,7 +141,7 @@ impl<E: Engine> Behaviour<E> {
         &mut self.engine
     }
 
-    /// Returns the number of the handler that waits, and how many requests wait.
+    /// Returns the sequence number of the pending handler, if any, and the count of held requests.
     #[inline]
     pub(crate) fn progress(&self) -> (Option<u64>, usize) {
         let Statistics { calls, casts, infos, .. } = self.statistics;
@@ -147,12 +153,12 @@ impl<E: Engine> Behaviour<E> {
         self.engine.is_ending()
     }
 
-    /// Sets the answer to requests that do not decode.
+    /// Sets the failure for requests that do not decode.
     pub(crate) const fn refuse_with(&mut self, refusal: fn() -> Failure) {
         self.refusal = refusal;
     }
 
-    /// Removes some of the requests that wait. The engine has not seen them.
+    /// Removes and returns the held requests that match `wanted`. The engine has not seen them.
     pub(crate) fn take_held_requests(&mut self, wanted: impl Fn(&ReplyTo) -> bool) -> Vec<ReplyTo> {
         let mut requests = Vec::new();
         self.held.retain(|input| match input {
@@ -181,15 +187,15 @@ impl<E: Engine> Behaviour<E> {
         let started = match beginning {
             ControlFlow::Continue(Some(started)) => started,
             ControlFlow::Continue(None) => return,
-            // The end of the process tells the reason to the process that requested the start.
+            // No reply is needed, because the exit fails the `Start` call with this reason.
             ControlFlow::Break(reason) => {
                 cx.fail_handler("exit", &reason);
-                self.report_end(cx, &reason);
+                self.report_exit(cx, &reason);
                 return cx.end(reason);
             }
         };
         if let Some(starter) = self.starter.take() {
-            answer(cx, *starter, &started);
+            send_reply(cx, *starter, &started);
         }
         if started == Started::Ignored {
             cx.end_handler();
@@ -197,11 +203,11 @@ impl<E: Engine> Behaviour<E> {
         }
         self.phase = Phase::Running;
         let flow = self.engine.begin(cx);
-        self.follow(cx, flow);
-        self.take_held(cx);
+        self.apply_flow(cx, flow);
+        self.drain_held(cx);
     }
 
-    fn follow(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
+    fn apply_flow(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
         if let ControlFlow::Break(reason) = &flow
             && !reason.is_orderly()
         {
@@ -215,7 +221,7 @@ impl<E: Engine> Behaviour<E> {
         }
     }
 
-    /// Ends the process because its parent or its node ended, or because of a `Stop` request.
+    /// Stops the process because its parent or node is exiting, or because of a `Stop` request.
     fn stop(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         if self.phase == Phase::Waiting {
             return cx.end(reason);
@@ -224,23 +230,23 @@ impl<E: Engine> Behaviour<E> {
             self.phase = Phase::Running;
         }
         let flow = self.engine.stop(cx, reason);
-        self.follow(cx, flow);
+        self.apply_flow(cx, flow);
     }
 
     fn end(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         self.phase = Phase::Ending;
         self.engine.terminate(cx, &reason);
         self.engine.last_words(cx);
-        self.report_end(cx, &reason);
+        self.report_exit(cx, &reason);
         cx.end(reason);
     }
 
-    /// Reports an end that is not orderly, once.
-    fn report_end(&mut self, cx: &mut ActorContext<'_>, reason: &ExitReason) {
+    /// Reports an abnormal exit, at most once.
+    fn report_exit(&mut self, cx: &mut ActorContext<'_>, reason: &ExitReason) {
         if reason.is_orderly() || core::mem::replace(&mut self.reported, true) {
             return;
         }
-        let handling = self.handling.take().map(|input| self.described(&input));
+        let handling = self.handling.take().map(|input| self.describe_input(&input));
         cx.report(Report::Terminating {
             behaviour: E::KIND,
             reason: reason.clone(),
@@ -250,7 +256,7 @@ impl<E: Engine> Behaviour<E> {
     }
 
     /// Describes an input for a report.
-    fn described(&self, input: &Input) -> String {
+    fn describe_input(&self, input: &Input) -> String {
         let typed = match input {
             Input::Request { payload, .. } => match envelope::request_kind(payload) {
                 RequestKind::Call(call) => self.engine.describe(true, call),
@@ -264,26 +270,26 @@ impl<E: Engine> Behaviour<E> {
         typed.map_or_else(|| shown(input), |text| cut(&text))
     }
 
-    /// Goes on after a handler that had to wait.
-    fn proceed(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
+    /// Continues after a pending handler was resumed.
+    fn on_handler_progress(&mut self, cx: &mut ActorContext<'_>, flow: Flow) {
         if self.phase == Phase::Beginning && flow.is_continue() && self.engine.has_started() {
             return self.on_start_result(cx, ControlFlow::Continue(Some(Started::Running)));
         }
-        self.follow(cx, flow);
-        self.take_held(cx);
+        self.apply_flow(cx, flow);
+        self.drain_held(cx);
     }
 
-    /// Handles an input while no handler waits.
+    /// Dispatches an input while no handler is pending.
     #[inline]
     fn dispatch(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         if let Some((reply_to, request)) = Self::system_request(&input) {
             cx.take_request(reply_to, Take::Exempt);
             return match request {
-                Ok(request) => self.serve(cx, reply_to, request),
+                Ok(request) => self.on_system_request(cx, reply_to, request),
                 Err(_) => self.refuse(cx, reply_to, None),
             };
         }
-        if let Some(reason) = self.exit_from_above(cx, &input) {
+        if let Some(reason) = self.parent_exit_reason(cx, &input) {
             return self.stop(cx, reason);
         }
         match (self.phase, input) {
@@ -293,13 +299,13 @@ impl<E: Engine> Behaviour<E> {
             }
             (Phase::Waiting | Phase::Beginning | Phase::Suspended, input) => self.hold(cx, input),
             (Phase::Running, input) => self.take(cx, input),
-            // No input comes after the end.
+            // No input is delivered after termination.
             (Phase::Ending, _) => {}
         }
     }
 
     fn hold(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        let full = self.holds_most();
+        let full = self.is_buffer_full();
         match &input {
             Input::Request { reply_to, .. } if full => {
                 return cx.refuse_request(*reply_to, Failure::Overloaded);
@@ -314,11 +320,11 @@ impl<E: Engine> Behaviour<E> {
     }
 
     #[inline]
-    const fn holds_most(&self) -> bool {
-        self.statistics.held >= self.max_held as u64 || self.held_bytes >= HELD_BYTES_MAX
+    const fn is_buffer_full(&self) -> bool {
+        self.statistics.held >= self.max_held as u64 || self.held_bytes >= MAX_HELD_BYTES
     }
 
-    /// Handles an input. Keeps it meanwhile for the report of an end.
+    /// Passes an input to the engine, and stores it meanwhile for a possible crash report.
     #[inline]
     fn take(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         cx.deadline = None;
@@ -344,7 +350,7 @@ impl<E: Engine> Behaviour<E> {
         self.trace_typed(cx, true, call);
         self.statistics.calls += 1;
         match self.engine.call(cx, reply_to, call) {
-            Ok(flow) => self.follow(cx, flow),
+            Ok(flow) => self.apply_flow(cx, flow),
             Err(_) => {
                 self.statistics.calls -= 1;
                 let (reason, refusal) = incompatible::explain::<CallOf<E>>(call);
@@ -375,7 +381,7 @@ impl<E: Engine> Behaviour<E> {
         self.trace_typed(cx, false, cast);
         self.statistics.casts += 1;
         match self.engine.cast(cx, cast) {
-            Ok(flow) => self.follow(cx, flow),
+            Ok(flow) => self.apply_flow(cx, flow),
             Err(_) => {
                 self.statistics.casts -= 1;
                 return false;
@@ -395,7 +401,7 @@ impl<E: Engine> Behaviour<E> {
         self.trace(cx, || Some(TraceEvent::Info(format!("{info:?}"))));
         self.statistics.infos += 1;
         let flow = self.engine.info(cx, info);
-        self.follow(cx, flow);
+        self.apply_flow(cx, flow);
     }
 
     fn trace_typed(&self, cx: &mut ActorContext<'_>, call: bool, payload: &[u8]) {
@@ -411,7 +417,7 @@ impl<E: Engine> Behaviour<E> {
         }
     }
 
-    /// Returns the system request that an input is, if it is one.
+    /// Decodes the input as a system request, if it is one.
     fn system_request(input: &Input) -> Option<(ReplyTo, Result<SystemRequest, postcard::Error>)> {
         match input {
             Input::Request { reply_to, payload } => match envelope::request_kind(payload) {
@@ -422,7 +428,12 @@ impl<E: Engine> Behaviour<E> {
         }
     }
 
-    fn serve(&mut self, cx: &mut ActorContext<'_>, reply_to: ReplyTo, request: SystemRequest) {
+    fn on_system_request(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        reply_to: ReplyTo,
+        request: SystemRequest,
+    ) {
         match request {
             SystemRequest::Start if self.phase == Phase::Waiting => {
                 return self.begin(cx, Some(reply_to));
@@ -432,39 +443,39 @@ impl<E: Engine> Behaviour<E> {
                 return self.begin(cx, Some(reply_to));
             }
             SystemRequest::Start | SystemRequest::StartFor(_) => {
-                answer(cx, reply_to, &Started::Running);
+                send_reply(cx, reply_to, &Started::Running);
             }
-            // The end of the process answers this request.
+            // The exit of the process completes this request.
             SystemRequest::Stop(reason) => return self.stop(cx, reason),
             SystemRequest::Suspend => {
                 if self.phase == Phase::Running {
                     self.phase = Phase::Suspended;
                 }
-                answer(cx, reply_to, &());
+                send_reply(cx, reply_to, &());
             }
             SystemRequest::Resume => {
                 if self.phase == Phase::Suspended {
                     self.phase = Phase::Running;
                 }
-                answer(cx, reply_to, &());
+                send_reply(cx, reply_to, &());
             }
-            SystemRequest::Status => answer(cx, reply_to, &self.status(cx.now())),
+            SystemRequest::Status => send_reply(cx, reply_to, &self.status(cx.now())),
             SystemRequest::GetState => {
                 let state = self.engine.state().and_then(|state| StateBytes::new(&state));
-                answer(cx, reply_to, &state);
+                send_reply(cx, reply_to, &state);
             }
             SystemRequest::ReplaceState(state) => {
-                answer(cx, reply_to, &self.engine.replace_state(state.as_bytes()));
+                send_reply(cx, reply_to, &self.engine.replace_state(state.as_bytes()));
             }
             SystemRequest::Trace(tracer) => {
                 self.tracer = tracer.map(Box::new);
-                answer(cx, reply_to, &());
+                send_reply(cx, reply_to, &());
             }
         }
         if self.phase != Phase::Waiting {
             self.engine.system(cx, self.phase == Phase::Suspended);
         }
-        self.take_held(cx);
+        self.drain_held(cx);
     }
 
     fn status(&self, now: Instant) -> Status {
@@ -477,16 +488,15 @@ impl<E: Engine> Behaviour<E> {
     }
 
     /// Returns the reason if an input is the exit signal of a parent or of the node.
-    fn exit_from_above(&self, cx: &ActorContext<'_>, input: &Input) -> Option<ExitReason> {
+    fn parent_exit_reason(&self, cx: &ActorContext<'_>, input: &Input) -> Option<ExitReason> {
         match input {
             Input::Signal(Signal::Exit { from, reason }) => {
                 let node = ProcessId { serial: Serial::NODE, ..cx.me() };
-                // Before the start, only the process that is about to start this one is linked to
-                // it.
-                let early = self.phase == Phase::Waiting;
+                // Before the start, the only link is to the future parent, so any exit counts.
+                let is_before_start = self.phase == Phase::Waiting;
                 let parents = [Some(node), self.parent, self.owner.as_deref().copied()];
-                let above = early || parents.contains(&Some(*from));
-                above.then(|| reason.clone())
+                let is_from_parent = is_before_start || parents.contains(&Some(*from));
+                is_from_parent.then(|| reason.clone())
             }
             _ => None,
         }
@@ -496,7 +506,7 @@ impl<E: Engine> Behaviour<E> {
 impl<E: Engine> Actor for Behaviour<E> {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
         cx.defer_requests(ServerKind::named(E::KIND));
-        // A supervisor must release a child even if the request comes late.
+        // A supervisor must handle `ReleaseChild` even after its deadline, or the child leaks.
         if E::STOPS_ITS_CHILDREN {
             cx.carry_out_late_requests();
         }
@@ -514,7 +524,7 @@ impl<E: Engine> Actor for Behaviour<E> {
         }
         let input = match input {
             Input::Signal(signal) => match self.engine.signal(cx, signal) {
-                Ok(flow) => return self.proceed(cx, flow),
+                Ok(flow) => return self.on_handler_progress(cx, flow),
                 Err(signal) => Input::Signal(signal),
             },
             input => input,
@@ -532,7 +542,7 @@ impl<E: Engine> Actor for Behaviour<E> {
 
     #[inline]
     fn is_full(&self) -> bool {
-        self.holds_most() && (self.engine.is_busy() || self.has_due_input())
+        self.is_buffer_full() && (self.engine.is_busy() || self.has_due_input())
     }
 
     fn awaits(&self, number: u64) -> bool {
@@ -567,24 +577,24 @@ impl<E: Engine> Actor for Behaviour<E> {
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) {
         let flow = self.engine.resume(cx, task);
-        self.proceed(cx, flow);
+        self.on_handler_progress(cx, flow);
     }
 
     fn panicked(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         match self.phase {
             Phase::Waiting | Phase::Beginning => {
-                self.report_end(cx, &reason);
+                self.report_exit(cx, &reason);
                 cx.end(reason);
             }
             Phase::Running | Phase::Suspended => {
                 let flow = self.engine.panicked(cx, reason);
-                self.follow(cx, flow);
+                self.apply_flow(cx, flow);
                 self.handling = None;
-                self.take_held(cx);
+                self.drain_held(cx);
             }
             Phase::Ending => {
                 self.engine.last_words(cx);
-                self.report_end(cx, &reason);
+                self.report_exit(cx, &reason);
                 cx.end(reason);
             }
         }
@@ -598,6 +608,6 @@ const fn bytes_of(input: &Input) -> usize {
     }
 }
 
-fn answer(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl Serialize) {
+fn send_reply(cx: &mut ActorContext<'_>, reply_to: ReplyTo, value: &impl Serialize) {
     cx.reply(reply_to, envelope::write(value).map_err(|_| Failure::NotUnderstood));
 }

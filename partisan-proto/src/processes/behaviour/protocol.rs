@@ -16,7 +16,7 @@ use crate::types::{
     Target,
 };
 
-/// A value that serde can write and read: what calls, casts and replies carry.
+/// A serializable value that calls, casts and replies can carry, like a term in Erlang.
 #[diagnostic::on_unimplemented(message = "`{Self}` cannot be sent between nodes")]
 pub trait Term: Serialize + DeserializeOwned + fmt::Debug + Send + Sync + 'static {}
 
@@ -28,16 +28,16 @@ impl<T: Serialize + DeserializeOwned + fmt::Debug + Send + Sync + 'static> Term 
 /// The values travel in the postcard format. Using a wrong type does not compile. Nodes that run
 /// different versions of the types get [`Failure::NotUnderstood`] or [`AnswerError::Decode`].
 pub trait Protocol: 'static {
-    /// The requests that are answered.
+    /// The requests that get a reply.
     type Call: Term;
-    /// The answers.
+    /// The replies.
     type Reply: Term;
-    /// The messages without an answer.
+    /// The one-way messages.
     type Cast: Term;
 }
 
-/// The protocol with these calls, replies and casts. It lets a client name the messages of a server, and
-/// not its type: see `by_messages` of the handles.
+/// A [`Protocol`] defined only by its message types. It lets a client refer to a server without
+/// naming the server's own type: see [`ServerRef::by_messages`].
 #[derive(Debug)]
 pub struct Messages<Call, Reply, Cast = Never>(PhantomData<(Call, Reply, Cast)>);
 
@@ -47,11 +47,11 @@ impl<Call: Term, Reply: Term, Cast: Term> Protocol for Messages<Call, Reply, Cas
     type Cast = Cast;
 }
 
-/// A type without values, for protocols that have no calls, no replies or no casts.
+/// An uninhabited type, for protocols that have no calls, no replies or no casts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Never {}
 
-/// There is no value to draw, so a fuzzer skips such a message.
+/// Always fails because the type is uninhabited, so a fuzzer skips such a message.
 #[cfg(feature = "arbitrary")]
 impl<'a> arbitrary::Arbitrary<'a> for Never {
     fn arbitrary(_: &mut arbitrary::Unstructured<'a>) -> arbitrary::Result<Self> {
@@ -59,8 +59,8 @@ impl<'a> arbitrary::Arbitrary<'a> for Never {
     }
 }
 
-/// Names a server with the protocol `P` anywhere in the cluster, and the lane for everything that
-/// is sent to it (`ServerRef`). It is a plain value: you can store it, compare it and send it to
+/// A typed reference to a server with protocol `P` anywhere in the cluster. It also selects the
+/// lane for all messages to the server. It is a plain value that you can store, compare and send to
 /// other processes.
 pub struct ServerRef<P> {
     target: Target,
@@ -68,14 +68,14 @@ pub struct ServerRef<P> {
     protocol: PhantomData<fn() -> P>,
 }
 
-/// A call of an actor that waits for its answer.
+/// An actor's outgoing call that is awaiting its reply.
 pub struct Pending<R> {
     number: u64,
     reply: PhantomData<fn() -> R>,
 }
 
-/// The receiver of an answer of type `R`: the `From` of a call in OTP. You can store it or send it
-/// to another process, also on another node, and answer from there. Only the first answer counts.
+/// A handle for replying to a call with an `R`, like `From` in OTP. You can store it, or send it to
+/// a process on any node and reply from there. Only the first reply counts.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent, bound = "")]
 pub struct Caller<R> {
@@ -84,25 +84,25 @@ pub struct Caller<R> {
     reply: PhantomData<fn() -> R>,
 }
 
-/// Why a call has no answer.
+/// Why a call did not produce a reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
     /// The call failed.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The answer has another type: the server's node runs another version of the protocol.
+    /// The reply did not decode, because the server runs another version of the protocol.
     #[error("the answer is of another type: {0}")]
     Decode(postcard::Error),
 }
 
 impl<P: Protocol> ServerRef<P> {
-    /// Names a server by its identifier, or by its name on a node. Nothing checks that it has the
-    /// protocol `P`.
+    /// Refers to a server by its process ID, or by its name on a node. Nothing checks that the
+    /// server implements `P`.
     pub fn new(target: impl Into<Target>) -> Self {
         Self { target: target.into(), lane: Lane::default(), protocol: PhantomData }
     }
 
-    /// Names the process that is registered under this name on that node at the time of each use.
+    /// Refers to a server by its name on a node. The name is resolved anew for each message.
     #[must_use]
     pub fn named(node: NodeId, name: ProcessName) -> Self {
         Self::new((node, name))
@@ -133,7 +133,7 @@ impl<P: Protocol> ServerRef<P> {
         self.lane
     }
 
-    /// Returns the identifier of the process, if this refers to one by its identifier.
+    /// Returns the process ID, unless this refers to the server by name.
     #[must_use]
     pub const fn process(&self) -> Option<ProcessId> {
         match &self.target {
@@ -142,7 +142,7 @@ impl<P: Protocol> ServerRef<P> {
         }
     }
 
-    /// Calls the server from an actor. Pass each signal to [`Pending::answer`] to find the answer.
+    /// Calls the server from an actor. Pass each signal to [`Pending::answer`] to get the reply.
     ///
     /// # Errors
     /// If the call does not serialize.
@@ -152,7 +152,7 @@ impl<P: Protocol> ServerRef<P> {
         call: &P::Call,
         timeout: Option<Duration>,
     ) -> Result<Pending<P::Reply>, postcard::Error> {
-        Ok(self.ask(cx, Self::write_call(call)?, timeout))
+        Ok(self.send_request(cx, Self::write_call(call)?, timeout))
     }
 
     /// Sends a cast from an actor. If the server does not exist, the cast is lost.
@@ -164,7 +164,7 @@ impl<P: Protocol> ServerRef<P> {
         Ok(())
     }
 
-    /// Sends a cast later. The number that this returns is for [`ActorContext::cancel_timer`].
+    /// Sends a cast after a delay. Returns the timer number, for [`ActorContext::cancel_timer`].
     ///
     /// # Errors
     /// If the cast does not serialize.
@@ -177,7 +177,7 @@ impl<P: Protocol> ServerRef<P> {
         Ok(cx.send_after(after, self.target.clone(), Self::write_cast(cast)?))
     }
 
-    /// Sends a request that every behaviour answers.
+    /// Sends a system request, which every behavior handles.
     ///
     /// # Errors
     /// If the new state in the request does not serialize.
@@ -187,10 +187,10 @@ impl<P: Protocol> ServerRef<P> {
         request: &SystemRequest,
         timeout: Option<Duration>,
     ) -> Result<Pending<R>, postcard::Error> {
-        Ok(self.ask(cx, request.write()?, timeout))
+        Ok(self.send_request(cx, request.write()?, timeout))
     }
 
-    fn ask<R: Term>(
+    fn send_request<R: Term>(
         &self,
         cx: &mut ActorContext<'_>,
         payload: Bytes,
@@ -216,7 +216,7 @@ impl<P: Protocol> ServerRef<P> {
         Self::write_cast_to(cast, Bytes::copy_from_slice)
     }
 
-    /// As [`ServerRef::write_cast`]; `store` copies a short payload to where it will stay.
+    /// Like [`ServerRef::write_cast`], but `store` allocates the buffer for a short payload.
     ///
     /// # Errors
     /// If it does not serialize.
@@ -254,7 +254,7 @@ impl<R: Term> Pending<R> {
         self.number
     }
 
-    /// Returns the answer, if this signal ends this call.
+    /// Returns the result of this call if the signal completes it.
     #[must_use]
     pub fn answer(&self, signal: &Signal) -> Option<Result<R, AnswerError>> {
         match signal {
@@ -268,7 +268,7 @@ impl<R: Term> Pending<R> {
 }
 
 impl<R: Term> Caller<R> {
-    /// Creates the receiver of the answer to this request. The answer must be an `R`.
+    /// Wraps the reply address of a request whose reply type is `R`.
     #[must_use]
     pub const fn new(reply_to: ReplyTo) -> Self {
         Self { reply_to, reply: PhantomData }
@@ -280,20 +280,20 @@ impl<R: Term> Caller<R> {
         self.reply_to.caller()
     }
 
-    /// Returns the untyped receiver.
+    /// Returns the untyped reply address.
     #[must_use]
     pub const fn reply_to(&self) -> ReplyTo {
         self.reply_to
     }
 
-    /// Returns how long the caller still waits, in the process that has received the call. Zero if the
-    /// call has ended. See [`ActorContext::time_left`].
+    /// Returns the time until the call's deadline, or zero if the call is no longer pending. Use it
+    /// in the process that received the call. See [`ActorContext::time_left`].
     #[must_use]
     pub fn time_left(&self, cx: &ActorContext<'_>) -> Option<Duration> {
         cx.time_left_of(&self.reply_to)
     }
 
-    /// Answers the call from any actor (`gen_server:reply/2`). If the answer does not serialize,
+    /// Replies to the call from any actor (`gen_server:reply/2`). If the reply does not serialize,
     /// the caller gets [`Failure::NotUnderstood`].
     pub fn reply(&self, cx: &mut ActorContext<'_>, reply: &R) {
         let reply = Self::write(reply).map_err(|error| {

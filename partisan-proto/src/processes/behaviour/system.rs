@@ -1,4 +1,4 @@
-//! The requests that every behaviour answers (`sys`).
+//! The system requests that every behavior handles (OTP's `sys`).
 
 use alloc::string::String;
 
@@ -15,61 +15,59 @@ pub const MAX_STATE: usize = 1 << 20;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateBytes(Bounded<u8, MAX_STATE>);
 
-/// A request that every behaviour answers, even while it is suspended.
+/// A request that every behavior handles, even while it is suspended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SystemRequest {
-    /// Start. The answer is [`Started`], once `init` has returned. The process that sends this
-    /// request becomes the parent: when it exits, the behaviour ends. Other inputs wait until the
-    /// start.
+    /// Start the behavior. The reply is [`Started`], once `init` has returned. The sender becomes
+    /// the parent, whose exit terminates the behavior. Other inputs are buffered until the start.
     Start,
-    /// End with this reason, after `terminate`. The request fails with
-    /// [`Failure::Exited`](crate::types::Failure::Exited) and the reason with which the process
-    /// ended in fact.
+    /// Run `terminate` and exit with this reason. The request then fails with
+    /// [`Failure::Exited`](crate::types::Failure::Exited), which carries the actual exit reason.
     Stop(ExitReason),
-    /// Handle only system requests from now on (`sys:suspend/1`). The answer is `()`. Other inputs
-    /// wait, up to the limit of [`Behaviour::max_held`](super::Behaviour::max_held).
+    /// Handle only system requests from now on (`sys:suspend/1`). The reply is `()`. Other inputs
+    /// are buffered, up to the limit of [`Behaviour::max_held`](super::Behaviour::max_held).
     Suspend,
-    /// Continue (`sys:resume/1`). The answer is `()`.
+    /// End a suspension (`sys:resume/1`). The reply is `()`.
     Resume,
-    /// Describe yourself (`sys:get_status/1`). The answer is a [`Status`].
+    /// Get the status (`sys:get_status/1`). The reply is a [`Status`].
     Status,
-    /// Return your state (`sys:get_state/1`). The answer is an `Option<StateBytes>`: `None` if the
-    /// behaviour does not disclose its state.
+    /// Get the state (`sys:get_state/1`). The reply is an `Option<StateBytes>`, which is `None` if
+    /// the behavior does not expose its state.
     GetState,
-    /// Replace your state (`sys:replace_state/2`). The answer is a `bool`: whether it was replaced.
+    /// Replace the state (`sys:replace_state/2`). The reply is a `bool`: whether it was replaced.
     ReplaceState(StateBytes),
-    /// Send a [`TraceEvent`] to this process for each input that you handle from now on, as a plain
-    /// message. With `None`, stop tracing (`sys:trace/2`). The answer is `()`.
+    /// Send this process a [`TraceEvent`], as a plain message, for each input handled from now on.
+    /// `None` stops tracing (`sys:trace/2`). The reply is `()`.
     Trace(Option<ProcessId>),
-    /// As [`SystemRequest::Start`], with a second parent: the end of this process also ends the
-    /// behaviour.
+    /// Like [`SystemRequest::Start`], with this process as a second parent, whose exit also
+    /// terminates the behavior.
     StartFor(ProcessId),
 }
 
 /// The result of a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Started {
-    /// It runs.
+    /// The behavior is running.
     Running,
-    /// It had nothing to do, and ends with [`ExitReason::Normal`] (`ignore`).
+    /// `init` returned `ignore`, so the process exits with [`ExitReason::Normal`].
     Ignored,
 }
 
-/// The description that a behaviour gives of itself (`sys:get_status/1`, `sys:statistics/2`).
+/// The status of a behavior (`sys:get_status/1`, `sys:statistics/2`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The process whose exit ends this one.
+    /// The process whose exit terminates this one.
     pub parent: Option<ProcessId>,
     /// Whether it handles only system requests.
     pub suspended: bool,
-    /// The state of the behaviour and its engine as text.
+    /// The `Debug` output of the behavior's engine and state.
     pub state: String,
     /// What it has handled.
     pub statistics: Statistics,
 }
 
-/// What a behaviour has handled since its start.
+/// What a behavior has handled since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statistics {
     /// The time since the start.
@@ -82,13 +80,13 @@ pub struct Statistics {
     pub infos: u64,
     /// Requests refused because they did not decode.
     pub not_understood: u64,
-    /// Messages and requests that wait because it is suspended or has not started.
+    /// Messages and requests that are currently buffered, for example during a suspension.
     pub held: u64,
-    /// Messages dropped because too many were waiting.
+    /// Messages dropped because that buffer was full.
     pub dropped: u64,
 }
 
-/// An input that a behaviour is about to handle, as text for a tracer.
+/// An input that a behavior is about to handle, as text for a tracer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TraceEvent {
     /// A call.
@@ -103,7 +101,7 @@ impl SystemRequest {
     /// Encodes the request.
     ///
     /// # Errors
-    /// If it does not serialize. No known request fails.
+    /// If the request does not serialize, which no current variant can cause.
     pub fn write(&self) -> Result<Bytes, postcard::Error> {
         envelope::system(self)
     }

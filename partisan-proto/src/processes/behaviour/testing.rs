@@ -1,11 +1,11 @@
-//! Helpers for the tests of all behaviours.
+//! Helpers for the tests of all behaviors.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::{SystemRequest, Term, envelope};
 use crate::processes::{Actor, Solo};
 
-/// Lets an actor handle one input, and tells it of its panics, as drivers do.
+/// Lets an actor handle one input, and notifies it of any panic, as drivers do.
 pub(super) fn step_caught(solo: &mut Solo<impl Actor>) -> bool {
     let mut took = false;
     let mut outcome = catch_unwind(AssertUnwindSafe(|| took = solo.step()));
@@ -17,7 +17,7 @@ pub(super) fn step_caught(solo: &mut Solo<impl Actor>) -> bool {
     took
 }
 
-/// Sends a system request, and returns the answer.
+/// Sends a system request, and returns the reply.
 pub(super) fn ask_system<R: Term>(solo: &mut Solo<impl Actor>, request: &SystemRequest) -> R {
     let request = solo.request(request.write().unwrap());
     solo.run();

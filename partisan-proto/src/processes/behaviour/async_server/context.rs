@@ -1,4 +1,4 @@
-//! What a handler that waits may use.
+//! The context through which an async handler reaches its process.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -21,9 +21,9 @@ use crate::processes::ActorContext;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CallError, Duration, ExitReason, Failure, Instant, ProcessId, Target};
 
-/// What a handler of an [`AsyncServer`](super::AsyncServer) may use: the time, timers, its identity, and
-/// everything that an [`ActorContext`] offers. On tokio a clone works in other tasks, too, as long as
-/// the server runs.
+/// The context of an [`AsyncServer`](super::AsyncServer)'s handlers: the time, timers, the process
+/// ID, and everything that an [`ActorContext`] offers. On tokio, a clone also works in other tasks
+/// for as long as the server runs.
 #[derive(Clone)]
 pub struct AsyncContext {
     me: ProcessId,
@@ -31,25 +31,25 @@ pub struct AsyncContext {
 }
 
 struct Shared {
-    link: Mutex<Link>,
-    /// Whether the link may have acts, an end or changed timers. Most handlers leave none, and then the
-    /// engine skips the lock. It changes only while the link is locked.
+    state: Mutex<SharedState>,
+    /// Whether `state` may hold queued actions, an exit request or changed timers. Most handlers
+    /// leave none, so the engine can skip the lock. Written only while `state` is locked.
     is_dirty: AtomicBool,
-    alarm: Arc<Alarm>,
-    /// Wakes `alarm`.
+    wake_flag: Arc<WakeFlag>,
+    /// Wakes `wake_flag`.
     waker: Waker,
 }
 
-/// What a handler and the engine that runs it tell each other.
+/// The state that a handler shares with the engine that runs it.
 #[derive(Default)]
-pub(super) struct Link {
+pub(super) struct SharedState {
     now: Instant,
     time_of_day: TimeOfDay,
-    /// On the heap, since most servers have none.
+    /// Boxed, because most servers have no timers.
     timers: Option<Box<Timers>>,
-    /// When the caller of the present handler gives up.
+    /// The deadline of the call that is being handled.
     deadline: Option<Instant>,
-    /// What the engine does as soon as the handler waits.
+    /// Actions that the engine performs as soon as the handler yields or returns.
     acts: Vec<Act>,
     /// The signals that the handler waits for, by number.
     awaited: OrderedMap<u64, Arc<Slot<Signal>>>,
@@ -58,55 +58,55 @@ pub(super) struct Link {
 
 type Act = Box<dyn FnOnce(&mut ActorContext<'_>) + Send>;
 
-/// The waker of the handlers. It outlasts each step of the server, as the contract of `Future`
-/// demands, and passes wakes on to the driver.
+/// The waker that handlers are polled with. It forwards wakes to the driver, and stays valid across
+/// steps of the server, as the contract of `Future` requires.
 #[derive(Default)]
-pub(super) struct Alarm {
+pub(super) struct WakeFlag {
     is_woken: AtomicBool,
     driver: Mutex<Option<Waker>>,
 }
 
-/// A value that a future waits for.
+/// A one-shot value, and the waker of the future that awaits it.
 struct Slot<T>(Mutex<(Option<T>, Option<Waker>)>);
 
-/// Ends a wait that is given up.
-struct Waiting<'a> {
+/// A drop guard that cancels a call, timer or monitor if its future is dropped early.
+struct CancelGuard<'a> {
     cx: &'a AsyncContext,
     slot: Arc<Slot<Signal>>,
-    /// The number of what was begun, once it was.
+    /// The number of the operation, once it has started.
     number: Arc<Mutex<Option<u64>>>,
-    give_up: fn(&mut ActorContext<'_>, u64),
+    cancel: fn(&mut ActorContext<'_>, u64),
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         let Some(number) = *lock(&self.number) else { return };
-        if self.cx.link().awaited.remove(&number).is_some() {
-            let give_up = self.give_up;
-            self.cx.act(move |cx| give_up(cx, number));
+        if self.cx.state().awaited.remove(&number).is_some() {
+            let cancel = self.cancel;
+            self.cx.act(move |cx| cancel(cx, number));
         }
     }
 }
 
-impl Alarm {
+impl WakeFlag {
     #[inline]
     pub(super) fn is_woken(&self) -> bool {
         self.is_woken.load(Relaxed)
     }
 
-    /// Whether a wake has come since the last call.
+    /// Clears the wake flag, and returns whether it was set.
     #[inline]
     pub(super) fn take(&self) -> bool {
         self.is_woken() && self.is_woken.swap(false, Acquire)
     }
 
-    /// Passes later wakes on to this waker.
+    /// Forwards the next wake to `driver`.
     pub(super) fn forward_to(&self, driver: &Waker) {
         lock(&self.driver).get_or_insert_with(|| driver.clone()).clone_from(driver);
     }
 }
 
-impl Wake for Alarm {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -149,17 +149,20 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl AsyncContext {
     pub(super) fn new(cx: &ActorContext<'_>) -> Self {
-        let link = Link { time_of_day: cx.clock.cloned().unwrap_or_default(), ..Link::default() };
-        let alarm = Arc::<Alarm>::default();
-        let waker = Waker::from(Arc::clone(&alarm));
+        let state = SharedState {
+            time_of_day: cx.clock.cloned().unwrap_or_default(),
+            ..SharedState::default()
+        };
+        let wake_flag = Arc::<WakeFlag>::default();
+        let waker = Waker::from(Arc::clone(&wake_flag));
         let shared =
-            Shared { link: Mutex::new(link), is_dirty: AtomicBool::new(false), alarm, waker };
+            Shared { state: Mutex::new(state), is_dirty: AtomicBool::new(false), wake_flag, waker };
         Self { me: cx.me(), shared: Arc::new(shared) }
     }
 
     #[inline]
-    pub(super) fn alarm(&self) -> &Alarm {
-        &self.shared.alarm
+    pub(super) fn wake_flag(&self) -> &WakeFlag {
+        &self.shared.wake_flag
     }
 
     #[inline]
@@ -167,32 +170,32 @@ impl AsyncContext {
         &self.shared.waker
     }
 
-    /// Whether a clone exists, or has left something to do.
+    /// Whether a clone exists, or a dropped clone has left work for the engine.
     pub(super) fn is_in_use(&self) -> bool {
         if Arc::strong_count(&self.shared) > 1 {
             return true;
         }
-        // Another thread may have acted just before it dropped the last clone.
+        // Another thread may have queued an action just before it dropped the last clone.
         fence(Acquire);
         self.is_dirty() && {
-            let link = self.link();
-            !link.acts.is_empty() || link.end.is_some()
+            let state = self.state();
+            !state.acts.is_empty() || state.end.is_some()
         }
     }
 
     pub(super) fn awaits(&self, number: u64) -> bool {
-        self.link().awaited.contains_key(&number)
+        self.state().awaited.contains_key(&number)
     }
 
-    fn link(&self) -> MutexGuard<'_, Link> {
-        lock(&self.shared.link)
+    fn state(&self) -> MutexGuard<'_, SharedState> {
+        lock(&self.shared.state)
     }
 
     /// Locks the link for a change that the engine must see.
-    fn change_link(&self) -> MutexGuard<'_, Link> {
-        let link = self.link();
+    fn state_for_change(&self) -> MutexGuard<'_, SharedState> {
+        let state = self.state();
         self.shared.is_dirty.store(true, Relaxed);
-        link
+        state
     }
 
     #[inline]
@@ -203,40 +206,44 @@ impl AsyncContext {
     /// Returns the current time.
     #[must_use]
     pub fn now(&self) -> Instant {
-        self.link().now
+        self.state().now
     }
 
-    /// Returns the time of day on this machine, as the time since 1970. It is virtual in the simulators and
-    /// in unit tests. It may jump and differs between machines, so measure spans with [`AsyncContext::now`].
+    /// Returns this machine's wall-clock time since the Unix epoch. It is virtual in the simulators
+    /// and in unit tests. It may jump and differs between machines, so measure durations with
+    /// [`AsyncContext::now`].
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
-        let link = self.link();
-        link.time_of_day.at(link.now)
+        let state = self.state();
+        state.time_of_day.at(state.now)
     }
 
-    /// Lets [`handle_named_timer`](super::AsyncServer::handle_named_timer) run once with this name, after a while. This
-    /// replaces any timer of that name.
+    /// Sets a one-shot timer that calls
+    /// [`handle_named_timer`](super::AsyncServer::handle_named_timer) with `name`. It replaces any
+    /// timer of the same name.
     ///
-    /// A keyed server is not idle while it has such a timer. Timers still end with their server, when it moves
-    /// or crashes: set them again in [`before_start`](super::AsyncServer::before_start). Each counts toward
-    /// `processes.max_timers`, and one beyond that limit ends its server.
+    /// A pending timer keeps a keyed server from being stopped as idle. Timers are still lost when
+    /// the server moves or crashes, so set them again in
+    /// [`before_start`](super::AsyncServer::before_start). Each timer counts toward
+    /// `processes.max_timers`, and exceeding that limit terminates the server.
     pub fn set_timer(&self, name: &str, after: Duration) {
         self.change_timer(name, Some(Due::After(after)));
     }
 
-    /// As [`AsyncContext::set_timer`], at a [time of day](AsyncContext::time_of_day). A time in the past means
-    /// now. The timer is never early if the clock is set back, and is late if the clock is set forward.
+    /// Like [`AsyncContext::set_timer`], but fires at a [wall-clock time](Self::time_of_day), or
+    /// immediately if that is in the past. The timer never fires early if the clock is set back,
+    /// but it fires late if the clock is set forward.
     pub fn set_timer_at(&self, name: &str, time_of_day: Duration) {
         self.change_timer(name, Some(Due::AtTimeOfDay(time_of_day)));
     }
 
-    /// As [`AsyncContext::set_timer`], but a keyed server may end as idle before the timer fires. Take it for
-    /// work that repeats, such as a periodic save.
+    /// Like [`AsyncContext::set_timer`], but a keyed server may be stopped as idle before the timer
+    /// fires. Use it for recurring work, such as a periodic save.
     pub fn set_background_timer(&self, name: &str, after: Duration) {
         self.change_timer(name, Some(Due::InBackground(after)));
     }
 
-    /// Cancels the timer of this name, if there is one. Its handler does not run, even if it is due already.
+    /// Cancels the timer of this name, if any. Its handler does not run, even if it is already due.
     pub fn cancel_timer(&self, name: &str) {
         self.change_timer(name, None);
     }
@@ -246,8 +253,8 @@ impl AsyncContext {
         let name = String::from(name);
         self.act(move |cx| {
             let Some(shared) = shared.upgrade() else { return };
-            let mut link = lock(&shared.link);
-            let timers = link.timers.get_or_insert_default();
+            let mut state = lock(&shared.state);
+            let timers = state.timers.get_or_insert_default();
             match due {
                 Some(due) => timers.set(cx, name, due),
                 None => timers.cancel(cx, &name),
@@ -255,15 +262,15 @@ impl AsyncContext {
         });
     }
 
-    /// Returns how long the caller of the present handler still waits, counted from
+    /// Returns the time until the current call's deadline, counted from
     /// [`AsyncContext::now`]. See [`ActorContext::time_left`].
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
-        let link = self.link();
-        link.deadline.map(|deadline| deadline.since(link.now))
+        let state = self.state();
+        state.deadline.map(|deadline| deadline.since(state.now))
     }
 
-    /// Lets the server begin every request, as in Erlang: see
+    /// Makes the server handle requests even after their deadline, as Erlang does: see
     /// [`ActorContext::carry_out_late_requests`].
     pub fn carry_out_late_requests(&self) {
         self.act(|cx| cx.carry_out_late_requests());
@@ -275,14 +282,14 @@ impl AsyncContext {
         self.me
     }
 
-    /// Does something with an [`ActorContext`] as soon as the handler waits or returns. What a handler
-    /// does takes effect in this order.
+    /// Queues an action that runs with the [`ActorContext`] as soon as the handler yields or
+    /// returns. Actions run in FIFO order.
     pub fn act(&self, act: impl FnOnce(&mut ActorContext<'_>) + Send + 'static) {
-        self.change_link().acts.push(Box::new(act));
+        self.state_for_change().acts.push(Box::new(act));
         self.waker().wake_by_ref();
     }
 
-    /// As [`AsyncContext::act`], and returns the result.
+    /// Like [`AsyncContext::act`], but waits for the action and returns its result.
     pub async fn with<T: Send + 'static>(
         &self,
         act: impl FnOnce(&mut ActorContext<'_>) -> T + Send + 'static,
@@ -293,29 +300,29 @@ impl AsyncContext {
         result.value().await
     }
 
-    /// Begins something that has a number, such as a monitor, and waits for the signal about it.
-    /// `give_up` ends it if this future is dropped before.
+    /// Starts a numbered operation, such as a monitor, and waits for its signal. If this future is
+    /// dropped first, `cancel` is called with the number.
     pub async fn signal(
         &self,
         begin: impl FnOnce(&mut ActorContext<'_>) -> u64 + Send + 'static,
-        give_up: fn(&mut ActorContext<'_>, u64),
+        cancel: fn(&mut ActorContext<'_>, u64),
     ) -> Signal {
-        let waiting = Waiting { cx: self, slot: Slot::new(), number: Arc::default(), give_up };
+        let guard = CancelGuard { cx: self, slot: Slot::new(), number: Arc::default(), cancel };
         let shared = Arc::downgrade(&self.shared);
-        let slot = Arc::clone(&waiting.slot);
-        let number = Arc::downgrade(&waiting.number);
+        let slot = Arc::clone(&guard.slot);
+        let number = Arc::downgrade(&guard.number);
         self.act(move |cx| {
-            // Nothing begins for a future that was dropped.
+            // Do not start the operation if its future was already dropped.
             if let Some((number, shared)) = number.upgrade().zip(shared.upgrade()) {
                 let begun = begin(cx);
-                lock(&shared.link).awaited.insert(begun, slot);
+                lock(&shared.state).awaited.insert(begun, slot);
                 *lock(&number) = Some(begun);
             }
         });
-        waiting.slot.value().await
+        guard.slot.value().await
     }
 
-    /// Calls a server and waits for its reply. If this future is dropped before, the call is
+    /// Calls a server and waits for its reply. If this future is dropped early, the call is
     /// abandoned. A call that does not serialize fails with [`Failure::NotUnderstood`].
     ///
     /// # Errors
@@ -361,14 +368,14 @@ impl AsyncContext {
         self.act(move |cx| cx.send(&target, payload));
     }
 
-    /// Waits for a while.
+    /// Waits for the given duration.
     pub async fn sleep(&self, span: Duration) {
         let me = self.me;
         let begin = move |cx: &mut ActorContext<'_>| cx.send_after(span, me, Bytes::new());
         self.signal(begin, |cx, number| cx.cancel_timer(number)).await;
     }
 
-    /// Waits until a process ends, and returns the reason.
+    /// Waits until a process exits, and returns its exit reason.
     pub async fn ended(&self, process: impl Into<Target>) -> ExitReason {
         let target = process.into();
         match self.signal(move |cx| cx.monitor(target), |cx, number| cx.demonitor(number)).await {
@@ -377,38 +384,38 @@ impl AsyncContext {
         }
     }
 
-    /// Ends the server once the present handler has returned.
+    /// Stops the server after the current handler returns.
     pub fn end(&self, reason: ExitReason) {
-        self.change_link().end.get_or_insert(reason);
+        self.state_for_change().end.get_or_insert(reason);
         self.waker().wake_by_ref();
     }
 
-    /// Tells a new handler the time, and when its caller gives up.
+    /// Sets the current time and the call deadline for a new handler.
     pub(super) fn begin(&self, now: Instant, deadline: Option<Instant>) {
-        let mut link = self.link();
-        link.now = now;
-        link.deadline = deadline;
+        let mut state = self.state();
+        state.now = now;
+        state.deadline = deadline;
     }
 
-    /// Tells the handler the time, before it goes on.
+    /// Updates the current time before a handler resumes.
     pub(super) fn set_now(&self, now: Instant) {
-        self.link().now = now;
+        self.state().now = now;
     }
 
-    /// Does what the handler has asked for. Returns whether there was anything.
+    /// Runs the queued actions. Returns whether there were any.
     pub(super) fn perform(&self, cx: &mut ActorContext<'_>) -> bool {
         if !self.is_dirty() {
             return false;
         }
-        let acts = core::mem::take(&mut self.link().acts);
+        let acts = core::mem::take(&mut self.state().acts);
         let any = !acts.is_empty();
         acts.into_iter().for_each(|act| act(cx));
         any
     }
 
-    /// Keeps a signal if the handler waits for it. Returns it otherwise.
-    pub(super) fn keep(&self, signal: Signal) -> Option<Signal> {
-        let slot = signal.number().and_then(|number| self.link().awaited.remove(&number));
+    /// Delivers a signal to the future that awaits it. Returns the signal if there is none.
+    pub(super) fn deliver_signal(&self, signal: Signal) -> Option<Signal> {
+        let slot = signal.number().and_then(|number| self.state().awaited.remove(&number));
         let Some(slot) = slot else { return Some(signal) };
         slot.fill(signal);
         None
@@ -416,17 +423,23 @@ impl AsyncContext {
 
     /// See [`Timers::on_signal`].
     pub(super) fn on_timer(&self, cx: &mut ActorContext<'_>, name: &str, number: u64) -> bool {
-        // Another task may have canceled it.
+        // Run queued actions first, because another task may have canceled this timer.
         self.perform(cx);
-        self.change_link().timers.as_mut().is_some_and(|timers| timers.on_signal(cx, name, number))
+        self.state_for_change()
+            .timers
+            .as_mut()
+            .is_some_and(|timers| timers.on_signal(cx, name, number))
     }
 
-    /// Returns the reason with which the handler wants the server to end, and whether a timer keeps the server.
-    /// `None` if neither has changed since the last call.
+    /// Returns the requested exit reason, if any, and whether a timer keeps the server from being
+    /// idle. Returns `None` if neither has changed since the last call.
     pub(super) fn take_outcome(&self) -> Option<(Option<ExitReason>, bool)> {
-        let mut link = self.is_dirty().then(|| self.link())?;
-        self.shared.is_dirty.store(!link.acts.is_empty(), Relaxed);
-        Some((link.end.take(), link.timers.as_ref().is_some_and(|timers| timers.keep_server())))
+        let mut state = self.is_dirty().then(|| self.state())?;
+        self.shared.is_dirty.store(!state.acts.is_empty(), Relaxed);
+        Some((
+            state.end.take(),
+            state.timers.as_ref().is_some_and(|timers| timers.has_keep_alive()),
+        ))
     }
 }
 

@@ -1,7 +1,8 @@
-//! Runs the handlers of a server, one after the other.
+//! Runs the handlers of an async server, one at a time.
 //!
-//! The engine gives the state to the future of the handler, which returns it. So a panic loses the
-//! state. The handler awaits numbers of calls and timers, which the protocol simulator can serve.
+//! The engine moves the server's state into the handler's future, which returns it on completion,
+//! so a panic loses the state. Calls and timers are awaited as numbered signals, which lets the
+//! protocol simulator drive them without an async runtime.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -23,25 +24,25 @@ use crate::processes::behaviour::{
 use crate::processes::call::CallClass;
 use crate::types::{ExitReason, ReplyTo};
 
-/// How often in one step a handler is polled again because it has woken itself. After that the
-/// driver gets its thread back.
-const YIELDS_MAX: usize = 64;
+/// How often a handler that wakes itself is polled again within one step, before the engine yields
+/// the thread to the driver.
+const MAX_YIELDS: usize = 64;
 
-/// The engine of servers whose handlers may wait.
+/// The engine that runs an [`AsyncServer`].
 pub struct AsyncEngine<S: AsyncServer> {
-    /// `None` while a handler has it.
+    /// `None` while a running handler owns the server.
     server: Option<S>,
     handler: Option<Handler<S>>,
     cx: Option<AsyncContext>,
-    /// Why the server ends, once [`AsyncServer::terminate`] has begun.
+    /// The exit reason, once [`AsyncServer::terminate`] has started.
     ending: Option<Box<ExitReason>>,
     /// Whether [`AsyncServer::before_start`] has succeeded.
     is_initialized: bool,
-    /// Whether the last handler has left a timer that keeps the server.
+    /// Whether a pending timer keeps a keyed server from being stopped as idle.
     is_kept: bool,
 }
 
-/// A handler that runs. It owns the server, and gives it back with the reply to a call.
+/// A running handler. It owns the server, and returns it together with any reply.
 type Handler<S> = Pin<Box<dyn Future<Output = (S, Option<Reply<S>>)> + Send>>;
 type Reply<S> = (Caller<<S as Protocol>::Reply>, <S as Protocol>::Reply);
 
@@ -79,7 +80,7 @@ impl<S: AsyncServer> AsyncEngine<S> {
         self.poll(cx)
     }
 
-    /// Lets the present handler go on in a later step.
+    /// Resumes the current handler.
     fn run(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         if let Some(shared) = &self.cx {
             shared.set_now(cx.now());
@@ -87,12 +88,12 @@ impl<S: AsyncServer> AsyncEngine<S> {
         self.poll(cx)
     }
 
-    /// Polls the present handler until it waits for something that has not come.
+    /// Polls the current handler until it completes or can make no more progress.
     fn poll(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         let Some(shared) = &self.cx else { return ControlFlow::Continue(()) };
         let mut yields = 0;
         while let Some(handler) = &mut self.handler {
-            shared.alarm().take();
+            shared.wake_flag().take();
             let polled = handler.as_mut().poll(&mut Context::from_waker(shared.waker()));
             let has_acted = shared.perform(cx);
             match polled {
@@ -107,11 +108,11 @@ impl<S: AsyncServer> AsyncEngine<S> {
                     }
                 }
                 Poll::Pending if has_acted => {}
-                Poll::Pending if yields < YIELDS_MAX && shared.alarm().take() => yields += 1,
+                Poll::Pending if yields < MAX_YIELDS && shared.wake_flag().take() => yields += 1,
                 Poll::Pending => return ControlFlow::Continue(()),
             }
         }
-        // Other tasks may have asked for something.
+        // Other tasks may have queued actions through a clone of the context.
         shared.perform(cx);
         let (end, is_kept) = shared.take_outcome().unwrap_or((None, self.is_kept));
         self.is_kept = is_kept;
@@ -231,31 +232,33 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
     }
 
     fn signal(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Result<Flow, Signal> {
-        let foreign = match &self.cx {
-            Some(shared) => shared.keep(signal),
+        let unclaimed = match &self.cx {
+            Some(shared) => shared.deliver_signal(signal),
             None => Some(signal),
         };
-        match foreign {
+        match unclaimed {
             Some(signal) => Err(signal),
             None => Ok(self.run(cx)),
         }
     }
 
     fn needs_resume(&self, task: &Context<'_>) -> bool {
-        let alarm = self.cx.as_ref().map(AsyncContext::alarm);
-        let Some(alarm) = alarm.filter(|it| self.is_busy() && !it.is_woken()) else { return true };
-        alarm.forward_to(task.waker());
+        let wake_flag = self.cx.as_ref().map(AsyncContext::wake_flag);
+        let Some(wake_flag) = wake_flag.filter(|it| self.is_busy() && !it.is_woken()) else {
+            return true;
+        };
+        wake_flag.forward_to(task.waker());
         // A wake may have come before the waker was registered.
-        alarm.is_woken()
+        wake_flag.is_woken()
     }
 
     fn resume(&mut self, cx: &mut ActorContext<'_>, task: &mut Context<'_>) -> Flow {
-        let Some(alarm) = self.cx.as_ref().map(AsyncContext::alarm) else {
+        let Some(wake_flag) = self.cx.as_ref().map(AsyncContext::wake_flag) else {
             return ControlFlow::Continue(());
         };
-        // Set before the alarm is read, so that no wake is lost between the two.
-        alarm.forward_to(task.waker());
-        if alarm.take() { self.run(cx) } else { ControlFlow::Continue(()) }
+        // Register the waker before reading the flag, so that a wake between the two is not lost.
+        wake_flag.forward_to(task.waker());
+        if wake_flag.take() { self.run(cx) } else { ControlFlow::Continue(()) }
     }
 
     fn stop(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) -> Flow {
@@ -266,7 +269,7 @@ impl<S: AsyncServer> Engine for AsyncEngine<S> {
         })
     }
 
-    /// The server is lost with a handler that panicked.
+    /// Drops any unfinished handler, such as one that panicked, and the server that it owns.
     fn terminate(&mut self, _: &mut ActorContext<'_>, _: &ExitReason) {
         self.handler = None;
     }

@@ -1,8 +1,8 @@
-//! Servers whose handlers may wait.
+//! Servers with async handlers.
 //!
-//! A handler of a [`GenServer`](super::GenServer) returns at once. One of an [`AsyncServer`] may wait
-//! for the answers of other processes and for time, with `await`. Meanwhile this server takes no other
-//! input, as in OTP, and all other processes go on.
+//! A [`GenServer`](super::GenServer) handler must return immediately. An [`AsyncServer`] handler
+//! may `await` replies from other processes and timers. As in OTP, the server handles no other
+//! input in the meantime, while all other processes keep running.
 //!
 //! ```
 //! use partisan_proto::processes::behaviour::{AnswerError, AsyncContext, AsyncServer, Protocol, ServerRef};
@@ -41,11 +41,11 @@
 //! }
 //! ```
 //!
-//! The same server runs on tokio and in both simulators. On tokio, and so in the service simulator, its
-//! handlers can await any future, such as timers, channels, locks and sockets. So can those on an
-//! [`Endpoint`](crate::endpoint::Endpoint) whose options have a waker. The protocol simulator
-//! knows only what [`AsyncContext`] offers, alone or combined: a handler that awaits something else
-//! there waits forever.
+//! The same server runs on tokio and in both simulators. On tokio, which includes the service
+//! simulator, handlers can await any future, such as timers, channels, locks and sockets. The same
+//! holds on an [`Endpoint`](crate::endpoint::Endpoint) that has a waker. The protocol simulator
+//! supports only the futures of [`AsyncContext`] and combinations of them. A handler that awaits
+//! anything else there hangs forever.
 
 mod context;
 mod engine;
@@ -64,16 +64,17 @@ use core::future::Future;
 use super::{Behaviour, Info, Protocol, Report};
 use crate::types::ExitReason;
 
-/// A server whose handlers may wait. See the [module](self) for an example.
+/// A server with async handlers. See the [module](self) for an example.
 ///
-/// If a handler panics, the server ends, and its state is lost with the handler.
+/// If a handler panics, the server exits and its state is lost.
 pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
-    /// Called first, for example to load the state and to set timers (`init/1`). The process that starts the
-    /// server waits for it, and so do all inputs.
+    /// Called first, for example to load the state and set timers (`init/1`). The process that
+    /// starts the server waits until this returns, and all inputs are queued until then.
     ///
     /// # Errors
-    /// An error fails the start, without [`AsyncServer::terminate`]. Its text becomes the exit reason, which the
-    /// callers of a keyed server get in [`KeyedError::Start`](crate::processes::keyed::KeyedError::Start).
+    /// An error fails the start, and [`AsyncServer::terminate`] is not called. The error's text
+    /// becomes the exit reason, which the callers of a keyed server get in
+    /// [`KeyedError::Start`](crate::processes::keyed::KeyedError::Start).
     fn before_start(
         &mut self,
         cx: &AsyncContext,
@@ -82,7 +83,7 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
         async { Ok(()) }
     }
 
-    /// Called after [`AsyncServer::before_start`], once the process that starts the server knows that it runs.
+    /// Called after [`AsyncServer::before_start`], once the start has been acknowledged.
     fn started(&mut self, cx: &AsyncContext) -> impl Future<Output = ()> + Send {
         _ = cx;
         core::future::ready(())
@@ -105,7 +106,7 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
         core::future::ready(())
     }
 
-    /// Handles the timer that [`AsyncContext::set_timer`] has set under this name. By default it is ignored.
+    /// Handles a timer that was set with [`AsyncContext::set_timer`]. By default it is ignored.
     fn handle_named_timer(
         &mut self,
         name: &str,
@@ -124,14 +125,14 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
         core::future::ready(())
     }
 
-    /// Called before the server ends (`terminate/2`), for example to await a last write: after
-    /// [`AsyncContext::end`], when it is asked to stop, or when its parent ends and it traps exits. It is not
-    /// called after a panic, when the server is killed, or when an exit signal ends it because it does not trap
-    /// exits.
+    /// Called before the server exits (`terminate/2`), for example to await a final write.
     ///
-    /// A keyed server learns more from
-    /// [`Activation::stop_cause`](crate::processes::keyed::Activation::stop_cause). The next server of its key
-    /// starts after this has returned.
+    /// It runs after [`AsyncContext::end`], on a stop request, and when the parent exits while the
+    /// server traps exits. It does not run after a panic, a kill, or an untrapped exit signal.
+    ///
+    /// A keyed server can get a more detailed cause from
+    /// [`Activation::stop_cause`](crate::processes::keyed::Activation::stop_cause). The next server
+    /// for its key starts only after this method returns.
     fn terminate(
         &mut self,
         reason: &ExitReason,
@@ -160,7 +161,7 @@ pub trait AsyncServer: Protocol + fmt::Debug + Send + Sized {
     }
 }
 
-/// A server whose handlers may wait, as a process.
+/// The actor that runs an [`AsyncServer`].
 pub type AsyncServerProcess<S> = Behaviour<AsyncEngine<S>>;
 
 impl<S: AsyncServer> AsyncServerProcess<S> {

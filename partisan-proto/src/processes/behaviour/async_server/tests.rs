@@ -1,4 +1,4 @@
-//! Tests of a single server whose handlers wait.
+//! Tests of a single async server.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -33,12 +33,12 @@ impl Protocol for Doubler {
 /// What the server under test does for a call.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 enum Task {
-    /// Ask another server.
+    /// Call another server.
     Double(u32),
     Sleep,
-    /// Ask another server, but wait only for a second.
+    /// Call another server, but wait for at most one second.
     Hurry(u32),
-    /// Ask another server, and change one's mind at once.
+    /// Poll a call to another server once, and then drop it.
     GiveUp(u32),
     End,
     Panic,
@@ -115,7 +115,7 @@ fn reply(server: &mut Server, request: ReplyTo) -> Option<String> {
     Some(ServerRef::<Asker>::read_reply(&reply).unwrap())
 }
 
-/// The numbers of the calls that the server began, and of those that it gave up.
+/// The numbers of the calls that the server has started, and of those that it has abandoned.
 fn calls(server: &mut Server) -> (Vec<u64>, Vec<u64>) {
     let mut begun = Vec::new();
     let mut abandoned = Vec::new();
@@ -136,7 +136,7 @@ fn answer(server: &mut Server, number: u64, value: u32) {
 }
 
 #[test]
-fn a_handler_waits_for_an_answer_and_later_calls_wait_for_the_handler() {
+fn later_calls_queue_while_a_handler_awaits_a_reply() {
     let mut server = start();
     let first = ask(&mut server, Task::Double(21));
     let second = ask(&mut server, Task::Sleep);
@@ -149,7 +149,7 @@ fn a_handler_waits_for_an_answer_and_later_calls_wait_for_the_handler() {
     assert_eq!(reply(&mut server, second).unwrap(), "1s after 2", "the server keeps its state");
 }
 
-/// Calls the doubler at its end: with 1 if the reason is `Normal`.
+/// Calls the doubler from `terminate`, with 1 if the exit reason is `Normal` and 0 otherwise.
 #[derive(Debug)]
 struct Saver;
 
@@ -172,7 +172,7 @@ impl AsyncServer for Saver {
 }
 
 #[test]
-fn a_server_awaits_its_last_write_and_learns_why_it_ends() {
+fn terminate_gets_the_exit_reason_and_can_await_a_call() {
     let stop = super::super::SystemRequest::Stop(ExitReason::Shutdown).write().unwrap();
     let call = ServerRef::<Saver>::write_call(&()).unwrap();
     for (request, reason) in [(stop, ExitReason::Shutdown), (call, ExitReason::Normal)] {
@@ -192,7 +192,7 @@ fn a_server_awaits_its_last_write_and_learns_why_it_ends() {
 }
 
 #[test]
-fn a_failed_call_is_an_error_of_the_handler() {
+fn a_failed_call_returns_an_error_to_the_handler() {
     let mut server = start();
     let request = ask(&mut server, Task::Double(1));
     let (begun, _) = calls(&mut server);
@@ -221,7 +221,7 @@ fn a_call_that_is_dropped_before_it_begins_is_never_made() {
 }
 
 #[test]
-fn a_handler_ends_the_server_after_its_reply_and_a_panic_ends_it_too() {
+fn the_server_exits_after_replying_when_a_handler_calls_end_and_exits_on_a_panic() {
     let mut server = start();
     let request = ask(&mut server, Task::End);
     assert_eq!(reply(&mut server, request).unwrap(), "bye");
@@ -235,7 +235,7 @@ fn a_handler_ends_the_server_after_its_reply_and_a_panic_ends_it_too() {
 }
 
 #[test]
-fn a_suspended_handler_needs_a_step_only_after_a_wake_which_reaches_the_driver() {
+fn a_pending_handler_is_resumed_only_after_a_wake_that_is_forwarded_to_the_driver() {
     #[derive(Debug)]
     struct Stuck(mpsc::Sender<AsyncContext>);
 
@@ -257,7 +257,7 @@ fn a_suspended_handler_needs_a_step_only_after_a_wake_which_reaches_the_driver()
     server.request(ServerRef::<Stuck>::write_call(&()).unwrap());
     server.run();
     let cx = contexts.try_recv().unwrap();
-    let driver = Arc::<context::Alarm>::default();
+    let driver = Arc::<context::WakeFlag>::default();
     let waker = Waker::from(Arc::clone(&driver));
     let mut task = Context::from_waker(&waker);
     for _ in 0..2 {

@@ -1,7 +1,8 @@
 //! The named timers of one server.
 //!
-//! Each is a timer of the process, whose payload holds its name. So a signal that was on its way when
-//! its timer was replaced or canceled is known by its number, and is dropped.
+//! Each named timer is a process timer whose payload contains the name. A timer's signal may
+//! already be queued when the timer is replaced or canceled. Such a stale signal is recognized by
+//! its timer number and dropped.
 
 use alloc::string::String;
 
@@ -13,15 +14,15 @@ use crate::types::ordered::OrderedMap;
 
 /// Marks the payload of a timer. Its name follows.
 const NAMED: Mark = Mark::new(*b"at");
-/// The shortest wait for a time of day that has not come when its timer fires.
+/// The minimum delay when a wall-clock timer has fired early and is rearmed.
 const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// The timers that are set. `processes.max_timers` bounds them.
 #[derive(Default)]
 pub(super) struct Timers {
     set: OrderedMap<String, (u64, Due)>,
-    /// How many of them keep the server.
-    keeping: usize,
+    /// How many of them keep a keyed server from being stopped as idle.
+    keep_alive_count: usize,
 }
 
 /// When a timer fires.
@@ -29,19 +30,19 @@ pub(super) struct Timers {
 pub(super) enum Due {
     After(Duration),
     AtTimeOfDay(Duration),
-    /// As `After`, for a timer that does not keep its server.
+    /// Like `After`, but a keyed server may be stopped as idle in the meantime.
     InBackground(Duration),
 }
 
 impl Timers {
-    /// Returns the name and the number in the signal of such a timer.
+    /// Returns the name and the timer number if the signal belongs to a named timer.
     pub(super) fn read(signal: &Signal) -> Option<(&str, u64)> {
         let Signal::Timer { number, payload } = signal else { return None };
         Some((NAMED.read(payload)?, *number))
     }
 
-    pub(super) const fn keep_server(&self) -> bool {
-        self.keeping > 0
+    pub(super) const fn has_keep_alive(&self) -> bool {
+        self.keep_alive_count > 0
     }
 
     pub(super) fn set(&mut self, cx: &mut ActorContext<'_>, name: String, due: Due) {
@@ -50,7 +51,7 @@ impl Timers {
             Due::After(span) | Due::InBackground(span) => span,
             Due::AtTimeOfDay(time) => time.saturating_sub(cx.time_of_day()),
         };
-        self.keeping += due.weight();
+        self.keep_alive_count += due.weight();
         let number = cx.send_after(span, cx.me(), NAMED.write(&name));
         self.set.insert(name, (number, due));
     }
@@ -66,7 +67,7 @@ impl Timers {
         let Some((set, due)) = self.set.get_mut(name).filter(|(set, _)| *set == number) else {
             return false;
         };
-        // The time of day may have been set back.
+        // Rearm the timer if it is early, because the wall clock may have been set back.
         if let Due::AtTimeOfDay(time) = *due
             && let Some(left) = time.checked_sub(cx.time_of_day()).filter(|left| !left.is_zero())
         {
@@ -78,13 +79,13 @@ impl Timers {
 
     fn remove(&mut self, name: &str) -> Option<u64> {
         let (number, due) = self.set.remove(name)?;
-        self.keeping -= due.weight();
+        self.keep_alive_count -= due.weight();
         Some(number)
     }
 }
 
 impl Due {
-    /// What the timer adds to [`Timers::keeping`].
+    /// What the timer adds to [`Timers::keep_alive_count`].
     fn weight(self) -> usize {
         usize::from(!matches!(self, Self::InBackground(_)))
     }

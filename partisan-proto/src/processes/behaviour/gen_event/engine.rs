@@ -29,7 +29,7 @@ pub struct EventEngine<B: Bus> {
     /// The newest first.
     handlers: Vec<Installed<B>>,
     last: Key,
-    /// The event or info that the handlers are receiving.
+    /// The event or info that is being dispatched to the handlers.
     round: Option<Round<B>>,
     /// The caller to answer and the handler to remove if the current step panics.
     on_panic: PanicPlan<B>,
@@ -50,10 +50,10 @@ struct Owner {
     monitor: u64,
 }
 
-/// An event or info that all handlers receive one after the other.
+/// The dispatch of one event or info to all handlers. It is stored so that it survives a panic.
 struct Round<B: Bus> {
     notification: Notification<B>,
-    left: VecDeque<Key>,
+    remaining: VecDeque<Key>,
     /// The caller that waits until all handlers have received it.
     caller: Option<CallerOf<B>>,
 }
@@ -130,7 +130,7 @@ impl<B: Bus> EventEngine<B> {
         Some((position, handler.terminate(why, cx)))
     }
 
-    fn follow(&mut self, cx: &mut ActorContext<'_>, key: Key, handled: Handled) {
+    fn apply_result(&mut self, cx: &mut ActorContext<'_>, key: Key, handled: Handled) {
         match handled {
             Handled::Keep => {}
             Handled::Remove => _ = self.remove(cx, key, Leaving::Removed),
@@ -167,14 +167,14 @@ impl<B: Bus> EventEngine<B> {
     }
 
     fn begin_round(&mut self, notification: Notification<B>, caller: Option<CallerOf<B>>) {
-        let left = self.handlers.iter().map(|installed| installed.key).collect();
-        self.round = Some(Round { notification, left, caller });
+        let remaining = self.handlers.iter().map(|installed| installed.key).collect();
+        self.round = Some(Round { notification, remaining, caller });
     }
 
     /// Passes the current event or info to the handlers that have not received it yet.
     fn finish_round(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         while let Some(round) = &mut self.round
-            && let Some(key) = round.left.pop_front()
+            && let Some(key) = round.remaining.pop_front()
         {
             let known = self.handlers.iter_mut().find(|installed| installed.key == key);
             let Some(Installed { handler, .. }) = known else {
@@ -186,7 +186,7 @@ impl<B: Bus> EventEngine<B> {
                 Notification::Info(info) => handler.handle_info(info, cx),
             };
             self.on_panic.handler = None;
-            self.follow(cx, key, handled);
+            self.apply_result(cx, key, handled);
         }
         if let Some(Round { caller: Some(caller), .. }) = self.round.take() {
             caller.reply(cx, &Answer::Done(Ok(())));
@@ -194,7 +194,11 @@ impl<B: Bus> EventEngine<B> {
         ControlFlow::Continue(())
     }
 
-    fn own(cx: &mut ActorContext<'_>, supervised: bool, caller: CallerOf<B>) -> Option<Owner> {
+    fn monitor_owner(
+        cx: &mut ActorContext<'_>,
+        supervised: bool,
+        caller: CallerOf<B>,
+    ) -> Option<Owner> {
         let process = caller.process();
         supervised.then(|| Owner { process, monitor: cx.monitor(process) })
     }
@@ -229,13 +233,13 @@ impl<B: Bus> EventEngine<B> {
             Ask::Query(id, query) => match self.query(cx, &id, query) {
                 Ok((key, answer, handled)) => {
                     caller.reply(cx, &Answer::Answered(Ok(answer)));
-                    return self.follow(cx, key, handled);
+                    return self.apply_result(cx, key, handled);
                 }
                 Err(error) => Answer::Answered(Err(error)),
             },
             Ask::Add { handler: id, args, supervised } => {
                 Answer::Done(self.make(&id, &args, None).map(|handler| {
-                    let owner = Self::own(cx, supervised, caller);
+                    let owner = Self::monitor_owner(cx, supervised, caller);
                     self.add(0, id, handler, owner);
                 }))
             }
@@ -249,7 +253,7 @@ impl<B: Bus> EventEngine<B> {
                 let gone = key.and_then(|key| self.remove(cx, key, Leaving::Swapped(args)));
                 let made = self.make(&by, &by_args, gone.map(|(_, state)| state));
                 Answer::Done(made.map(|handler| {
-                    let owner = Self::own(cx, supervised, caller);
+                    let owner = Self::monitor_owner(cx, supervised, caller);
                     self.add(0, by, handler, owner);
                 }))
             }
@@ -257,10 +261,11 @@ impl<B: Bus> EventEngine<B> {
         caller.reply(cx, &answer);
     }
 
-    /// Returns the handler whose owner this monitor watches.
+    /// Returns the handler whose owner is watched by this monitor.
     fn owned_by(&self, monitor: u64) -> Option<Key> {
-        let owned =
-            |installed: &&Installed<B>| installed.owner.is_some_and(|own| own.monitor == monitor);
+        let owned = |installed: &&Installed<B>| {
+            installed.owner.is_some_and(|owner| owner.monitor == monitor)
+        };
         self.handlers.iter().find(owned).map(|installed| installed.key)
     }
 
@@ -293,7 +298,7 @@ impl<B: Bus> Engine for EventEngine<B> {
     const KIND: &'static str = "gen_event";
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
-        for (id, args) in core::mem::take(&mut self.manager.first) {
+        for (id, args) in core::mem::take(&mut self.manager.initial_handlers) {
             match self.make(&id, &args, None) {
                 Ok(handler) => self.add(0, id, handler, None),
                 Err(error) => {
@@ -356,7 +361,7 @@ impl<B: Bus> Engine for EventEngine<B> {
         self.remove_all(cx, reason);
     }
 
-    /// Removes the handlers that are left because the `terminate` of another one panicked.
+    /// Removes any handlers that remain because another handler's `terminate` panicked.
     fn last_words(&mut self, cx: &mut ActorContext<'_>) {
         self.remove_all(cx, &ExitReason::Shutdown);
     }

@@ -37,12 +37,12 @@
 //!
 //! **Rules.**
 //!
-//! - Only names travel between nodes, not code. So a manager is created with all *kinds* of
-//!   handlers that it can run, and a request to add a handler names its kind.
+//! - Code cannot be sent between nodes. So you register every *kind* of handler when you create the
+//!   manager, and a request to add a handler names its kind.
 //! - The newest handler receives an event first.
 //! - A handler that panics is removed. The other handlers are not affected.
-//! - A *supervised* handler has an owner. It is removed when its owner ends, on whatever node that
-//!   is. When it is removed, its owner gets a [`HandlerExit`].
+//! - A *supervised* handler has an owner process, which may be on any node. The handler is removed
+//!   when its owner exits, and the owner gets a [`HandlerExit`] when the handler is removed.
 
 mod engine;
 #[cfg(test)]
@@ -66,18 +66,18 @@ use crate::types::ordered::OrderedMap;
 pub trait Bus: fmt::Debug + Send + 'static {
     /// The events that all handlers receive.
     type Event: Term;
-    /// The questions that a single handler answers.
+    /// The queries that can be sent to a single handler.
     type Query: Term;
-    /// The answers to them.
+    /// The responses to those queries.
     type Answer: Term;
 
-    /// Called when a manager starts, for example to ask for signals.
+    /// Called when a manager starts, for example to subscribe to signals.
     fn begin(cx: &mut ActorContext<'_>) {
         _ = cx;
     }
 
-    /// Returns the event that a signal or a message stands for. With `None`, the handlers receive
-    /// it as an info.
+    /// Converts a signal or a plain message to an event. If this returns `None`, the handlers
+    /// receive the input in [`Handler::handle_info`].
     fn event_of(info: &Info, cx: &mut ActorContext<'_>) -> Option<Self::Event> {
         _ = (info, cx);
         None
@@ -89,7 +89,7 @@ pub trait Handler<B: Bus>: fmt::Debug + Send {
     /// Handles an event (`handle_event/2`).
     fn handle_event(&mut self, event: &B::Event, cx: &mut ActorContext<'_>) -> Handled;
 
-    /// Answers a question (`handle_call/2`).
+    /// Responds to a query (`handle_call/2`).
     fn handle_call(&mut self, query: B::Query, cx: &mut ActorContext<'_>) -> (B::Answer, Handled);
 
     /// Handles any other input of the manager (`handle_info/2`). By default it is only reported
@@ -99,8 +99,8 @@ pub trait Handler<B: Bus>: fmt::Debug + Send {
         Handled::Keep
     }
 
-    /// Called before the handler is removed (`terminate/2`). The result answers the request to
-    /// remove it, or goes to the handler that replaces it.
+    /// Called before the handler is removed (`terminate/2`). The result is the reply to the delete
+    /// request, or is passed to the handler that replaces this one.
     fn terminate(&mut self, why: Leaving, cx: &mut ActorContext<'_>) -> Vec<u8> {
         _ = (why, cx);
         Vec::new()
@@ -110,7 +110,7 @@ pub trait Handler<B: Bus>: fmt::Debug + Send {
 /// What happens to a handler after it has handled an input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Handled {
-    /// It stays.
+    /// It stays installed.
     Keep,
     /// It is removed (`remove_handler`).
     Remove,
@@ -126,6 +126,7 @@ pub enum Handled {
 }
 
 /// Why a handler is removed.
+#[doc(alias = "RemovalReason")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Leaving {
     /// A request to remove it, with these arguments.
@@ -136,9 +137,9 @@ pub enum Leaving {
     Removed,
     /// It panicked.
     Crashed(ExitReason),
-    /// Its owner ended.
+    /// Its owner exited.
     OwnerEnded(ExitReason),
-    /// The manager ends.
+    /// The manager is exiting.
     Stopped(ExitReason),
 }
 
@@ -169,12 +170,13 @@ pub struct HandlerExit {
 }
 
 /// A call to a manager. Events are sent as casts (`notify/2`) or with [`Ask::Notify`].
+#[doc(alias = "Request")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask<E, Q> {
     /// Pass this event to all handlers, and answer [`Answer::Done`] when they have handled it
     /// (`sync_notify/2`).
     Notify(E),
-    /// Ask one handler (`call/3`). The answer is [`Answer::Answered`].
+    /// Query one handler (`call/3`). The answer is [`Answer::Answered`].
     Query(HandlerId, Q),
     /// Add a handler (`add_handler/3`, `add_sup_handler/3`). The answer is [`Answer::Done`].
     Add {
@@ -211,7 +213,7 @@ pub enum Ask<E, Q> {
     Which,
 }
 
-/// The answer of a manager.
+/// The reply of an event manager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer<A> {
     /// The request is done, or failed.
@@ -250,14 +252,14 @@ type Make<B> = Box<dyn FnMut(&[u8], Option<Vec<u8>>) -> Result<Box<dyn Handler<B
 /// An event manager: the kinds of handlers that it can run, and the handlers that it starts with.
 pub struct EventManager<B: Bus> {
     kinds: OrderedMap<String, Make<B>>,
-    first: Vec<(HandlerId, Vec<u8>)>,
+    initial_handlers: Vec<(HandlerId, Vec<u8>)>,
 }
 
 impl<B: Bus> EventManager<B> {
     /// Creates a manager without handlers.
     #[must_use]
     pub const fn new() -> Self {
-        Self { kinds: OrderedMap::new(), first: Vec::new() }
+        Self { kinds: OrderedMap::new(), initial_handlers: Vec::new() }
     }
 
     /// Adds a kind of handlers. `make` creates a handler from its arguments and from the result of
@@ -276,7 +278,7 @@ impl<B: Bus> EventManager<B> {
     /// Starts the manager with this handler. A handler that is added later receives events earlier.
     #[must_use]
     pub fn with(mut self, handler: HandlerId, args: impl Into<Vec<u8>>) -> Self {
-        self.first.push((handler, args.into()));
+        self.initial_handlers.push((handler, args.into()));
         self
     }
 }
@@ -293,12 +295,12 @@ impl<B: Bus> Protocol for EventManager<B> {
     type Cast = B::Event;
 }
 
-/// A manager as a process: an [`Actor`](crate::processes::Actor).
+/// The [`Actor`](crate::processes::Actor) that runs an event manager.
 pub type EventManagerProcess<B> = Behaviour<EventEngine<B>>;
 
 impl<B: Bus> EventManagerProcess<B> {
-    /// Creates a manager that starts as soon as its process does. If one of its first handlers
-    /// cannot be added, the process ends, and the reason holds the text of the [`HandlerError`].
+    /// Creates a manager that starts as soon as its process does. If an initial handler cannot be
+    /// added, the process exits with the text of the [`HandlerError`] as its reason.
     #[must_use]
     pub fn new(manager: EventManager<B>) -> Self {
         Self::of(EventEngine::new(manager))

@@ -1,4 +1,4 @@
-//! The rules of event managers.
+//! Tests of event managers.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -26,7 +26,7 @@ impl Bus for News {
     type Answer = String;
 }
 
-/// Logs its inputs. An event that begins with its name is an order for it.
+/// Logs its inputs. An event that starts with its name is a command for it.
 #[derive(Debug)]
 struct Reader {
     name: String,
@@ -41,8 +41,8 @@ impl Reader {
             .push(format!("{}: {line}", self.name));
     }
 
-    fn obey(&self, order: &str) -> Handled {
-        match order.strip_prefix(&format!("{} ", self.name)) {
+    fn run_command(&self, command: &str) -> Handled {
+        match command.strip_prefix(&format!("{} ", self.name)) {
             Some("panics") => panic!("oh"),
             Some("goes") => Handled::Remove,
             Some("swaps") => {
@@ -59,11 +59,11 @@ impl Reader {
 impl Handler<News> for Reader {
     fn handle_event(&mut self, event: &String, _: &mut ActorContext<'_>) -> Handled {
         self.write(event);
-        self.obey(event)
+        self.run_command(event)
     }
 
     fn handle_call(&mut self, query: String, _: &mut ActorContext<'_>) -> (String, Handled) {
-        let handled = self.obey(&query);
+        let handled = self.run_command(&query);
         (format!("{} was asked {query}", self.name), handled)
     }
 
@@ -81,7 +81,7 @@ impl Handler<News> for Reader {
     }
 }
 
-/// Names a reader.
+/// Returns the ID of the reader with this name.
 fn id(name: &str) -> HandlerId {
     HandlerId { kind: "reader".into(), instance: Some(name.into()) }
 }
@@ -121,18 +121,18 @@ impl TestManager {
         while step_caught(&mut self.solo) {}
     }
 
-    fn tell(&mut self, event: &str) {
+    fn notify(&mut self, event: &str) {
         let cast = ServerRef::<EventManager<News>>::write_cast(&event.to_string()).unwrap();
         self.solo.message(cast);
         self.run();
     }
 
-    fn asked(&mut self, ask: Ask<String, String>) -> ReplyTo {
+    fn send_request(&mut self, ask: Ask<String, String>) -> ReplyTo {
         self.solo.request(ServerRef::<EventManager<News>>::write_call(&ask).unwrap())
     }
 
     fn ask(&mut self, ask: Ask<String, String>) -> Answer<String> {
-        let request = self.asked(ask);
+        let request = self.send_request(ask);
         self.run();
         let reply = self.solo.take_reply(request).unwrap().unwrap();
         ServerRef::<EventManager<News>>::read_reply(&reply).unwrap()
@@ -174,7 +174,7 @@ const DONE: Answer<String> = Answer::Done(Ok(()));
 fn the_newest_handler_receives_an_event_first() {
     let mut manager = TestManager::with(["a", "b"]);
     assert_eq!(manager.add("c", false), DONE);
-    manager.tell("x");
+    manager.notify("x");
     manager.solo.message("raw");
     manager.run();
     let expected = ["c: x", "b: x", "a: x", "c: info raw", "b: info raw", "a: info raw"];
@@ -197,7 +197,7 @@ fn a_notify_call_is_answered_when_all_handlers_have_received_the_event() {
 #[test]
 fn a_handler_that_panics_is_removed_and_the_others_receive_the_event() {
     let mut manager = TestManager::with(["a", "b", "c"]);
-    manager.tell("b panics");
+    manager.notify("b panics");
     let expected = ["c: b panics", "b: b panics", "b: Crashed(panicked: oh)", "a: b panics"];
     assert_eq!(manager.log(), expected);
     assert_eq!(manager.names(), ["c", "a"]);
@@ -246,7 +246,7 @@ fn deleting_a_handler_returns_the_result_of_its_terminate() {
 #[test]
 fn a_replacement_receives_the_result_of_the_old_handler() {
     let mut manager = TestManager::with(["a", "b", "c"]);
-    manager.tell("b swaps");
+    manager.notify("b swaps");
     let log = manager.log();
     assert_eq!(log[2..4], ["b: Swapped([98, 121, 101])", "hi: after left by b"]);
     assert_eq!(
@@ -266,7 +266,7 @@ fn a_replacement_receives_the_result_of_the_old_handler() {
     assert_eq!(manager.ask(swap("nowhere")), DONE);
     assert_eq!(manager.log(), Vec::<String>::new(), "there was no handler to replace");
     assert_eq!(manager.names(), ["d", "d", "c", "b"]);
-    manager.tell("c swaps badly");
+    manager.notify("c swaps badly");
     assert_eq!(manager.names(), ["d", "d", "b"]);
 }
 
@@ -277,16 +277,16 @@ fn an_owner_is_notified_when_its_handler_is_removed() {
         assert_eq!(manager.add(name, true), DONE);
     }
     manager.exits();
-    manager.tell("a goes");
-    manager.tell("b panics");
-    manager.tell("c swaps badly");
+    manager.notify("a goes");
+    manager.notify("b panics");
+    manager.notify("c swaps badly");
     let why = [Leaving::Removed, Leaving::Crashed(ExitReason::panicked("oh")), Leaving::Removed];
     let told: Vec<_> = manager.exits().into_iter().map(|exit| exit.why).collect();
     assert_eq!(told, why);
 }
 
 #[test]
-fn the_end_of_its_owner_removes_a_handler() {
+fn a_handler_is_removed_when_its_owner_exits() {
     let mut manager = TestManager::with(["a"]);
     manager.add("b", true);
     let effects = manager.solo.take_effects();
@@ -310,7 +310,7 @@ fn all_handlers_terminate_when_the_manager_ends() {
 }
 
 #[test]
-fn a_manager_whose_first_handlers_are_refused_does_not_start() {
+fn a_manager_does_not_start_if_an_initial_handler_is_refused() {
     let manager = TestManager::with(["a", "refused"]);
     assert_eq!(manager.solo.ended().cloned(), ExitReason::other(b"refused by the test"));
 }
@@ -321,7 +321,7 @@ fn an_event_manager_answers_system_requests() {
     assert_eq!(ask_system::<Started>(&mut manager.solo, &SystemRequest::Start), Started::Running);
     let tracer = manager.solo.other();
     ask_system::<()>(&mut manager.solo, &SystemRequest::Trace(Some(tracer)));
-    manager.tell("x");
+    manager.notify("x");
     match &manager.solo.take_effects()[..] {
         [Effect::Send(send)] => {
             let event = TraceEvent::Cast("\"x\"".into());
@@ -337,7 +337,7 @@ fn an_event_manager_answers_system_requests() {
 #[test]
 fn the_panic_of_a_handler_is_reported_with_the_event() {
     let mut manager = TestManager::with(["a", "b"]);
-    manager.tell("b panics");
+    manager.notify("b panics");
     manager.ask(Ask::Query(id("a"), "a panics".into()));
     let reports = reports(&mut manager.solo);
     let [first, second] = &reports[..] else { panic!("{reports:?}") };

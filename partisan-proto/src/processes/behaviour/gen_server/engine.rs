@@ -1,4 +1,4 @@
-//! The engine of servers.
+//! The engine that runs a [`GenServer`].
 
 use core::fmt;
 use core::ops::ControlFlow;
@@ -12,22 +12,22 @@ use crate::processes::behaviour::{Beginning, Caller, Engine, Flow, Info, Started
 use crate::processes::overview::Overview;
 use crate::types::{Duration, ExitReason, Instant, ReplyTo};
 
-/// The engine of servers.
+/// The engine that runs a [`GenServer`].
 pub struct ServerEngine<S: GenServer> {
     server: S,
-    /// What to do once the server has started. If it is set before the start, `init` is not called.
-    first: Option<Next<S>>,
+    /// The first action after the start. If it is set beforehand (`enter_loop`), `init` is skipped.
+    initial_next: Option<Next<S>>,
     /// The duration of the current [`Next::Timeout`].
     timeout: Option<Duration>,
     /// The timer of that timeout.
     timer: Option<u64>,
     /// The reply that is sent after `terminate`.
-    last: Option<(Caller<S::Reply>, S::Reply)>,
+    final_reply: Option<(Caller<S::Reply>, S::Reply)>,
 }
 
 impl<S: GenServer> ServerEngine<S> {
-    pub(super) const fn new(server: S, first: Option<Next<S>>) -> Self {
-        Self { server, first, timeout: None, timer: None, last: None }
+    pub(super) const fn new(server: S, initial_next: Option<Next<S>>) -> Self {
+        Self { server, initial_next, timeout: None, timer: None, final_reply: None }
     }
 
     /// The server's state.
@@ -35,7 +35,7 @@ impl<S: GenServer> ServerEngine<S> {
         &self.server
     }
 
-    /// Follows `next` until the server waits or ends.
+    /// Performs `next` and any continuations, until the server waits or exits.
     fn run(&mut self, cx: &mut ActorContext<'_>, mut next: Next<S>) -> Flow {
         loop {
             match next {
@@ -51,8 +51,8 @@ impl<S: GenServer> ServerEngine<S> {
         }
     }
 
-    /// A timer of zero fires behind all inputs that are already in the mailbox, and the first of
-    /// them cancels it.
+    /// Starts the timer of the current timeout. A zero timeout is queued behind the inputs that are
+    /// already in the mailbox, so the first of them cancels it.
     fn arm(&mut self, cx: &mut ActorContext<'_>) {
         self.timer = self.timeout.map(|after| cx.send_after(after, cx.me(), envelope::timer()));
     }
@@ -63,8 +63,8 @@ impl<S: GenServer> ServerEngine<S> {
         }
     }
 
-    /// Ends the current timeout because an input came.
-    fn wake(&mut self, cx: &mut ActorContext<'_>) {
+    /// Cancels the current timeout because an input has arrived.
+    fn cancel_timeout(&mut self, cx: &mut ActorContext<'_>) {
         self.timeout = None;
         self.disarm(cx);
     }
@@ -76,22 +76,22 @@ impl<S: GenServer> Engine for ServerEngine<S> {
     const KIND: &'static str = "gen_server";
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
-        if self.first.is_some() {
+        if self.initial_next.is_some() {
             return ControlFlow::Continue(Some(Started::Running));
         }
         let init = self.server.init(cx);
         let started = init.started();
         match init {
             Init::Run(Next::Stop(reason)) => return ControlFlow::Break(reason),
-            Init::Run(next) => self.first = Some(next),
+            Init::Run(next) => self.initial_next = Some(next),
             Init::Ignore => {}
         }
         ControlFlow::Continue(Some(started))
     }
 
     fn begin(&mut self, cx: &mut ActorContext<'_>) -> Flow {
-        let first = self.first.take().unwrap_or(Next::Wait);
-        self.run(cx, first)
+        let initial_next = self.initial_next.take().unwrap_or(Next::Wait);
+        self.run(cx, initial_next)
     }
 
     fn call(
@@ -107,10 +107,10 @@ impl<S: GenServer> Engine for ServerEngine<S> {
             }
             Err(error) => return Err(error),
         };
-        self.wake(cx);
+        self.cancel_timeout(cx);
         let next = match self.server.handle_call(call, from, cx) {
             CallResult::Reply(reply, next @ Next::Stop(_)) => {
-                self.last = Some((from, reply));
+                self.final_reply = Some((from, reply));
                 next
             }
             CallResult::Reply(reply, next) => {
@@ -124,7 +124,7 @@ impl<S: GenServer> Engine for ServerEngine<S> {
 
     fn cast(&mut self, cx: &mut ActorContext<'_>, cast: &[u8]) -> Result<Flow, postcard::Error> {
         let cast = envelope::read(cast)?;
-        self.wake(cx);
+        self.cancel_timeout(cx);
         let next = self.server.handle_cast(cast, cx);
         Ok(self.run(cx, next))
     }
@@ -140,12 +140,12 @@ impl<S: GenServer> Engine for ServerEngine<S> {
             let next = self.server.handle_timeout(cx);
             return self.run(cx, next);
         }
-        self.wake(cx);
+        self.cancel_timeout(cx);
         let next = self.server.handle_info(info, cx);
         self.run(cx, next)
     }
 
-    /// Restarts the timeout after a system request. There is none while the server is suspended.
+    /// Restarts the timeout after a system request, unless the server is now suspended.
     fn system(&mut self, cx: &mut ActorContext<'_>, suspended: bool) {
         self.disarm(cx);
         if !suspended {
@@ -159,7 +159,7 @@ impl<S: GenServer> Engine for ServerEngine<S> {
     }
 
     fn last_words(&mut self, cx: &mut ActorContext<'_>) {
-        if let Some((caller, reply)) = self.last.take() {
+        if let Some((caller, reply)) = self.final_reply.take() {
             caller.reply(cx, &reply);
         }
     }

@@ -1,4 +1,4 @@
-//! Servers that handle one input after the other (`gen_server`).
+//! Servers that handle one input at a time (OTP's `gen_server`).
 //!
 //! ```
 //! use partisan_proto::processes::behaviour::{CallResult, Caller, GenServer, Next, Protocol};
@@ -53,7 +53,7 @@
 //! - [`Next::Continue`] is handled before any other input.
 //! - Any input cancels a [`Next::Timeout`]. A timeout of zero only fires if the mailbox is empty.
 //! - A reply that is returned together with [`Next::Stop`] is sent after `terminate`.
-//! - When a server ends, all callers that still wait get the reason
+//! - When a server exits, all pending calls fail with its exit reason
 //!   ([`Failure::Exited`](crate::types::Failure::Exited)).
 //! - A panic in a callback ends the server with [`ExitReason::Panicked`], after `terminate`.
 
@@ -79,7 +79,7 @@ pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
     /// The content of [`Next::Continue`]; `()` if it is not used.
     type Continue: fmt::Debug + Send;
 
-    /// Called first, before the process that starts the server learns that it runs (`init/1`).
+    /// Called first, before the start is acknowledged (`init/1`).
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Init<Self> {
         _ = cx;
         Init::Run(Next::Wait)
@@ -123,20 +123,20 @@ pub trait GenServer: Protocol + fmt::Debug + Send + Sized {
         Next::Wait
     }
 
-    /// Called before the server ends (`terminate/2`): after [`Next::Stop`], after a panic, when it
-    /// is asked to stop, or when its parent ends and it traps exits. It is not called when the
-    /// server is killed, or when an exit signal ends it because it does not trap exits.
+    /// Called before the server exits (`terminate/2`): after [`Next::Stop`] or a panic, on a stop
+    /// request, or when its parent exits while it traps exits. It is not called after a kill or an
+    /// untrapped exit signal.
     fn terminate(&mut self, reason: &ExitReason, cx: &mut ActorContext<'_>) {
         _ = (reason, cx);
     }
 
-    /// For the servers of the library: see [`Actor::inspect`](crate::processes::Actor::inspect).
+    /// Used by the built-in services: see [`Actor::inspect`](crate::processes::Actor::inspect).
     fn inspect(&self, now: Instant, overview: &mut Overview) {
         _ = (now, overview);
     }
 
     /// Returns the state, for [`SystemRequest::GetState`](super::SystemRequest::GetState). By
-    /// default it is not disclosed.
+    /// default it is not exposed.
     fn state(&self) -> Option<Bytes> {
         None
     }
@@ -157,7 +157,7 @@ pub enum Next<S: GenServer> {
     Timeout(Duration),
     /// Call [`GenServer::handle_continue`] before any other input is handled.
     Continue(S::Continue),
-    /// End.
+    /// Exit with this reason.
     Stop(ExitReason),
 }
 
@@ -166,20 +166,20 @@ pub enum CallResult<S: GenServer> {
     /// Send this reply, and do this next. With [`Next::Stop`] the reply is sent after
     /// [`GenServer::terminate`].
     Reply(S::Reply, Next<S>),
-    /// Do not reply now. Another process that holds the [`Caller`] may reply later, or none does.
+    /// Do not reply now. Any process that holds the [`Caller`] may reply later.
     NoReply(Next<S>),
 }
 
 /// The result of `init`.
 pub enum Init<S: GenServer> {
-    /// The server runs. With [`Next::Stop`] it failed to start, and the process that starts it gets
-    /// the reason.
+    /// The server has started. With [`Next::Stop`] the start fails instead, and the starting
+    /// process gets the reason.
     Run(Next<S>),
     /// The server has nothing to do (`ignore`). It ends with [`ExitReason::Normal`].
     Ignore,
 }
 
-/// A server as a process: an [`Actor`](crate::processes::Actor).
+/// The [`Actor`](crate::processes::Actor) that runs a [`GenServer`].
 pub type ServerProcess<S> = Behaviour<ServerEngine<S>>;
 
 impl<S: GenServer> ServerProcess<S> {
@@ -204,7 +204,7 @@ impl<S: GenServer> From<S> for ServerProcess<S> {
 }
 
 impl<S: GenServer> Next<S> {
-    /// Ends with [`ExitReason::Normal`].
+    /// Exits with [`ExitReason::Normal`].
     #[must_use]
     pub const fn stop() -> Self {
         Self::Stop(ExitReason::Normal)

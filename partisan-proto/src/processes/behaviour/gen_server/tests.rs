@@ -1,4 +1,4 @@
-//! The rules of servers, tested on one server at a time.
+//! Tests of a single `GenServer`.
 
 use alloc::string::{String, ToString};
 use alloc::vec;
@@ -30,7 +30,7 @@ struct Script {
 enum Do {
     Nothing,
     Reply(String),
-    /// Does not answer yet. A later [`Do::Owed`] carries the answer.
+    /// Defers the reply. A later [`Do::Owed`] supplies it.
     Owe,
     Owed(String),
     Timeout(u64),
@@ -39,7 +39,7 @@ enum Do {
     ReplyAndStop(String, ExitReason),
     Panic,
     Ignore,
-    /// Ends a monitor.
+    /// Cancels a monitor.
     Demonitor(u64),
 }
 
@@ -252,7 +252,7 @@ fn a_reply_with_stop_is_sent_after_terminate_even_if_that_panics() {
 }
 
 #[test]
-fn a_stop_without_a_reply_leaves_the_call_to_the_node() {
+fn a_server_that_stops_without_replying_leaves_the_node_to_fail_the_call() {
     let mut solo = running();
     let request = call(&mut solo, "a", Do::Stop(why("why")));
     cast(&mut solo, "never", Do::Nothing);
@@ -263,7 +263,7 @@ fn a_stop_without_a_reply_leaves_the_call_to_the_node() {
 }
 
 #[test]
-fn a_panic_ends_the_server_after_terminate() {
+fn a_panic_runs_terminate_and_then_exits() {
     let mut solo = running();
     let request = call(&mut solo, "a", Do::Panic);
     step_caught(&mut solo);
@@ -318,7 +318,7 @@ fn enter_loop_does_not_call_init() {
 }
 
 #[test]
-fn only_the_exit_of_the_parent_or_the_node_ends_a_server_that_traps_exits() {
+fn a_server_that_traps_exits_stops_only_when_its_parent_or_node_exits() {
     let exit = |from| Signal::Exit { from, reason: why("x") };
     for above in [Serial(u64::MAX), Serial::NODE] {
         let mut solo = Solo::start(ServerProcess::new(Script::default()).awaiting_start());
@@ -361,7 +361,7 @@ fn a_suspended_server_handles_only_system_requests() {
 }
 
 #[test]
-fn the_inputs_of_a_suspended_server_are_limited() {
+fn a_suspended_server_buffers_a_bounded_number_of_inputs() {
     let mut solo = running();
     ask::<()>(&mut solo, SystemRequest::Suspend);
     for _ in 0..=DEFAULT_HELD {
@@ -430,7 +430,7 @@ fn a_tracer_receives_the_inputs() {
 }
 
 #[test]
-fn a_call_of_another_type_is_refused_and_a_cast_becomes_an_info() {
+fn an_undecodable_call_is_rejected_and_an_undecodable_cast_becomes_an_info() {
     let mut solo = running();
     let refused = [
         solo.request(""),
@@ -499,7 +499,7 @@ fn references_and_callers_can_be_serialized() {
 }
 
 #[test]
-fn demonitor_also_removes_the_inputs_held_during_a_suspension() {
+fn demonitor_also_removes_a_down_signal_buffered_during_suspension() {
     let mut solo = running();
     ask::<()>(&mut solo, SystemRequest::Suspend);
     cast(&mut solo, "a", Do::Demonitor(5));
@@ -524,7 +524,7 @@ fn an_exit_signal_before_the_start_ends_the_process() {
 }
 
 #[test]
-fn a_disorderly_end_is_reported_with_the_input_being_handled() {
+fn an_abnormal_exit_is_reported_with_the_input_being_handled() {
     let mut solo = running();
     call(&mut solo, "a", Do::Stop(why("x")));
     solo.run();
@@ -539,7 +539,7 @@ fn a_disorderly_end_is_reported_with_the_input_being_handled() {
 }
 
 #[test]
-fn an_orderly_end_is_not_reported() {
+fn a_normal_or_shutdown_exit_is_not_reported() {
     let with = ExitReason::shutdown_with(b"x").unwrap();
     for reason in [ExitReason::Normal, ExitReason::Shutdown, with] {
         let mut solo = running();
@@ -551,7 +551,7 @@ fn an_orderly_end_is_not_reported() {
 }
 
 #[test]
-fn every_disorderly_end_is_reported_once() {
+fn every_abnormal_exit_is_reported_once() {
     let reasons = |mut solo: SoloScript| {
         while step_caught(&mut solo) {}
         let reports = reports(&mut solo).into_iter();

@@ -1,4 +1,4 @@
-//! The engine of state machines.
+//! The engine that runs a [`GenStatem`].
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,36 +19,36 @@ use crate::types::{ExitReason, ReplyTo};
 /// [`StatemProcess::max_postponed`](super::StatemProcess::max_postponed) sets another limit.
 pub const DEFAULT_POSTPONED: usize = 10_000;
 
-/// The engine of state machines: it keeps the queue, the postponed events and the timeouts.
+/// The engine that runs a [`GenStatem`]. It owns the event queue, postponed events and timeouts.
 pub struct StatemEngine<M: GenStatem> {
     machine: M,
     /// `None` before the start.
     state: Option<M::State>,
-    /// The result that replaces that of `init`, which is then not called.
-    given: Option<Initial<M>>,
-    /// The actions of `init`, for after the start.
-    first: Vec<Action<M>>,
+    /// The initial state passed to `enter_loop`. If it is set, `init` is skipped.
+    preset_initial: Option<Initial<M>>,
+    /// The actions that `init` returned. They run after the start is acknowledged.
+    initial_actions: Vec<Action<M>>,
     queue: VecDeque<Queued<M>>,
     postponed: Postponed<M>,
     pub(super) max_postponed: usize,
     timeouts: Timeouts<M::Timer, M::Content>,
 }
 
-/// The actions of one event and of the states that it entered.
+/// The actions collected from one event and from the state enter calls that it triggered.
 struct Plan<M: GenStatem> {
     postpone: bool,
     inserted: Vec<Event<M>>,
-    /// At most one for each kind of timeout: the last one, in the order of the actions.
+    /// The last action for each kind of timeout, in the order of the actions.
     timeouts: Vec<Action<M>>,
 }
 
 impl<M: GenStatem> StatemEngine<M> {
-    pub(super) const fn new(machine: M, given: Option<Initial<M>>) -> Self {
+    pub(super) const fn new(machine: M, preset_initial: Option<Initial<M>>) -> Self {
         Self {
             machine,
             state: None,
-            given,
-            first: Vec::new(),
+            preset_initial,
+            initial_actions: Vec::new(),
             queue: VecDeque::new(),
             postponed: Postponed::new(),
             max_postponed: DEFAULT_POSTPONED,
@@ -66,7 +66,7 @@ impl<M: GenStatem> StatemEngine<M> {
         self.state.as_ref()
     }
 
-    /// Handles an event, and all events that come before the next one of the mailbox.
+    /// Handles an event, and then all queued events, which take priority over the mailbox.
     fn run(&mut self, cx: &mut ActorContext<'_>, event: Event<M>, bytes: usize) -> Flow {
         let has_timeout = cx.time_left().is_some();
         self.handle(cx, Queued { event, bytes, has_timeout })?;
@@ -76,7 +76,7 @@ impl<M: GenStatem> StatemEngine<M> {
     fn drain(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         loop {
             let event = match self.queue.pop_front() {
-                Some(event) if event.is_taken(cx) => event,
+                Some(event) if event.claim(cx) => event,
                 Some(_) => continue,
                 None => match self.timeouts.next_zero() {
                     Some((timeout, content)) => Event::Timeout(timeout, content).into(),
@@ -105,13 +105,13 @@ impl<M: GenStatem> StatemEngine<M> {
             To::Stop(reason) => return ControlFlow::Break(reason),
         };
         let changed = enter && next.is_some();
-        self.go_to(cx, next, enter, &mut plan)?;
-        self.follow(cx, Some(queued), changed, plan)
+        self.transition_to(cx, next, enter, &mut plan)?;
+        self.apply_plan(cx, Some(queued), changed, plan)
     }
 
-    /// Calls [`GenStatem::enter`] if `enter` is set and the machine wants it, then changes the
-    /// state.
-    fn go_to(
+    /// Calls [`GenStatem::enter`] if `enter` and [`GenStatem::STATE_ENTER`] are both set, and then
+    /// changes the state.
+    fn transition_to(
         &mut self,
         cx: &mut ActorContext<'_>,
         next: Option<M::State>,
@@ -133,8 +133,8 @@ impl<M: GenStatem> StatemEngine<M> {
         }
     }
 
-    /// Performs the planned actions, after the change of state.
-    fn follow(
+    /// Performs the planned actions, after the state transition.
+    fn apply_plan(
         &mut self,
         cx: &mut ActorContext<'_>,
         event: Option<Queued<M>>,
@@ -206,11 +206,11 @@ impl<M: GenStatem> Engine for StatemEngine<M> {
     const KIND: &'static str = "gen_statem";
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
-        let given = self.given.take();
-        let Outcome { to, actions } = given.unwrap_or_else(|| self.machine.init(cx));
+        let preset_initial = self.preset_initial.take();
+        let Outcome { to, actions } = preset_initial.unwrap_or_else(|| self.machine.init(cx));
         match to {
             First::State(state) => {
-                (self.state, self.first) = (Some(state), actions);
+                (self.state, self.initial_actions) = (Some(state), actions);
                 ControlFlow::Continue(Some(Started::Running))
             }
             First::Ignore => ControlFlow::Continue(Some(Started::Ignored)),
@@ -220,9 +220,11 @@ impl<M: GenStatem> Engine for StatemEngine<M> {
 
     fn begin(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         let mut plan = Plan::new();
-        plan.add(cx, core::mem::take(&mut self.first));
-        self.go_to(cx, None, true, &mut plan)?;
-        self.follow(cx, None, false, plan)?;
+        plan.add(cx, core::mem::take(&mut self.initial_actions));
+        let should_enter = true;
+        self.transition_to(cx, None, should_enter, &mut plan)?;
+        let has_state_changed = false;
+        self.apply_plan(cx, None, has_state_changed, plan)?;
         self.drain(cx)
     }
 

@@ -71,14 +71,14 @@
 //!
 //! # Rules
 //!
-//! **Order of events.** Inserted and postponed events come first, then timeouts of zero, then the
-//! mailbox. Any other timeout takes its place in the mailbox when it fires.
+//! **Order of events.** Inserted and postponed events come first, then zero timeouts, then the
+//! mailbox. Any other timeout is appended to the mailbox when it fires.
 //!
 //! **After each event** the replies are sent in order. If the state changed, the new state is
 //! entered, provided that [`GenStatem::STATE_ENTER`] is set. A postponed event is kept until the
 //! state changes. Then all postponed events are queued before the other events, the oldest first.
-//! Inserted events come before them. A postponed call counts as not begun: it is dropped when its
-//! caller has gone, and an overloaded machine may refuse it.
+//! Inserted events come before them. A postponed call counts as not yet started: it is dropped if
+//! its caller stops waiting, and an overloaded machine may reject it.
 //!
 //! **Timeouts.** Any event cancels the event timeout. A change of state cancels the state timeout.
 //! Named timeouts continue. Starting a timeout replaces a running one of the same kind. If the
@@ -86,12 +86,12 @@
 //! the entered state come after those of the event. A canceled timeout never arrives, even if it is
 //! already in the mailbox.
 //!
-//! **Changing the callback module** needs no action. The behavior of a machine is that of its
-//! value, and any callback can replace the value by assigning to `*self`, and restore it later
-//! (`change_callback_module`, `push_callback_module`, `pop_callback_module`). The state, the queue
-//! and the timeouts stay.
+//! **Changing the callback module** (`change_callback_module`, `push_callback_module` and
+//! `pop_callback_module` in OTP) needs no special action. Any callback can change the machine's
+//! behavior by assigning to `*self`, and can restore it later. The state, the queue and the
+//! timeouts are preserved.
 //!
-//! **At the end** the calls that still wait get no reply. Their callers get the reason of the end.
+//! **When the machine exits**, pending calls fail with its exit reason.
 //!
 //! The following actions are not allowed when a state is entered, and do not compile:
 //!
@@ -153,13 +153,13 @@ pub trait GenStatem: Protocol + fmt::Debug + Send + Sized {
     type State: PartialEq + fmt::Debug + Send;
     /// The content of inserted events and timeouts; `()` if there is none.
     type Content: fmt::Debug + Send;
-    /// The names of the named timeouts; `()` if there is one at most.
+    /// The names of the named timeouts; `()` if there is at most one.
     type Timer: Ord + Clone + fmt::Debug + Send;
 
     /// Whether [`GenStatem::enter`] is called (`state_enter`).
     const STATE_ENTER: bool = false;
 
-    /// Called first, before the process that starts the machine learns that it runs (`init/1`).
+    /// Called first, before the start is acknowledged (`init/1`).
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Initial<Self>;
 
     /// Handles an event (`handle_event/4`, or a state function).
@@ -183,7 +183,7 @@ pub trait GenStatem: Protocol + fmt::Debug + Send + Sized {
         Entered::keep()
     }
 
-    /// Called before the machine ends (`terminate/3`), in the same cases as
+    /// Called before the machine exits (`terminate/3`), in the same cases as
     /// [`GenServer::terminate`](super::GenServer::terminate).
     fn terminate(&mut self, state: &Self::State, reason: &ExitReason, cx: &mut ActorContext<'_>) {
         _ = (state, reason, cx);
@@ -191,7 +191,7 @@ pub trait GenStatem: Protocol + fmt::Debug + Send + Sized {
 
     /// Returns the state and the data, for
     /// [`SystemRequest::GetState`](super::SystemRequest::GetState). By default they are not
-    /// disclosed.
+    /// exposed.
     fn state(&self, state: &Self::State) -> Option<Bytes> {
         _ = state;
         None
@@ -199,8 +199,8 @@ pub trait GenStatem: Protocol + fmt::Debug + Send + Sized {
 
     /// Replaces the data and returns the new state, for
     /// [`SystemRequest::ReplaceState`](super::SystemRequest::ReplaceState). Returns `None` if it
-    /// does not replace them. This is no change of state: no state is entered, and postponed events
-    /// stay postponed.
+    /// does not replace them. This does not count as a state change: `enter` is not called, and
+    /// postponed events stay postponed.
     fn replace_state(&mut self, state: &[u8]) -> Option<Self::State> {
         _ = state;
         None
@@ -221,7 +221,7 @@ pub enum Event<M: GenStatem> {
     Timeout(Timeout<M::Timer>, M::Content),
 }
 
-/// A state machine as a process: an [`Actor`](crate::processes::Actor).
+/// The [`Actor`](crate::processes::Actor) that runs a [`GenStatem`].
 pub type StatemProcess<M> = Behaviour<StatemEngine<M>>;
 
 impl<M: GenStatem> StatemProcess<M> {
@@ -238,9 +238,12 @@ impl<M: GenStatem> StatemProcess<M> {
         Self::of(StatemEngine::new(machine, Some(initial)))
     }
 
-    /// Sets how many events may be postponed. They may have come with 256 MiB together. One more
-    /// ends the machine with [`ExitReason::SystemLimit`], unless it is a call with a timeout: that fails
-    /// with [`Failure::Overloaded`](crate::types::Failure::Overloaded), from 64 MiB on.
+    /// Sets how many events may be postponed. Their payloads are also limited to 256 MiB in total.
+    /// Exceeding either limit terminates the machine with [`ExitReason::SystemLimit`].
+    ///
+    /// Calls with a timeout are shed instead: they fail with
+    /// [`Failure::Overloaded`](crate::types::Failure::Overloaded) once this count or 64 MiB is
+    /// reached.
     #[must_use]
     pub const fn max_postponed(mut self, events: usize) -> Self {
         self.engine_mut().max_postponed = events;

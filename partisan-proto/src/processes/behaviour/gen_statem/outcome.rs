@@ -32,7 +32,7 @@ pub enum To<S> {
     Keep,
     /// Stay, and enter the current state again (`repeat_state`).
     Repeat,
-    /// End (`stop`, `stop_and_reply`).
+    /// Exit (`stop`, `stop_and_reply`).
     Stop(ExitReason),
 }
 
@@ -43,32 +43,32 @@ pub enum Entry {
     Keep,
     /// Enter the state once more.
     Repeat,
-    /// End.
+    /// Exit with this reason.
     Stop(ExitReason),
 }
 
 /// How a state machine starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum First<S> {
-    /// In this state.
+    /// Start in this state.
     State(S),
-    /// Not at all, because it has nothing to do (`ignore`). It ends with [`ExitReason::Normal`].
+    /// Do not start, and exit with [`ExitReason::Normal`] (`ignore`).
     Ignore,
-    /// Not at all, because it failed.
+    /// Fail to start, with this reason.
     Stop(ExitReason),
 }
 
-/// An action besides the change of state.
+/// An action that accompanies a state transition.
 pub enum Action<M: GenStatem> {
     /// Reply to a call.
     Reply(Caller<M::Reply>, M::Reply),
-    /// Postpone the event until the state changes, or do not.
+    /// Whether to postpone the event until the state changes.
     Postpone(bool),
     /// Insert an event before all queued ones.
     NextEvent(Event<M>),
     /// Start a timeout. It replaces a running one of the same kind.
     Start(Timeout<M::Timer>, When, M::Content),
-    /// Change the content of a running timeout. If it does not run, it fires at once.
+    /// Change the content of a running timeout. If it is not running, it fires immediately.
     Update(Timeout<M::Timer>, M::Content),
     /// Cancel a timeout.
     Cancel(Timeout<M::Timer>),
@@ -79,7 +79,7 @@ pub enum Action<M: GenStatem> {
 pub enum When {
     /// After this time. A timeout of zero comes before the events in the mailbox.
     After(Duration),
-    /// At this time (`{abs, true}`). A time in the past means now, behind the events in the
+    /// At this time (`{abs, true}`). A time in the past fires now, after the events in the
     /// mailbox.
     At(Instant),
 }
@@ -101,14 +101,14 @@ impl<M: GenStatem, T> Outcome<M, T> {
         Self { to, actions: Vec::new() }
     }
 
-    fn also(mut self, action: Action<M>) -> Self {
+    fn with_action(mut self, action: Action<M>) -> Self {
         self.actions.push(action);
         self
     }
 
     /// Replies to a call (`{reply, From, Reply}`).
     pub fn reply(self, caller: Caller<M::Reply>, reply: M::Reply) -> Self {
-        self.also(Action::Reply(caller, reply))
+        self.with_action(Action::Reply(caller, reply))
     }
 
     /// Starts a timeout that fires after a [`Duration`] or at an [`Instant`]. It replaces a running
@@ -119,17 +119,17 @@ impl<M: GenStatem, T> Outcome<M, T> {
         when: impl Into<When>,
         content: M::Content,
     ) -> Self {
-        self.also(Action::Start(timeout, when.into(), content))
+        self.with_action(Action::Start(timeout, when.into(), content))
     }
 
-    /// Changes the content of a running timeout (`update`). If it does not run, it fires at once.
+    /// Changes the content of a running timeout (`update`). If it is not running, it fires now.
     pub fn update(self, timeout: Timeout<M::Timer>, content: M::Content) -> Self {
-        self.also(Action::Update(timeout, content))
+        self.with_action(Action::Update(timeout, content))
     }
 
     /// Cancels a timeout (`cancel`, `infinity`).
     pub fn cancel(self, timeout: Timeout<M::Timer>) -> Self {
-        self.also(Action::Cancel(timeout))
+        self.with_action(Action::Cancel(timeout))
     }
 }
 
@@ -149,8 +149,8 @@ impl<M: GenStatem> Transition<M> {
         Self::to(To::Repeat)
     }
 
-    /// Ends the machine (`stop`, `stop_and_reply`). Added replies are sent before. Other added
-    /// actions have no effect.
+    /// Stops the machine (`stop`, `stop_and_reply`). Any replies that you add are sent first, and
+    /// other actions are ignored.
     pub const fn stop(reason: ExitReason) -> Self {
         Self::to(To::Stop(reason))
     }
@@ -158,18 +158,18 @@ impl<M: GenStatem> Transition<M> {
     /// Adds any action. [`Entered`] has no such method, because a state that is entered must not
     /// postpone or insert events.
     pub fn action(self, action: Action<M>) -> Self {
-        self.also(action)
+        self.with_action(action)
     }
 
     /// Postpones the event until the state changes.
     pub fn postpone(self) -> Self {
-        self.also(Action::Postpone(true))
+        self.with_action(Action::Postpone(true))
     }
 
     /// Inserts an event before all queued ones. Several inserted events keep the order in which
     /// they are added here.
     pub fn next_event(self, event: Event<M>) -> Self {
-        self.also(Action::NextEvent(event))
+        self.with_action(Action::NextEvent(event))
     }
 }
 
@@ -184,7 +184,7 @@ impl<M: GenStatem> Entered<M> {
         Self::to(Entry::Repeat)
     }
 
-    /// Ends the machine in the state that was being entered.
+    /// Stops the machine in the state that was being entered.
     pub const fn stop(reason: ExitReason) -> Self {
         Self::to(Entry::Stop(reason))
     }
@@ -208,7 +208,7 @@ impl<M: GenStatem> Initial<M> {
 
     /// Inserts an event. It is handled after the first state is entered and before the mailbox.
     pub fn next_event(self, event: Event<M>) -> Self {
-        self.also(Action::NextEvent(event))
+        self.with_action(Action::NextEvent(event))
     }
 }
 

@@ -8,10 +8,10 @@ use crate::processes::ActorContext;
 use crate::processes::call::Take;
 use crate::types::{Failure, ReplyTo};
 
-/// The bytes of postponed events from which calls with a timeout are refused.
-const CALL_BYTES_MAX: usize = 64 << 20;
-/// The bytes of postponed events that end the machine.
-const BYTES_MAX: usize = 256 << 20;
+/// Calls with a timeout are rejected once this many bytes are postponed.
+const MAX_CALL_BYTES: usize = 64 << 20;
+/// The machine exits if more than this many bytes are postponed.
+const MAX_BYTES: usize = 256 << 20;
 
 /// The postponed events, the oldest first.
 pub(super) struct Postponed<M: GenStatem> {
@@ -19,7 +19,7 @@ pub(super) struct Postponed<M: GenStatem> {
     bytes: usize,
 }
 
-/// An event, with the length of the payload that it came in.
+/// An event, with the size of its encoded payload.
 pub(super) struct Queued<M: GenStatem> {
     pub(super) event: Event<M>,
     pub(super) bytes: usize,
@@ -31,17 +31,20 @@ impl<M: GenStatem> Postponed<M> {
         Self { events: VecDeque::new(), bytes: 0 }
     }
 
-    /// Adds an event. A call with a timeout is refused beyond the limits, so that a rush ends no machine.
+    /// Postpones an event, after evicting the oldest calls if their callers have stopped waiting.
+    ///
+    /// At the limits, a call with a timeout is rejected, so that a load spike cannot terminate the
+    /// machine.
     pub(super) fn push(&mut self, cx: &mut ActorContext<'_>, event: Queued<M>, max: usize) {
         while let Some(first) = self.events.front()
-            && first.request().is_some_and(|request| cx.is_abandoned(&request))
-            && !first.is_taken(cx)
+            && first.request().is_some_and(|request| cx.has_gone(&request))
+            && !first.claim(cx)
         {
             self.bytes -= first.bytes;
             self.events.pop_front();
         }
         if let Some(request) = event.request()
-            && (self.events.len() >= max || self.bytes >= CALL_BYTES_MAX)
+            && (self.events.len() >= max || self.bytes >= MAX_CALL_BYTES)
         {
             return cx.reply(request, Err(Failure::Overloaded));
         }
@@ -51,7 +54,7 @@ impl<M: GenStatem> Postponed<M> {
     }
 
     pub(super) fn exceeds(&self, max: usize) -> bool {
-        self.events.len() > max || self.bytes > BYTES_MAX
+        self.events.len() > max || self.bytes > MAX_BYTES
     }
 
     /// Moves all events to the front of a queue.
@@ -63,8 +66,8 @@ impl<M: GenStatem> Postponed<M> {
 }
 
 impl<M: GenStatem> Queued<M> {
-    /// Whether the machine handles this event now, after it has waited.
-    pub(super) fn is_taken(&self, cx: &mut ActorContext<'_>) -> bool {
+    /// Claims a queued event for handling. Returns `false` for a call that has expired or is shed.
+    pub(super) fn claim(&self, cx: &mut ActorContext<'_>) -> bool {
         cx.deadline = None;
         self.request().is_none_or(|request| cx.take_request(request, Take::First))
     }

@@ -1,5 +1,5 @@
-//! Tests of replies, the end, limits and inspection. The golden traces and the model cover the
-//! rest.
+//! Tests of replies, termination, limits and inspection. Golden traces and a model-based test cover
+//! the rest.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -96,44 +96,44 @@ fn closed() -> SoloShop {
     Solo::start(StatemProcess::new(Shop::default()))
 }
 
-fn ask(solo: &mut SoloShop, what: u8) -> ReplyTo {
+fn call(solo: &mut SoloShop, what: u8) -> ReplyTo {
     solo.request(ServerRef::<Shop>::write_call(&what).unwrap())
 }
 
-fn tell(solo: &mut SoloShop, what: &Tell) {
+fn cast(solo: &mut SoloShop, what: &Tell) {
     solo.message(ServerRef::<Shop>::write_cast(what).unwrap());
     solo.run();
 }
 
-fn answer(solo: &mut SoloShop, request: ReplyTo) -> Option<u8> {
+fn take_reply(solo: &mut SoloShop, request: ReplyTo) -> Option<u8> {
     solo.take_reply(request).map(|reply| envelope::read(&reply.unwrap()).unwrap())
 }
 
 #[test]
 fn a_postponed_call_is_answered_after_the_change_of_state() {
     let mut solo = closed();
-    let first = ask(&mut solo, 7);
-    let second = ask(&mut solo, 8);
+    let first = call(&mut solo, 7);
+    let second = call(&mut solo, 8);
     solo.run();
-    assert_eq!(answer(&mut solo, first), None);
-    tell(&mut solo, &Tell::Open);
-    assert_eq!((answer(&mut solo, first), answer(&mut solo, second)), (Some(7), Some(8)));
+    assert_eq!(take_reply(&mut solo, first), None);
+    cast(&mut solo, &Tell::Open);
+    assert_eq!((take_reply(&mut solo, first), take_reply(&mut solo, second)), (Some(7), Some(8)));
     assert_eq!(solo.actor().engine().machine().log, ["7", "8"]);
 }
 
 #[test]
-fn at_the_end_only_explicit_replies_are_sent() {
+fn only_explicit_replies_are_sent_when_the_machine_stops() {
     let mut solo = closed();
-    tell(&mut solo, &Tell::Open);
-    let last = ask(&mut solo, 0);
-    let never = ask(&mut solo, 1);
+    cast(&mut solo, &Tell::Open);
+    let last = call(&mut solo, 0);
+    let never = call(&mut solo, 1);
     solo.run();
-    assert_eq!((answer(&mut solo, last), answer(&mut solo, never)), (Some(0), None));
+    assert_eq!((take_reply(&mut solo, last), take_reply(&mut solo, never)), (Some(0), None));
     assert_eq!(solo.actor().engine().machine().log, ["0", "shutdown in Open"]);
     let mut solo = closed();
-    let postponed = ask(&mut solo, 7);
-    tell(&mut solo, &Tell::Leave);
-    assert_eq!(answer(&mut solo, postponed), None, "its node answers with the reason");
+    let postponed = call(&mut solo, 7);
+    cast(&mut solo, &Tell::Leave);
+    assert_eq!(take_reply(&mut solo, postponed), None, "its node answers with the reason");
     assert_eq!(solo.ended(), Some(&ExitReason::Normal));
 }
 
@@ -141,11 +141,11 @@ fn at_the_end_only_explicit_replies_are_sent() {
 fn postponed_events_are_limited() {
     let mut solo = closed();
     for _ in 0..DEFAULT_POSTPONED {
-        ask(&mut solo, 7);
+        call(&mut solo, 7);
     }
     solo.run();
     assert_eq!(solo.ended(), None);
-    ask(&mut solo, 7);
+    call(&mut solo, 7);
     solo.run();
     assert_eq!(solo.ended(), Some(&ExitReason::SystemLimit));
 }
@@ -153,10 +153,10 @@ fn postponed_events_are_limited() {
 #[test]
 fn a_state_timeout_at_an_instant_fires_exactly_then() {
     let mut solo = closed();
-    tell(&mut solo, &Tell::Open);
+    cast(&mut solo, &Tell::Open);
     assert_eq!(solo.next_timer(), None);
     let at = Instant::from_millis(50);
-    tell(&mut solo, &Tell::CloseAt(at));
+    cast(&mut solo, &Tell::CloseAt(at));
     assert_eq!(solo.next_timer(), Some(at));
     solo.advance(Duration::from_millis(50));
     assert_eq!(solo.actor().engine().current(), Some(&State::Closed));
@@ -166,8 +166,8 @@ fn a_state_timeout_at_an_instant_fires_exactly_then() {
 #[test]
 fn the_status_shows_the_queue_and_the_state_can_be_replaced() {
     let mut solo = closed();
-    ask(&mut solo, 7);
-    tell(&mut solo, &Tell::CloseAt(Instant::from_secs(9)));
+    call(&mut solo, 7);
+    cast(&mut solo, &Tell::CloseAt(Instant::from_secs(9)));
     let status = ask_system::<Status>(&mut solo, &SystemRequest::Status).state;
     for part in ["state: Some(Closed)", "postponed: [Call(", "timeouts: {State: ()}"] {
         assert!(status.contains(part), "{status}");
@@ -184,20 +184,20 @@ fn the_status_shows_the_queue_and_the_state_can_be_replaced() {
 fn enter_loop_does_not_call_init() {
     let initial = Initial::state(State::Open);
     let mut solo = Solo::start(StatemProcess::enter_loop(Shop::default(), initial));
-    let request = ask(&mut solo, 7);
+    let request = call(&mut solo, 7);
     solo.run();
-    assert_eq!(answer(&mut solo, request), Some(7));
+    assert_eq!(take_reply(&mut solo, request), Some(7));
 }
 
 #[test]
 fn exceeding_max_postponed_ends_the_machine() {
     let mut solo = Solo::start(StatemProcess::new(Shop::default()).max_postponed(2));
     for _ in 0..2 {
-        ask(&mut solo, 7);
+        call(&mut solo, 7);
     }
     solo.run();
     assert_eq!((reports(&mut solo), solo.ended()), (Vec::new(), None));
-    ask(&mut solo, 7);
+    call(&mut solo, 7);
     solo.run();
     assert_eq!(solo.ended(), Some(&ExitReason::SystemLimit));
     let reports = reports(&mut solo);

@@ -20,17 +20,17 @@ pub enum Timeout<T> {
     Named(T),
 }
 
-/// The timeouts that run.
+/// The running timeouts.
 pub(super) struct Timeouts<T, C> {
     running: OrderedMap<Timeout<T>, Running<C>>,
     /// The kind of timeout that each timer belongs to.
     numbers: OrderedMap<u64, Timeout<T>>,
-    /// The timeouts of zero, in the order of their start. They have no timer.
+    /// The zero timeouts, in the order in which they were started. They need no timer.
     zero: VecDeque<Timeout<T>>,
 }
 
 struct Running<C> {
-    /// The number of the timer; `None` for a timeout of zero.
+    /// The timer number, or `None` for a zero timeout.
     number: Option<u64>,
     content: C,
 }
@@ -56,7 +56,7 @@ impl<T: Ord + Clone, C> Timeouts<T, C> {
             When::After(after) => Some(after),
             When::At(at) => Some(at.since(cx.now())),
         };
-        // A time in the past also needs a timer, so that the timeout comes behind the mailbox.
+        // A time in the past also gets a timer, so that it fires after the inputs in the mailbox.
         let number = number.map(|after| cx.send_after(after, cx.me(), envelope::timer()));
         if let Some(number) = number {
             self.numbers.insert(number, timeout.clone());
@@ -98,7 +98,7 @@ impl<T: Ord + Clone, C> Timeouts<T, C> {
         Some((timeout, running.content))
     }
 
-    /// Takes the next timeout of zero.
+    /// Takes the next zero timeout.
     pub(super) fn next_zero(&mut self) -> Option<(Timeout<T>, C)> {
         let timeout = self.zero.pop_front()?;
         let running = self.running.remove(&timeout)?;

@@ -1,4 +1,6 @@
-//! When a behaviour takes the inputs that it has put aside.
+//! Drains the inputs that a behavior has buffered ("held").
+//!
+//! A held input is *due* when the behavior is running and no handler is pending.
 
 use super::{Behaviour, Engine, Phase, bytes_of};
 use crate::interface::Signal;
@@ -8,8 +10,8 @@ use crate::processes::envelope::{self, RequestKind};
 use crate::processes::{Actor, ActorContext, Input};
 
 impl<E: Engine> Behaviour<E> {
-    /// Leaves it to the caller to give the behaviour its held inputs, by [`Behaviour::take_due_input`].
-    /// Otherwise it takes all of them in one step, on one time.
+    /// Makes the caller responsible for draining held inputs with [`Behaviour::take_due_input`].
+    /// By default they are all handled in one step, without a new clock reading between them.
     pub(crate) const fn pace(&mut self) {
         self.is_paced = true;
     }
@@ -26,7 +28,7 @@ impl<E: Engine> Behaviour<E> {
         self.held.front().filter(|_| self.has_due_input())
     }
 
-    /// Decodes the due input to find its class. `None` if no handler would get it.
+    /// Decodes the due input to find its call class. `None` if it would reach no handler.
     pub(crate) fn class_of_due_input(&self) -> Option<CallClass> {
         let Input::Request { payload, .. } = self.due_input()? else {
             return Some(CallClass::NO_CALL);
@@ -35,16 +37,16 @@ impl<E: Engine> Behaviour<E> {
         envelope::read::<<E::Protocol as Protocol>::Call>(call).ok().as_ref().map(CallClass::of)
     }
 
-    /// As [`Actor::handle`], but an input that would begin a handler only becomes due.
+    /// Like [`Actor::handle`], but buffers an input instead of starting a handler for it.
     pub(crate) fn handle_later(&mut self, cx: &mut ActorContext<'_>, input: Input) {
-        if self.phase == Phase::Running && !self.engine.is_busy() && !self.holds_most() {
+        if self.phase == Phase::Running && !self.engine.is_busy() && !self.is_buffer_full() {
             self.hold(cx, input);
         } else {
             self.handle(cx, input);
         }
     }
 
-    /// Forgets the timers that have fired and are not handled yet.
+    /// Drops the timers that have fired but are not handled yet.
     pub(crate) fn drop_held_timers(&mut self) {
         self.held.retain(|input| !matches!(input, Input::Signal(Signal::Timer { .. })));
     }
@@ -64,7 +66,7 @@ impl<E: Engine> Behaviour<E> {
         }
     }
 
-    pub(super) fn take_held(&mut self, cx: &mut ActorContext<'_>) {
+    pub(super) fn drain_held(&mut self, cx: &mut ActorContext<'_>) {
         while !self.is_paced && self.has_due_input() && !cx.is_finishing() {
             self.take_due_input(cx);
         }

@@ -8,7 +8,7 @@ use super::children::Key;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{ExitReason, ProcessId, ReplyTo};
 
-/// A change under way. The supervisor starts no other change until it is done.
+/// A change in progress. The supervisor runs only one change at a time.
 #[derive(Debug)]
 pub(super) struct Change {
     pub(super) purpose: Purpose,
@@ -16,34 +16,33 @@ pub(super) struct Change {
     pub(super) awaited: Awaited,
 }
 
-/// The reason for a change. It decides what happens if a child does not start.
+/// The reason for a change. It determines what happens if a child fails to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// The supervisor starts. If a child does not start, neither does the supervisor.
+    /// The supervisor is starting. If a child fails to start, so does the supervisor.
     Beginning,
-    /// A request for another child. If it does not start, the caller is told and the child is
-    /// removed.
+    /// A request to add a child. On failure, the caller gets the error and the child is removed.
     Add(ReplyTo),
-    /// A request to start a child that does not run. If it does not start, the caller is told.
+    /// A request to restart a stopped child. On failure, the caller gets the error.
     Again(ReplyTo),
-    /// A request to end a child.
+    /// A request to stop a child.
     Terminate(ReplyTo),
-    /// The owner of hosted children has ended, so they end, too.
+    /// The owner of hosted children is gone, so they are stopped.
     Orphans,
-    /// A child ended by itself. If it does not start, the supervisor tries again.
+    /// A child exited on its own. If it fails to restart, the supervisor retries.
     Restart,
-    /// The supervisor ends.
+    /// The supervisor is shutting down.
     Ending,
 }
 
 /// A step of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// End these children, all at the same time.
+    /// Stop these children concurrently.
     Stop(Vec<Key>),
     /// Start this child.
     Start(Key),
-    /// End the supervisor.
+    /// Exit the supervisor with this reason.
     End(ExitReason),
 }
 
@@ -51,32 +50,32 @@ pub(super) enum Step {
 #[derive(Debug)]
 pub(super) enum Awaited {
     Nothing,
-    /// The answer to the `Start` request of a child.
+    /// The reply to a child's `Start` request.
     Start {
         key: Key,
         process: ProcessId,
         call: u64,
     },
-    /// The answer of a place that was asked to start a child. If it fails, the places in `left` are
-    /// next.
+    /// The reply of a place that was asked to start a remote child. If the call fails, the places
+    /// in `left` are tried next.
     Place {
         key: Key,
         call: u64,
         place: Place,
         left: VecDeque<Place>,
     },
-    /// The end of a child that has nothing to do. Only then is its name free.
+    /// The exit of a child whose `init` returned `ignore`. Its name is not free until then.
     Idle {
         key: Key,
         process: ProcessId,
     },
-    /// The end of the process that holds the name of a child, or the timer that ends the wait.
+    /// The exit of the process that holds a child's registered name, or the timeout of that wait.
     Name {
         key: Key,
         monitor: u64,
         timer: u64,
     },
-    /// The ends of these processes. A process whose timer fires is killed.
+    /// The exits of these processes. A process is killed when its shutdown timer fires.
     Stops {
         left: OrderedSet<ProcessId>,
         timers: OrderedMap<u64, ProcessId>,

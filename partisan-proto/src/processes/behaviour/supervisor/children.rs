@@ -10,7 +10,7 @@ use crate::types::{Instant, ProcessId};
 /// Identifies a child. Keys ascend in the order of the first start, and are never used twice.
 pub(super) type Key = u64;
 
-/// The owner of a hosted child, with the number that it gave the child.
+/// The remote supervisor that owns a hosted child, and its number for that child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Owner {
     pub(super) process: ProcessId,
@@ -25,7 +25,7 @@ pub(super) struct ChildEntry {
     pub(super) args: Vec<u8>,
     /// The process, while it runs.
     pub(super) process: Option<ProcessId>,
-    /// When its last process that had started ended.
+    /// When its last successfully started process exited.
     pub(super) ended_at: Option<Instant>,
     pub(super) restarting: bool,
     /// The owner, if the child is hosted.
@@ -44,16 +44,16 @@ pub(super) struct Children {
 impl Children {
     pub(super) fn add(&mut self, spec: ChildSpec, args: Vec<u8>, owner: Option<Owner>) -> Key {
         self.last += 1;
-        let known =
+        let entry =
             ChildEntry { spec, args, process: None, ended_at: None, restarting: false, owner };
-        self.known.insert(self.last, known);
+        self.known.insert(self.last, entry);
         if let Some(owner) = owner {
             self.hosted.insert(owner, self.last);
         }
         self.last
     }
 
-    /// Returns the child that an owner has under a number.
+    /// Looks up a hosted child by its owner and number.
     pub(super) fn hosted(&self, owner: Owner) -> Option<Key> {
         self.hosted.get(&owner).copied()
     }
@@ -68,37 +68,37 @@ impl Children {
         self.known.get(&key)
     }
 
-    /// Notes that a child runs as this process.
-    pub(super) fn runs(&mut self, key: Key, process: ProcessId) {
-        if let Some(known) = self.known.get_mut(&key) {
-            (known.process, known.restarting) = (Some(process), false);
+    /// Records that a child is running as this process.
+    pub(super) fn set_running(&mut self, key: Key, process: ProcessId) {
+        if let Some(entry) = self.known.get_mut(&key) {
+            (entry.process, entry.restarting) = (Some(process), false);
             self.running.insert(process, key);
         }
     }
 
     pub(super) fn set_restarting(&mut self, key: Key) {
-        if let Some(known) = self.known.get_mut(&key) {
-            known.restarting = true;
+        if let Some(entry) = self.known.get_mut(&key) {
+            entry.restarting = true;
         }
     }
 
-    /// Notes that a child is not about to be restarted.
+    /// Clears a child's pending restart.
     pub(super) fn clear_restarting(&mut self, key: Key) {
-        if let Some(known) = self.known.get_mut(&key) {
-            known.restarting = false;
+        if let Some(entry) = self.known.get_mut(&key) {
+            entry.restarting = false;
         }
     }
 
-    /// Notes that a process ended. Returns the child that it was.
+    /// Records the exit of a process. Returns the key of its child, if it was one.
     pub(super) fn ended(&mut self, process: ProcessId, now: Instant) -> Option<Key> {
         let key = self.running.remove(&process)?;
-        let known = self.known.get_mut(&key)?;
-        known.process = None;
-        known.ended_at = Some(now);
+        let entry = self.known.get_mut(&key)?;
+        entry.process = None;
+        entry.ended_at = Some(now);
         Some(key)
     }
 
-    pub(super) fn forget(&mut self, key: Key) {
+    pub(super) fn remove(&mut self, key: Key) {
         let Some(ChildEntry { process, owner, .. }) = self.known.remove(&key) else {
             return;
         };
@@ -112,15 +112,15 @@ impl Children {
         }
     }
 
-    /// Returns all children from this key on.
+    /// Iterates over the children in start order, beginning at `first`.
     pub(super) fn from(&self, first: Key) -> impl DoubleEndedIterator<Item = (Key, &ChildEntry)> {
-        self.known.range(first..).map(|(key, known)| (*key, known))
+        self.known.range(first..).map(|(key, entry)| (*key, entry))
     }
 
-    /// Returns the child with this name. Hosted children have no name here; only their owners know
-    /// them.
+    /// Returns the child with this name. Hosted children are skipped, because only their owners
+    /// address them.
     pub(super) fn named(&self, id: &str) -> Option<(Key, &ChildEntry)> {
-        self.from(0).find(|(_, known)| known.spec.id == id && known.owner.is_none())
+        self.from(0).find(|(_, entry)| entry.spec.id == id && entry.owner.is_none())
     }
 
     pub(super) fn find(&self, child: &Child, nameless: bool) -> Result<Key, ChildError> {
@@ -134,26 +134,26 @@ impl Children {
 
     /// Whether a significant child runs or is about to be restarted.
     pub(super) fn has_significant(&self) -> bool {
-        let is_active = |known: &ChildEntry| known.process.is_some() || known.restarting;
-        self.known.values().any(|known| known.spec.significant && is_active(known))
+        let is_active = |entry: &ChildEntry| entry.process.is_some() || entry.restarting;
+        self.known.values().any(|entry| entry.spec.significant && is_active(entry))
     }
 
     pub(super) fn infos(&self) -> Vec<ChildInfo> {
-        let info = |known: &ChildEntry| ChildInfo {
-            id: String::from(&*known.spec.id),
-            process: known.process,
-            restarting: known.restarting,
-            kind: known.spec.kind,
-            restart: known.spec.restart,
-            shutdown: known.spec.shutdown,
-            significant: known.spec.significant,
+        let info = |entry: &ChildEntry| ChildInfo {
+            id: String::from(&*entry.spec.id),
+            process: entry.process,
+            restarting: entry.restarting,
+            kind: entry.spec.kind,
+            restart: entry.spec.restart,
+            shutdown: entry.spec.shutdown,
+            significant: entry.spec.significant,
         };
         self.known.values().map(info).collect()
     }
 
     pub(super) fn count(&self) -> ChildCount {
         let supervisors =
-            self.known.values().filter(|known| known.spec.kind == ChildKind::Supervisor).count();
+            self.known.values().filter(|entry| entry.spec.kind == ChildKind::Supervisor).count();
         ChildCount {
             specs: self.known.len(),
             active: self.running.len(),

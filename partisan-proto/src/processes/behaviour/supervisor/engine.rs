@@ -1,4 +1,9 @@
-//! The engine of supervisors.
+//! The engine that runs a [`Supervisor`].
+//!
+//! The engine never blocks. Each operation on the children, such as startup, a restart or a
+//! shutdown, is a [`Change`]: a queue of steps that each start or stop children and complete when a
+//! signal arrives. One change runs at a time. Requests, child exits and retries that arrive in the
+//! meantime are queued, and are handled in FIFO order between changes.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -27,20 +32,20 @@ use crate::types::{
     ReplyTo, Target,
 };
 
-/// The engine of supervisors.
+/// The engine that runs a [`Supervisor`].
 #[derive(Debug)]
 pub struct SupervisorEngine {
     pub(super) spec: Supervisor,
     pub(super) children: Children,
     restarts: Restarts,
-    /// When the supervisor that this one replaces ended. `None` once this one has started.
+    /// When the supervisor that this one replaces exited. `None` once this one has started.
     pub(super) predecessor_ended_at: Option<Instant>,
-    /// The change under way.
+    /// The change in progress.
     pub(super) change: Option<Change>,
-    /// What arrived during that change.
+    /// The work that is queued until that change completes.
     pub(super) waiting: VecDeque<Waiting>,
-    /// Restarts to try again, by the number of their timer. The flag says whether the restart
-    /// counts.
+    /// Scheduled restart retries, by timer number. The flag says whether the retry counts toward
+    /// the restart intensity.
     retries: OrderedMap<u64, (Key, bool)>,
     /// The owners of hosted children, and the monitors on them.
     pub(super) owners: OrderedMap<ProcessId, u64>,
@@ -58,7 +63,7 @@ pub(super) enum Waiting {
         key: Key,
         counted: bool,
     },
-    /// The owner of hosted children ended, or cannot be reached.
+    /// The owner of hosted children has exited or is unreachable.
     Orphaned(ProcessId),
 }
 
@@ -80,7 +85,7 @@ impl SupervisorEngine {
         self.spec.strategy == Strategy::SimpleOneForOne
     }
 
-    /// Performs steps until one has to wait. Between two changes, handles what arrived meanwhile.
+    /// Runs steps until one must wait for a signal. Between changes, handles the queued work.
     fn run_steps(&mut self, cx: &mut ActorContext<'_>) -> Flow {
         loop {
             while let Some(change) = &mut self.change
@@ -99,10 +104,10 @@ impl SupervisorEngine {
             match self.waiting.pop_front() {
                 Some(Waiting::Asked(caller, ask)) => self.on_request(cx, caller, ask),
                 Some(Waiting::Ended { key, process, reason }) => {
-                    self.ended(cx, (key, process), reason);
+                    self.on_child_exit(cx, (key, process), reason);
                 }
                 Some(Waiting::Retry { key, counted }) => self.retry(cx, key, counted),
-                Some(Waiting::Orphaned(owner)) => self.orphaned(owner),
+                Some(Waiting::Orphaned(owner)) => self.on_owner_down(owner),
                 None => return ControlFlow::Continue(()),
             }
         }
@@ -112,13 +117,13 @@ impl SupervisorEngine {
         self.change = Some(Change::new(purpose, steps));
     }
 
-    pub(super) fn await_now(&mut self, awaited: Awaited) {
+    pub(super) fn set_awaited(&mut self, awaited: Awaited) {
         if let Some(change) = &mut self.change {
             change.awaited = awaited;
         }
     }
 
-    /// Ends a change whose steps are all done.
+    /// Completes a change whose steps are all done.
     fn finish(&mut self, cx: &mut ActorContext<'_>) {
         self.predecessor_ended_at = None;
         if let Some(Change { purpose: Purpose::Terminate(reply_to), .. }) = self.change.take() {
@@ -133,7 +138,8 @@ impl SupervisorEngine {
         let make = match &spec.make {
             Make::Local(make) => make,
             Make::Remote(places) => {
-                let none = ChildError::NoPlace("there is none; name one at least".into());
+                let none =
+                    ChildError::NoPlace("the list of places is empty; add at least one".into());
                 let places = places(args).into();
                 return self.start_remote(cx, key, places, none);
             }
@@ -151,11 +157,11 @@ impl SupervisorEngine {
         };
         let request = request.write().unwrap_or_default();
         let call = cx.call(Server::Process(process.into()), request, None);
-        self.await_now(Awaited::Start { key, process, call });
+        self.set_awaited(Awaited::Start { key, process, call });
     }
 
-    /// Handles the successful start of a child; `process` is `None` if the child had nothing to do.
-    pub(super) fn started(
+    /// Handles the successful start of a child. `process` is `None` if `init` returned `ignore`.
+    pub(super) fn on_child_started(
         &mut self,
         cx: &mut ActorContext<'_>,
         key: Key,
@@ -164,10 +170,10 @@ impl SupervisorEngine {
         let child = self.id_of(key);
         cx.report(Report::ChildStarted { child, process });
         match process {
-            Some(process) => self.children.runs(key, process),
+            Some(process) => self.children.set_running(key, process),
             None => self.retire(key),
         }
-        self.await_now(Awaited::Nothing);
+        self.set_awaited(Awaited::Nothing);
         if let Some(Change { purpose: Purpose::Add(to) | Purpose::Again(to), .. }) = self.change {
             Caller::new(to).reply(cx, &Answer::Started(Ok(process)));
         }
@@ -178,7 +184,12 @@ impl SupervisorEngine {
     }
 
     /// Handles the failed start of a child.
-    pub(super) fn not_started(&mut self, cx: &mut ActorContext<'_>, key: Key, error: ChildError) {
+    pub(super) fn on_start_failed(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        key: Key,
+        error: ChildError,
+    ) {
         let Some(purpose) = self.change.as_ref().map(|change| change.purpose) else {
             return;
         };
@@ -194,31 +205,32 @@ impl SupervisorEngine {
         if purpose == Purpose::Beginning
             && let Some(after) = retry_after
         {
-            self.try_again(cx, key, Some(after));
-            return self.await_now(Awaited::Nothing);
+            self.schedule_retry(cx, key, Some(after));
+            return self.set_awaited(Awaited::Nothing);
         }
         self.change = None;
         match purpose {
             Purpose::Beginning => {
                 let text = format!("the child `{child}` did not start: {error}");
-                self.end_all(
+                self.shut_down(
                     cx,
-                    ExitReason::shutdown_with(cut(&text)).unwrap_or(ExitReason::Shutdown),
+                    ExitReason::shutdown_with(truncate(&text)).unwrap_or(ExitReason::Shutdown),
                 );
             }
             Purpose::Add(to) => {
-                self.children.forget(key);
+                self.children.remove(key);
                 Caller::new(to).reply(cx, &Answer::Started(Err(error)));
             }
             Purpose::Again(to) => Caller::new(to).reply(cx, &Answer::Started(Err(error))),
-            // Without a delay, the next attempt comes after everything in the mailbox.
-            Purpose::Restart => self.try_again(cx, key, retry_after),
+            // If there is no delay, the retry still runs after everything in the mailbox.
+            Purpose::Restart => self.schedule_retry(cx, key, retry_after),
             Purpose::Terminate(_) | Purpose::Orphans | Purpose::Ending => {}
         }
     }
 
-    /// Sets a timer to restart a child: after this time without counting, or at once and counted.
-    fn try_again(&mut self, cx: &mut ActorContext<'_>, key: Key, after: Option<Duration>) {
+    /// Schedules another restart attempt. With a delay, the attempt does not count toward the
+    /// restart intensity. Without one, it is immediate and counts.
+    fn schedule_retry(&mut self, cx: &mut ActorContext<'_>, key: Key, after: Option<Duration>) {
         self.children.set_restarting(key);
         let timer = cx.send_after(after.unwrap_or_default(), cx.me(), envelope::timer());
         self.retries.insert(timer, (key, after.is_none()));
@@ -242,7 +254,8 @@ impl SupervisorEngine {
         for key in keys {
             self.retire(*key);
         }
-        // Also handles those of these children that ended by themselves.
+        // Some of these children may have exited already. Report those exits now and dequeue them,
+        // so that they do not trigger another restart.
         let mut ended = Vec::new();
         self.waiting.retain(|it| match it {
             Waiting::Ended { key, process, reason } if keys.contains(key) => {
@@ -252,19 +265,24 @@ impl SupervisorEngine {
             _ => true,
         });
         for (key, process, reason) in ended {
-            self.report_end(cx, (key, process), &reason);
+            self.report_exit(cx, (key, process), &reason);
         }
         if !left.is_empty() {
-            self.await_now(Awaited::Stops { left, timers });
+            self.set_awaited(Awaited::Stops { left, timers });
         }
     }
 
-    /// Handles the end of a child that was asked to end.
-    fn stopped(&mut self, cx: &mut ActorContext<'_>, process: ProcessId, reason: ExitReason) {
+    /// Handles the exit of a child that the supervisor is stopping.
+    fn on_child_stopped(
+        &mut self,
+        cx: &mut ActorContext<'_>,
+        process: ProcessId,
+        reason: ExitReason,
+    ) {
         if let Some(key) = self.children.ended(process, cx.now()) {
             let shutdown = self.children.get(key).map(|child| child.spec.shutdown);
-            let meant = shutdown == Some(Shutdown::Kill) && reason == ExitReason::Killed;
-            if !reason.is_orderly() && !meant {
+            let is_expected = shutdown == Some(Shutdown::Kill) && reason == ExitReason::Killed;
+            if !reason.is_orderly() && !is_expected {
                 let child = self.id_of(key);
                 cx.report(Report::ChildNotShutDown { child, process, reason });
             }
@@ -282,23 +300,23 @@ impl SupervisorEngine {
             keep
         });
         if left.is_empty() {
-            self.await_now(Awaited::Nothing);
+            self.set_awaited(Awaited::Nothing);
         }
     }
 
-    /// Notes that a child will not be restarted. Removes it if it is temporary and does not run.
+    /// Cancels a child's pending restart, and removes the child if it is temporary and stopped.
     fn retire(&mut self, key: Key) {
         let Some(child) = self.children.get(key) else {
             return;
         };
         let temporary = child.spec.restart == Restart::Temporary || self.is_simple();
         match temporary && child.process.is_none() {
-            true => self.children.forget(key),
+            true => self.children.remove(key),
             false => self.children.clear_restarting(key),
         }
     }
 
-    fn report_end(
+    fn report_exit(
         &self,
         cx: &mut ActorContext<'_>,
         (key, process): (Key, ProcessId),
@@ -313,14 +331,14 @@ impl SupervisorEngine {
         }
     }
 
-    /// Handles the end of a child that ended by itself.
-    fn ended(
+    /// Handles a child that exited on its own.
+    fn on_child_exit(
         &mut self,
         cx: &mut ActorContext<'_>,
         (key, process): (Key, ProcessId),
         reason: ExitReason,
     ) {
-        self.report_end(cx, (key, process), &reason);
+        self.report_exit(cx, (key, process), &reason);
         let Some(ChildSpec { restart, significant, lost, .. }) =
             self.children.get(key).map(|child| child.spec.clone())
         else {
@@ -328,19 +346,19 @@ impl SupervisorEngine {
         };
         let lost = reason == ExitReason::NoConnection && lost != Lost::Restart;
         match restart {
-            Restart::Permanent | Restart::Transient if lost => return self.start_again(key),
+            Restart::Permanent | Restart::Transient if lost => return self.begin_restart(key),
             Restart::Permanent => return self.restart(cx, key),
             Restart::Transient if !reason.is_orderly() => return self.restart(cx, key),
             Restart::Transient if !self.is_simple() => {}
-            Restart::Transient | Restart::Temporary => self.children.forget(key),
+            Restart::Transient | Restart::Temporary => self.children.remove(key),
         }
-        let over = match self.spec.auto_shutdown {
+        let should_shut_down = match self.spec.auto_shutdown {
             AutoShutdown::Never => false,
             AutoShutdown::AnySignificant => significant,
             AutoShutdown::AllSignificant => significant && !self.has_significant(),
         };
-        if over {
-            self.end_all(cx, ExitReason::Shutdown);
+        if should_shut_down {
+            self.shut_down(cx, ExitReason::Shutdown);
         }
     }
 
@@ -355,23 +373,23 @@ impl SupervisorEngine {
     fn retry(&mut self, cx: &mut ActorContext<'_>, key: Key, counted: bool) {
         match self.children.get(key) {
             Some(child) if child.restarting && counted => self.restart(cx, key),
-            Some(child) if child.restarting => self.start_again(key),
+            Some(child) if child.restarting => self.begin_restart(key),
             _ => {}
         }
     }
 
-    /// Restarts a child, unless there were too many restarts.
+    /// Restarts a child, or shuts down if that would exceed the restart intensity.
     fn restart(&mut self, cx: &mut ActorContext<'_>, key: Key) {
         let Supervisor { intensity, period, .. } = self.spec;
         if !self.restarts.add(cx.now(), intensity, period) {
             let child = self.id_of(key);
             cx.report(Report::TooManyRestarts { child, intensity, period });
-            return self.end_all(cx, ExitReason::Shutdown);
+            return self.shut_down(cx, ExitReason::Shutdown);
         }
-        self.start_again(key);
+        self.begin_restart(key);
     }
 
-    fn start_again(&mut self, key: Key) {
+    fn begin_restart(&mut self, key: Key) {
         let first = match self.spec.strategy {
             Strategy::OneForOne | Strategy::SimpleOneForOne => {
                 return self.begin_change(Purpose::Restart, [Step::Start(key)]);
@@ -388,11 +406,11 @@ impl SupervisorEngine {
         self.begin_change(Purpose::Restart, steps);
     }
 
-    /// Ends all children in reverse order, and then the supervisor. With `SimpleOneForOne` all
-    /// children end at the same time.
-    fn end_all(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
+    /// Stops all children in reverse start order, and then exits. With `SimpleOneForOne`, all
+    /// children are stopped concurrently.
+    fn shut_down(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) {
         match self.change.as_ref().map(|change| &change.awaited) {
-            Some(Awaited::Start { key, process, .. }) => self.children.runs(*key, *process),
+            Some(Awaited::Start { key, process, .. }) => self.children.set_running(*key, *process),
             Some(Awaited::Place { key, call, place, .. }) => {
                 cx.abandon(*call);
                 place.release(cx, *key);
@@ -437,20 +455,20 @@ impl SupervisorEngine {
             Some(Awaited::Start { key, process, call }) if *process == from => {
                 let key = *key;
                 cx.abandon(*call);
-                self.not_started(cx, key, ChildError::Failed(reason));
+                self.on_start_failed(cx, key, ChildError::Failed(reason));
             }
             Some(Awaited::Idle { key, process }) if *process == from => {
                 let key = *key;
-                self.started(cx, key, None);
+                self.on_child_started(cx, key, None);
             }
             Some(Awaited::Stops { left, .. }) if left.contains(&from) => {
-                self.stopped(cx, from, reason);
+                self.on_child_stopped(cx, from, reason);
             }
             _ => {
                 if let Some(key) = self.children.ended(from, cx.now()) {
                     self.waiting.push_back(Waiting::Ended { key, process: from, reason });
                 } else if from.node == cx.me().node && is_eviction(&reason) {
-                    self.end_all(cx, reason);
+                    self.shut_down(cx, reason);
                 }
             }
         }
@@ -479,7 +497,7 @@ impl SupervisorEngine {
                 }
                 error => ChildError::NotSpawned(error.to_string()),
             };
-            self.not_started(cx, key, error);
+            self.on_start_failed(cx, key, error);
         }
     }
 
@@ -495,23 +513,23 @@ impl SupervisorEngine {
         let (key, process) = match core::mem::replace(&mut change.awaited, Awaited::Nothing) {
             Awaited::Start { key, process, call } if call == number => (key, process),
             Awaited::Place { key, call, place, left } if call == number => {
-                return self.place_answered(cx, (key, place, left), result);
+                return self.on_place_reply(cx, (key, place, left), result);
             }
             other => return change.awaited = other,
         };
         let error = match result {
             Ok(payload) => match envelope::read::<Started>(&payload) {
-                Ok(Started::Running) => return self.started(cx, key, Some(process)),
-                Ok(Started::Ignored) => return self.await_now(Awaited::Idle { key, process }),
+                Ok(Started::Running) => return self.on_child_started(cx, key, Some(process)),
+                Ok(Started::Ignored) => return self.set_awaited(Awaited::Idle { key, process }),
                 Err(_) => ChildError::NotStarted(Failure::NotUnderstood),
             },
             Err(CallError::Failed(Failure::Exited(reason))) => ChildError::Failed(reason),
             Err(CallError::Failed(failure)) => ChildError::NotStarted(failure),
             Err(_) => ChildError::NotStarted(Failure::Overloaded),
         };
-        // The process may still run, but the supervisor cannot use it.
+        // Kill the process in case it is still running, because its start has failed.
         cx.exit(process, ExitReason::Kill);
-        self.not_started(cx, key, error);
+        self.on_start_failed(cx, key, error);
     }
 
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, number: u64) {
@@ -525,7 +543,7 @@ impl SupervisorEngine {
         }
     }
 
-    fn has_begun(&self, flow: Flow) -> Beginning {
+    fn start_result(&self, flow: Flow) -> Beginning {
         match flow {
             ControlFlow::Break(reason) => ControlFlow::Break(reason),
             ControlFlow::Continue(()) => {
@@ -547,7 +565,7 @@ impl Engine for SupervisorEngine {
 
     fn init(&mut self, cx: &mut ActorContext<'_>) -> Beginning {
         if let Err(error) = self.spec.check() {
-            let reason = ExitReason::other(cut(&error.to_string()));
+            let reason = ExitReason::other(truncate(&error.to_string()));
             return ControlFlow::Break(reason.unwrap_or(ExitReason::SystemLimit));
         }
         cx.trap_exit(true);
@@ -559,12 +577,12 @@ impl Engine for SupervisorEngine {
         let steps: Vec<Step> = self.children.from(0).map(|(key, _)| Step::Start(key)).collect();
         self.begin_change(Purpose::Beginning, steps);
         let flow = self.run_steps(cx);
-        self.has_begun(flow)
+        self.start_result(flow)
     }
 
     fn beginning(&mut self, cx: &mut ActorContext<'_>, signal: Signal) -> Beginning {
         let flow = self.on_signal(cx, signal);
-        self.has_begun(flow)
+        self.start_result(flow)
     }
 
     fn call(
@@ -594,7 +612,7 @@ impl Engine for SupervisorEngine {
     }
 
     fn stop(&mut self, cx: &mut ActorContext<'_>, reason: ExitReason) -> Flow {
-        self.end_all(cx, reason);
+        self.shut_down(cx, reason);
         self.run_steps(cx)
     }
 
@@ -609,7 +627,7 @@ impl Engine for SupervisorEngine {
     }
 }
 
-/// Cuts a text to the maximum length of a reason.
-fn cut(text: &str) -> &[u8] {
+/// Truncates a text to the maximum length of an exit reason.
+fn truncate(text: &str) -> &[u8] {
     &text.as_bytes()[..text.len().min(MAX_REASON)]
 }

@@ -2,17 +2,17 @@
 //!
 //! ```text
 //! owner                                    host
-//! | HostChild ---------------------------> |  ends the owner's child with that number, if any
+//! | HostChild ---------------------------> |  stops the owner's child with that number, if any
 //! |                                        |  starts the child, and monitors the owner
 //! | <------------------------ the process  |
 //! | monitors the process                   |
 //! ```
 //!
 //! Each side monitors the other, so both notice a lost connection. The owner may then start the
-//! child elsewhere, and the host ends the children of an owner that it cannot reach.
+//! child elsewhere, and the host stops the children of an owner that it cannot reach.
 //!
-//! A host runs at most one child for each owner and number, even if its answer was lost and the
-//! owner asks again.
+//! A host runs at most one child for each owner and number, even if its reply was lost and the
+//! owner retries.
 
 use alloc::vec::Vec;
 
@@ -25,7 +25,7 @@ use crate::processes::behaviour::Caller;
 use crate::types::{ExitReason, ProcessId};
 
 impl SupervisorEngine {
-    /// Starts a child for an owner. It replaces the one that the owner has under this number.
+    /// Starts a child for an owner, replacing any child with the same owner and number.
     pub(super) fn host(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -43,7 +43,7 @@ impl SupervisorEngine {
         Ok(())
     }
 
-    /// Ends the child that an owner has under a number.
+    /// Stops the hosted child with this owner and number.
     pub(super) fn release(
         &mut self,
         owner: Owner,
@@ -55,7 +55,7 @@ impl SupervisorEngine {
         Ok(())
     }
 
-    /// Handles the end of an owner or of a remote child, or the loss of the connection to it.
+    /// Handles the exit of an owner or a remote child, or the loss of the connection to it.
     pub(super) fn on_down(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -70,8 +70,8 @@ impl SupervisorEngine {
         }
     }
 
-    /// Ends all children of an owner.
-    pub(super) fn orphaned(&mut self, owner: ProcessId) {
+    /// Stops all children of an owner that is gone.
+    pub(super) fn on_owner_down(&mut self, owner: ProcessId) {
         let orphans: Vec<Key> = self.children.hosted_for(owner).collect();
         self.begin_change(Purpose::Orphans, [Step::Stop(orphans)]);
     }

@@ -1,4 +1,4 @@
-//! Supervisors start child processes, and restart them when they end (`supervisor`).
+//! Supervisors start child processes, and restart them when they exit (OTP's `supervisor`).
 //!
 //! ```
 //! # use partisan_proto::processes::behaviour::{CallResult, Caller, GenServer, Next, Protocol};
@@ -35,40 +35,40 @@
 //!
 //! **Rules.**
 //!
-//! - Children start in order, each after the previous one has started. They end in reverse order.
+//! - Children start in order, each after the previous one has started. They stop in reverse order.
 //! - The [`Restart`] of a child decides whether it is restarted. The [`Strategy`] decides which
 //!   other children are restarted with it.
-//! - If more restarts happen within the period than the intensity allows, the supervisor ends all
+//! - If more restarts happen within the period than the intensity allows, the supervisor stops all
 //!   children and then itself, with [`ExitReason::Shutdown`].
 //! - If a restart fails, the supervisor tries again after it has handled its mailbox. Each attempt
 //!   counts as a restart.
-//! - The children of a killed supervisor may still be ending when it is restarted. If the
-//!   [name](ChildSpec::name) of a child is taken, the new supervisor waits for its holder to end, and
-//!   that counts as no restart. The start fails 30 s after the end of the old supervisor, or after the
-//!   child's [`Shutdown::After`] if that is longer.
-//! - Requests wait while children start or end.
+//! - When a killed supervisor is restarted, its old children may still be shutting down. If a
+//!   child's [name](ChildSpec::name) is still taken, the new supervisor waits for the holder to
+//!   exit, which does not count as a restart. The start fails 30 s after the old supervisor exited,
+//!   or after the child's [`Shutdown::After`] if that is longer.
+//! - Requests are queued while children start or stop.
 //!
-//! A supervisor traps exits. Its children are linked to it, so they always end with it.
+//! A supervisor traps exits. Its children are linked to it, so they always exit with it.
 //!
 //! **Children on other nodes** ([`ChildSpec::remote`]) are monitored instead of linked. Such a
-//! child has a list of [`Place`]s, and starts at the first one that answers. A place is a
-//! supervisor on another node, the *host*, or a start function there.
+//! child has a list of [`Place`]s, and starts at the first one that replies. A place is either a
+//! supervisor on another node, called the *host*, or a start function on that node.
 //!
-//! When the connection to a remote child is lost, the child counts as ended with
+//! If the connection to a remote child is lost, the child is treated as having exited with
 //! [`NoConnection`](crate::ExitReason::NoConnection), and its [`Lost`] setting decides what happens
-//! next. The old child runs on until its own node notices the loss, so two instances can run for a
-//! while. An application that must never have two needs a majority vote of its own.
+//! next. The old child keeps running until its own node detects the loss, so two instances can run
+//! for a while. If that is unacceptable, the application needs a quorum, such as a lease.
 //!
-//! A supervisor waits for nothing. Each start and end of a child is a step that ends with a signal,
-//! and requests that come meanwhile wait in the engine.
+//! A supervisor never blocks. Starting or stopping a child is a step that completes when a signal
+//! arrives, and the engine queues any requests until then.
 
-mod asking;
 mod change;
 mod children;
 mod engine;
 mod hosting;
 mod predecessor;
 mod remote;
+mod requests;
 mod restart;
 mod spec;
 #[cfg(test)]
@@ -88,12 +88,12 @@ use serde::{Deserialize, Serialize};
 use super::{Behaviour, Never, Protocol};
 use crate::types::{ExitReason, Failure, ProcessId, ProcessName};
 
-/// A supervisor as a process: an [`Actor`](crate::processes::Actor).
+/// The [`Actor`](crate::processes::Actor) that runs a [`Supervisor`].
 pub type SupervisorProcess = Behaviour<SupervisorEngine>;
 
 impl SupervisorProcess {
     /// Creates a supervisor that starts as soon as its process does. If the specification is
-    /// invalid, the process ends, and the reason holds the text of the [`SpecError`].
+    /// invalid, the process exits with the text of the [`SpecError`] as its reason.
     #[must_use]
     pub fn new(supervisor: Supervisor) -> Self {
         Self::of(SupervisorEngine::new(supervisor))
@@ -101,6 +101,7 @@ impl SupervisorProcess {
 }
 
 /// A request to a supervisor.
+#[doc(alias = "Request")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
     /// Start another child (`start_child/2`). The answer is [`Answer::Started`]. With
@@ -112,12 +113,12 @@ pub enum Ask {
         /// Its arguments.
         args: Vec<u8>,
     },
-    /// End a child, and keep its specification (`terminate_child/2`). A temporary child is removed.
-    /// The answer is [`Answer::Done`].
+    /// Stop a child, and keep its specification (`terminate_child/2`). A temporary child is
+    /// removed. The answer is [`Answer::Done`].
     TerminateChild(Child),
-    /// Remove a child that does not run (`delete_child/2`). The answer is [`Answer::Done`].
+    /// Remove a stopped child (`delete_child/2`). The answer is [`Answer::Done`].
     DeleteChild(String),
-    /// Start a child that does not run (`restart_child/2`). The answer is [`Answer::Started`].
+    /// Start a stopped child (`restart_child/2`). The answer is [`Answer::Started`].
     RestartChild(String),
     /// List the children, in the order of their first start (`which_children/1`,
     /// `get_childspec/2`). The answer is [`Answer::Children`].
@@ -128,14 +129,14 @@ pub enum Ask {
     /// this request. The answer is [`Answer::Started`].
     HostChild {
         /// The caller's number for the child. If the caller already has a child with this number
-        /// here, that one ends first.
+        /// here, that one is stopped first.
         number: u64,
         /// The name of the specification, as in [`Ask::StartChild`].
         id: String,
         /// The arguments of the child.
         args: Vec<u8>,
     },
-    /// End the child that this supervisor hosts for the caller with this number. The answer is
+    /// Stop the child that this supervisor hosts for the caller under this number. The answer is
     /// [`Answer::Done`].
     ReleaseChild {
         /// The caller's number for the child.
@@ -143,7 +144,7 @@ pub enum Ask {
     },
 }
 
-/// Names a child.
+/// Identifies a child.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Child {
     /// The child with this name.
@@ -153,10 +154,10 @@ pub enum Child {
     Process(ProcessId),
 }
 
-/// The answer of a supervisor.
+/// The reply of a supervisor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// The child runs as this process; `None` if it had nothing to do.
+    /// The child's process, or `None` if its `init` returned `ignore`.
     Started(Result<Option<ProcessId>, ChildError>),
     /// The request is done, or failed.
     Done(Result<(), ChildError>),
@@ -170,16 +171,16 @@ pub enum Answer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChildError {
-    /// The child runs already.
+    /// The child is already running.
     #[error("the child already runs as {0:?}")]
     AlreadyStarted(ProcessId),
-    /// The child exists, but does not run.
+    /// The child exists, but is not running.
     #[error("the child exists but does not run; restart or delete it")]
     AlreadyPresent,
     /// The child does not exist.
     #[error("there is no such child")]
     NotFound,
-    /// The child runs.
+    /// The child is running.
     #[error("the child runs; terminate it first")]
     Running,
     /// The child is about to be restarted.
@@ -194,8 +195,8 @@ pub enum ChildError {
     /// Children have no names with this strategy.
     #[error("children have no names with this strategy; give the process")]
     Nameless,
-    /// The child ended before it had started.
-    #[error("it ended in its beginning: {0}")]
+    /// The child exited during startup.
+    #[error("it exited during startup: {0}")]
     Failed(ExitReason),
     /// The request that starts the child failed.
     #[error("the request to start it failed: {0}")]
@@ -212,7 +213,7 @@ pub enum ChildError {
     /// [`CommandError`](crate::CommandError).
     #[error("its node refused to spawn it: {0}")]
     NotSpawned(String),
-    /// No place started the child. This is the error of the last one.
+    /// No [`Place`] started the remote child. This is the error from the last one.
     #[error("no place started it: {0}")]
     NoPlace(String),
 }
@@ -230,9 +231,9 @@ pub struct ChildInfo {
     pub kind: ChildKind,
     /// When it is restarted.
     pub restart: Restart,
-    /// How it is asked to end.
+    /// How it is stopped.
     pub shutdown: Shutdown,
-    /// Whether its end can end the supervisor: see [`Supervisor::auto_shutdown`].
+    /// Whether its exit can shut down the supervisor: see [`Supervisor::auto_shutdown`].
     pub significant: bool,
 }
 

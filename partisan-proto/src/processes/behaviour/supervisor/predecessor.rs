@@ -1,10 +1,12 @@
 //! A restarted supervisor waits for the names that the children of its predecessor still hold.
 //!
-//! A killed supervisor cannot wait for its children, so they end after it. Without the wait, each start of
-//! its successor would fail at once, and use up the restarts of the supervisor above in no time.
+//! A killed supervisor cannot wait for its children, so they outlive it briefly. Without this wait,
+//! every start of its successor would fail immediately on a taken name, and quickly exhaust the
+//! parent supervisor's restart intensity.
 //!
-//! The holder may also be a process that never ends. So the deadline counts from the end of the predecessor,
-//! not from each attempt: later attempts fail at once, and the failure escalates.
+//! The name may also belong to a process that never exits. So the deadline is measured from the
+//! predecessor's exit rather than per attempt: later attempts fail immediately, and the failure
+//! escalates.
 
 use super::Shutdown;
 use super::change::{Awaited, Step};
@@ -15,12 +17,12 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::envelope;
 use crate::types::{Duration, ProcessId};
 
-/// How long old children may take at least. That is more than the shutdown time of one child, because a
-/// supervisor among them ends its own children one after the other.
+/// The minimum time to wait for old children. It exceeds the shutdown timeout of a single child,
+/// because an old child may be a supervisor that stops its own children sequentially.
 const MIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl SupervisorEngine {
-    /// Begins to wait for the holder of a child's name. Returns `false` if the start must fail instead.
+    /// Starts waiting for the holder of a child's name. Returns `false` if the start must fail.
     pub(super) fn wait_for_name(
         &mut self,
         cx: &mut ActorContext<'_>,
@@ -38,11 +40,11 @@ impl SupervisorEngine {
         }
         let monitor = cx.monitor(holder);
         let timer = cx.send_after(left, cx.me(), envelope::timer());
-        self.await_now(Awaited::Name { key, monitor, timer });
+        self.set_awaited(Awaited::Name { key, monitor, timer });
         true
     }
 
-    /// Tries the start again if this signal ends the wait. Returns whether it does.
+    /// Retries the start if this signal ends the wait for a name. Returns whether it did.
     pub(super) fn end_wait_for_name(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) -> bool {
         let Some(change) = &mut self.change else { return false };
         let Awaited::Name { key, monitor, timer } = change.awaited else { return false };

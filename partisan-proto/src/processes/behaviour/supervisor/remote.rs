@@ -1,9 +1,9 @@
 //! Children on other nodes: where they start, and what happens when the connection to them is lost.
 //!
-//! The owner monitors the child, and the child's host monitors the owner. So a lost session ends
-//! the child there and the belief in it here. A host ends what it has under a child's number before
-//! it starts another, so a lost answer does no harm. Behind a broken network a child may run twice
-//! for a while; only a lease prevents that.
+//! The owner monitors the child, and the child's host monitors the owner. So when their session is
+//! lost, the host stops the child and the owner considers it dead. A host stops any child with the
+//! same number before it starts another, so a lost reply is harmless. During a network partition,
+//! two instances of a child may run for a while. Only a lease prevents that.
 
 use alloc::collections::VecDeque;
 use alloc::string::{String, ToString};
@@ -19,30 +19,30 @@ use crate::processes::ActorContext;
 use crate::processes::behaviour::{ServerRef, envelope};
 use crate::types::{CallError, Duration, ProcessId};
 
-/// How long a host may take to answer that it has ended a child. No code waits for this answer.
-const RELEASE: Duration = Duration::from_secs(5);
+/// The timeout of a `ReleaseChild` call. Nothing waits for its reply.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A place on another node where a child can start. It names what to start there, because code does
-/// not travel.
+/// A location on another node where a remote child can start. It refers to the child by name,
+/// because code cannot be sent between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place(Start);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Start {
-    /// A supervisor there hosts the child.
+    /// A supervisor on that node hosts the child.
     Host { host: ServerRef<Supervisor>, id: String, args: Vec<u8> },
-    /// A function or a process there starts the child, and answers with its identifier.
+    /// A function or process on that node starts the child, and replies with its process ID.
     Function { server: Server, payload: Bytes },
 }
 
 /// What happens when a remote child, or the place that starts it, cannot be reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Lost {
-    /// The child is restarted as after any other end that is not orderly. The restart counts.
+    /// Restart the child as after any abnormal exit. This counts toward the restart intensity.
     #[default]
     Restart,
-    /// The child is restarted, and the restart does not count. While no place answers, the
-    /// supervisor tries again after this time. A supervisor also starts without this child.
+    /// Restart the child without counting toward the restart intensity, and retry at this interval
+    /// while no place replies. The supervisor also starts up if this child cannot be placed yet.
     Retry(Duration),
 }
 
@@ -51,7 +51,7 @@ impl Place {
     /// by this name ([`Supervisor::dynamic`], or its only specification with `SimpleOneForOne`),
     /// and passes it these arguments.
     ///
-    /// The host ends the child when the child's owner ends or when the connection to it is lost. It
+    /// The host stops the child when its owner exits or the connection to the owner is lost. It
     /// never runs two instances of one child of one owner.
     pub fn host(
         host: impl Into<ServerRef<Supervisor>>,
@@ -61,10 +61,11 @@ impl Place {
         Self(Start::Host { host: host.into(), id: id.into(), args: args.into() })
     }
 
-    /// A function or a process on that node starts the child. It receives `payload`, and must
-    /// answer with the [`ProcessId`] of the new process in the postcard format. The answer can get
-    /// lost. So the new process must end by itself if nothing contacts it, or else it runs without
-    /// a supervisor.
+    /// A function or a process on that node starts the child. It receives `payload`, and must reply
+    /// with the [`ProcessId`] of the new process in the postcard format.
+    ///
+    /// The reply can be lost, which would leave the new process unsupervised. So that process must
+    /// exit on its own if nothing contacts it.
     pub fn function(server: impl Into<Server>, payload: Bytes) -> Self {
         Self(Start::Function { server: server.into(), payload })
     }
@@ -87,22 +88,22 @@ impl Place {
         }
     }
 
-    /// Ends the child at this place, in case it was started there after all.
+    /// Stops the child at this place, in case it started there although no reply arrived.
     pub(super) fn release(&self, cx: &mut ActorContext<'_>, number: Key) {
         if let Start::Host { host, .. } = &self.0 {
-            // The answer does not matter, and this request always serializes.
-            _ = host.call(cx, &Ask::ReleaseChild { number }, Some(RELEASE));
+            // The reply does not matter, and this request always serializes.
+            _ = host.call(cx, &Ask::ReleaseChild { number }, Some(RELEASE_TIMEOUT));
         }
     }
 
-    /// Decodes the answer of a place: the process, or `None` if the child had nothing to do.
+    /// Decodes the reply of a place: the process, or `None` if `init` returned `ignore`.
     fn read(&self, payload: &[u8]) -> Result<Option<ProcessId>, ChildError> {
-        let unclear = |error: postcard::Error| ChildError::NoPlace(error.to_string());
+        let undecodable = |error: postcard::Error| ChildError::NoPlace(error.to_string());
         match self.0 {
-            Start::Function { .. } => envelope::read(payload).map(Some).map_err(unclear),
-            Start::Host { .. } => match envelope::read(payload).map_err(unclear)? {
+            Start::Function { .. } => envelope::read(payload).map(Some).map_err(undecodable),
+            Start::Host { .. } => match envelope::read(payload).map_err(undecodable)? {
                 Answer::Started(started) => started,
-                other => Err(ChildError::NoPlace(alloc::format!("it answers {other:?}"))),
+                other => Err(ChildError::NoPlace(alloc::format!("unexpected reply {other:?}"))),
             },
         }
     }
@@ -110,28 +111,28 @@ impl Place {
 
 impl SupervisorEngine {
     /// Asks the first of these places to start a child. Without places, the start fails with
-    /// `problem`.
+    /// `last_error`.
     pub(super) fn start_remote(
         &mut self,
         cx: &mut ActorContext<'_>,
         key: Key,
         mut places: VecDeque<Place>,
-        problem: ChildError,
+        last_error: ChildError,
     ) {
         let Some(place) = places.pop_front() else {
-            return self.not_started(cx, key, problem);
+            return self.on_start_failed(cx, key, last_error);
         };
         let within = self.children.get(key).and_then(|child| child.spec.start_within);
         match place.ask(cx, key, within) {
-            Ok(call) => self.await_now(Awaited::Place { key, call, place, left: places }),
+            Ok(call) => self.set_awaited(Awaited::Place { key, call, place, left: places }),
             Err(error) => {
                 self.start_remote(cx, key, places, ChildError::NoPlace(error.to_string()));
             }
         }
     }
 
-    /// Handles the answer of a place, or its failure.
-    pub(super) fn place_answered(
+    /// Handles the reply of a place, or the failure of the call to it.
+    pub(super) fn on_place_reply(
         &mut self,
         cx: &mut ActorContext<'_>,
         (key, place, left): (Key, Place, VecDeque<Place>),
@@ -142,9 +143,9 @@ impl SupervisorEngine {
                 if let Some(process) = process {
                     cx.monitor(process);
                 }
-                self.started(cx, key, process);
+                self.on_child_started(cx, key, process);
             }
-            Ok(Err(error)) => self.not_started(cx, key, error),
+            Ok(Err(error)) => self.on_start_failed(cx, key, error),
             Err(error) => {
                 if matches!(error, CallError::Timeout | CallError::NoConnection) {
                     place.release(cx, key);

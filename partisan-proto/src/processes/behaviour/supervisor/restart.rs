@@ -1,4 +1,4 @@
-//! The limit on restarts.
+//! The restart intensity: a sliding-window limit on restarts.
 
 use alloc::collections::VecDeque;
 

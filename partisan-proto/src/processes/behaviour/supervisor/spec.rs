@@ -14,17 +14,17 @@ use crate::processes::behaviour::{Behaviour, DEFAULT_HELD, Engine};
 use crate::types::ordered::OrderedSet;
 use crate::types::{Duration, Instant, ProcessName};
 
-/// Which children are restarted when one has ended.
+/// Which children are restarted when one exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Strategy {
-    /// Only the one that ended.
+    /// Only the one that exited.
     #[default]
     OneForOne,
     /// All children.
     OneForAll,
-    /// The one that ended, and those that were started after it.
+    /// The one that exited, and those that were started after it.
     RestForOne,
-    /// Only the one that ended. All children have the same specification, and are started on
+    /// Only the one that exited. All children have the same specification, and are started on
     /// request.
     SimpleOneForOne,
 }
@@ -35,20 +35,20 @@ pub enum Restart {
     /// Always.
     #[default]
     Permanent,
-    /// Unless its end was orderly ([`ExitReason::is_orderly`](crate::ExitReason::is_orderly)).
+    /// Only after an abnormal exit: see [`ExitReason::is_orderly`](crate::ExitReason::is_orderly).
     Transient,
-    /// Never. The child is removed when it has ended.
+    /// Never. The child is removed when it exits.
     Temporary,
 }
 
-/// How a supervisor ends a child.
+/// How a supervisor stops a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shutdown {
-    /// It kills the child.
+    /// Kill the child immediately (`brutal_kill`).
     Kill,
-    /// It asks the child to end, and kills it after this time.
+    /// Send the child a shutdown signal, and kill it after this timeout.
     After(Duration),
-    /// It asks the child to end, and waits as long as that takes.
+    /// Send the child a shutdown signal, and wait indefinitely.
     Infinity,
 }
 
@@ -62,15 +62,15 @@ pub enum ChildKind {
     Supervisor,
 }
 
-/// When a supervisor ends because significant children ended by themselves.
+/// When a supervisor shuts down because significant children have exited on their own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AutoShutdown {
     /// Never.
     #[default]
     Never,
-    /// With the first significant child that ends.
+    /// When any significant child exits.
     AnySignificant,
-    /// With the last significant child that ends.
+    /// When the last significant child exits.
     AllSignificant,
 }
 
@@ -84,8 +84,8 @@ pub enum SpecError {
     /// A child has no name.
     #[error("a child has an empty name; give it one")]
     EmptyId,
-    /// A child is significant and permanent. A permanent child is always restarted, so its end can
-    /// never end the supervisor.
+    /// A child is both significant and permanent. A permanent child is always restarted, so its
+    /// exit could never shut down the supervisor.
     #[error("`{0}` is significant and permanent; make it transient or temporary")]
     SignificantPermanent(String),
     /// A child is significant, but `auto_shutdown` is [`AutoShutdown::Never`].
@@ -106,13 +106,13 @@ pub(super) enum Make {
 
 type FromArgs<T> = Arc<dyn Fn(&[u8]) -> T + Send + Sync>;
 
-/// Creates the actor of a child from its arguments, and from the time at which its predecessor ended.
+/// Creates a child's actor from its arguments and the time at which its predecessor exited.
 type MakeActor = Arc<dyn Fn(&[u8], Option<Instant>) -> Box<dyn Actor> + Send + Sync>;
 
 /// Returns the child specification for a name.
 type Dynamic = Arc<dyn Fn(&str) -> Option<ChildSpec> + Send + Sync>;
 
-/// A child: how to start it, and what to do when it ends.
+/// A child specification: how to start a child, and what to do when it exits.
 #[derive(Clone)]
 pub struct ChildSpec {
     pub(super) id: String,
@@ -136,7 +136,7 @@ impl ChildSpec {
         Self::with_args(id, move |_| make())
     }
 
-    /// As [`ChildSpec::new`], with the arguments of [`Ask::StartChild`](super::Ask). `make` gets
+    /// Like [`ChildSpec::new`], with the arguments of [`Ask::StartChild`](super::Ask). `make` gets
     /// the same arguments at each restart.
     pub fn with_args<E: Engine + 'static>(
         id: impl Into<String>,
@@ -152,8 +152,8 @@ impl ChildSpec {
         Self::made_by(id.into(), Make::Local(Arc::new(here)))
     }
 
-    /// A permanent worker on another node. Each start uses the first of these places that answers.
-    /// The place decides on the process's name and on whether it traps exits.
+    /// A permanent worker on another node. Each start uses the first of these places that replies.
+    /// The place determines the process's name and whether it traps exits.
     pub fn remote(
         id: impl Into<String>,
         places: impl Fn(&[u8]) -> Vec<Place> + Send + Sync + 'static,
@@ -199,7 +199,7 @@ impl ChildSpec {
         self
     }
 
-    /// Lets the child trap exits. Then its `terminate` is called when its supervisor ends it.
+    /// Makes the child trap exits, so that its `terminate` runs when the supervisor stops it.
     #[must_use]
     pub const fn trap_exit(mut self) -> Self {
         self.trap_exit = true;
@@ -213,7 +213,7 @@ impl ChildSpec {
         self
     }
 
-    /// Sets how the supervisor ends the child.
+    /// Sets how the supervisor stops the child.
     #[must_use]
     pub const fn shutdown(mut self, shutdown: Shutdown) -> Self {
         self.shutdown = shutdown;
@@ -228,7 +228,7 @@ impl ChildSpec {
         self
     }
 
-    /// Lets the end of this child end the supervisor: see [`Supervisor::auto_shutdown`].
+    /// Lets this child's exit shut down the supervisor: see [`Supervisor::auto_shutdown`].
     #[must_use]
     pub const fn significant(mut self) -> Self {
         self.significant = true;
@@ -250,7 +250,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// A supervisor without children. It gives up at the second restart within five seconds.
+    /// A supervisor without children. It shuts down on the second restart within five seconds.
     #[must_use]
     pub const fn new(strategy: Strategy) -> Self {
         Self {
@@ -264,7 +264,7 @@ impl Supervisor {
         }
     }
 
-    /// Sets how many requests may wait while children start or end. Further ones get
+    /// Sets how many requests may be queued while children start or stop. Further ones get
     /// [`Failure::Overloaded`](crate::types::Failure::Overloaded). The default is [`DEFAULT_HELD`].
     #[must_use]
     pub const fn max_waiting(mut self, requests: usize) -> Self {
@@ -272,15 +272,14 @@ impl Supervisor {
         self
     }
 
-    /// Sets how many restarts are allowed within the period. The supervisor gives up at the next
-    /// one.
+    /// Sets how many restarts are allowed within the period. One more shuts the supervisor down.
     #[must_use]
     pub const fn intensity(mut self, restarts: usize, period: Duration) -> Self {
         (self.intensity, self.period) = (restarts, period);
         self
     }
 
-    /// Sets when the supervisor ends because significant children ended by themselves.
+    /// Sets when the supervisor shuts down because significant children have exited on their own.
     #[must_use]
     pub const fn auto_shutdown(mut self, auto_shutdown: AutoShutdown) -> Self {
         self.auto_shutdown = auto_shutdown;

@@ -1,4 +1,4 @@
-//! The rules of supervisors. The test decides how the children behave.
+//! Tests of supervisors. Each test simulates the behavior of the children.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -18,7 +18,7 @@ use crate::processes::behaviour::{
 use crate::processes::{ActorContext, Effect, Solo};
 use crate::types::{CallError, CommandError, Duration, ReplyTo, Serial, Target};
 
-/// A child that never runs. The test answers for it, and reads its name from the `Debug` output.
+/// A child that never runs. The test replies for it, and reads its name from the `Debug` output.
 struct TestChild {
     id: String,
 }
@@ -61,9 +61,9 @@ struct Tree {
     name_taken: BTreeSet<&'static str>,
     /// Children that ignore a shutdown and must be killed.
     ignores_shutdown: BTreeSet<&'static str>,
-    /// Children that have nothing to do.
+    /// Children whose `init` returns `ignore`.
     idle: BTreeSet<&'static str>,
-    /// Idle children that have said so and have not ended yet.
+    /// Children that have replied `Ignored` and have not exited yet.
     ending: Vec<ProcessId>,
     reports: Vec<Report>,
     log: Vec<String>,
@@ -124,7 +124,7 @@ impl Tree {
         }
     }
 
-    /// Ends an idle child that has said so. Returns whether there was one.
+    /// Lets one child that replied `Ignored` exit. Returns whether there was one.
     fn let_idle_end(&mut self) -> bool {
         let Some(from) = self.ending.pop() else { return false };
         self.solo.signal(Signal::Exit { from, reason: ExitReason::Normal });
@@ -193,8 +193,8 @@ impl Tree {
         self.solo.signal(Signal::Exit { from: process, reason });
     }
 
-    /// Ends a child by itself.
-    fn end_child(&mut self, id: &str, reason: ExitReason) {
+    /// Simulates a child that exits on its own.
+    fn exit_child(&mut self, id: &str, reason: ExitReason) {
         let from = self.process(id);
         self.running.remove(&from);
         self.solo.signal(Signal::Exit { from, reason });
@@ -234,7 +234,7 @@ fn three(strategy: Strategy) -> Supervisor {
 }
 
 #[test]
-fn children_start_in_order_and_end_in_the_reverse_order() {
+fn children_start_in_order_and_stop_in_reverse_order() {
     let mut tree = Tree::new(three(Strategy::OneForOne));
     assert_eq!(tree.log(), ["a starts", "b starts", "c starts"]);
     tree.solo.request(SystemRequest::Stop(ExitReason::Shutdown).write().unwrap());
@@ -244,12 +244,12 @@ fn children_start_in_order_and_end_in_the_reverse_order() {
 }
 
 #[test]
-fn if_a_child_fails_to_start_the_supervisor_ends_with_the_earlier_children() {
+fn a_failed_child_start_stops_the_earlier_children_and_the_supervisor() {
     let mut tree = Tree::not_started(three(Strategy::OneForOne));
     tree.fails_to_start.insert("c");
     assert!(!tree.start());
     assert_eq!(tree.log(), ["a starts", "b starts", "c fails", "b ends", "a ends"]);
-    let text = b"the child `c` did not start: it ended in its beginning: boom";
+    let text = b"the child `c` did not start: it exited during startup: boom";
     assert_eq!(tree.solo.ended().cloned(), ExitReason::shutdown_with(text));
 }
 
@@ -271,7 +271,7 @@ fn the_error_for_a_taken_name_gives_the_name_and_its_holder() {
     let holder = ProcessId { serial: Serial(77), ..tree.solo.me() };
     let taken = ChildError::NameTaken { name: shop(), holder };
     assert_eq!(tree.call(start("d")), Answer::Started(Err(taken)));
-    // The supervisor does not wait for the answer of the process that was not spawned.
+    // The supervisor must not wait for a reply from the process that was never spawned.
     tree.name_taken.clear();
     assert!(matches!(tree.call(start("d")), Answer::Started(Ok(Some(_)))));
 }
@@ -286,7 +286,7 @@ fn the_strategy_decides_which_children_are_restarted() {
     for (strategy, expected) in cases {
         let mut tree = Tree::new(three(strategy));
         tree.log();
-        tree.end_child("b", boom());
+        tree.exit_child("b", boom());
         tree.settle();
         assert_eq!(tree.log(), expected, "{strategy:?}");
     }
@@ -296,12 +296,12 @@ fn the_strategy_decides_which_children_are_restarted() {
 fn the_restart_type_and_the_reason_decide_whether_a_child_is_restarted() {
     let shutdown_with = ExitReason::shutdown_with(b"x").unwrap();
     let orderly = [ExitReason::Normal, ExitReason::Shutdown, shutdown_with];
-    let disorderly = [boom(), ExitReason::Killed, ExitReason::panicked("oh")];
+    let abnormal = [boom(), ExitReason::Killed, ExitReason::panicked("oh")];
     let again = |restart, reason: &ExitReason| {
         let supervisor =
             Supervisor::new(Strategy::OneForOne).child(test_child("a").restart(restart));
         let mut tree = Tree::new(supervisor);
-        tree.end_child("a", reason.clone());
+        tree.exit_child("a", reason.clone());
         tree.settle();
         let known = tree.call(Ask::WhichChildren) != Answer::Children(vec![]);
         (tree.running_children() == ["a"], known)
@@ -311,7 +311,7 @@ fn the_restart_type_and_the_reason_decide_whether_a_child_is_restarted() {
         assert_eq!(again(Restart::Transient, reason), (false, true));
         assert_eq!(again(Restart::Temporary, reason), (false, false));
     }
-    for reason in &disorderly {
+    for reason in &abnormal {
         assert_eq!(again(Restart::Permanent, reason), (true, true));
         assert_eq!(again(Restart::Transient, reason), (true, true));
         assert_eq!(again(Restart::Temporary, reason), (false, false));
@@ -319,30 +319,30 @@ fn the_restart_type_and_the_reason_decide_whether_a_child_is_restarted() {
 }
 
 #[test]
-fn temporary_children_that_end_with_others_are_removed() {
+fn temporary_children_stopped_by_a_siblings_restart_are_removed() {
     let temporary = test_child("t").restart(Restart::Temporary);
     let supervisor = Supervisor::new(Strategy::OneForAll).child(test_child("a")).child(temporary);
     let mut tree = Tree::new(supervisor);
     tree.log();
-    tree.end_child("a", boom());
+    tree.exit_child("a", boom());
     tree.settle();
     assert_eq!(tree.log(), ["t ends", "a starts"]);
     assert!(matches!(tree.call(Ask::CountChildren), Answer::Count(count) if count.specs == 1));
 }
 
 #[test]
-fn too_many_restarts_within_the_period_end_the_supervisor() {
+fn exceeding_the_restart_intensity_shuts_down_the_supervisor() {
     let supervisor = three(Strategy::OneForOne).intensity(2, Duration::from_secs(5));
     let mut tree = Tree::new(supervisor);
     for _ in 0..4 {
-        tree.end_child("b", boom());
+        tree.exit_child("b", boom());
         tree.advance(3_000);
     }
     assert_eq!(tree.solo.ended(), None, "one restart every three seconds is allowed");
     tree.advance(60_000);
     tree.log();
     for _ in 0..3 {
-        tree.end_child("b", boom());
+        tree.exit_child("b", boom());
         tree.advance(1);
     }
     assert_eq!(tree.log(), ["b starts", "b starts", "c ends", "a ends"]);
@@ -350,7 +350,7 @@ fn too_many_restarts_within_the_period_end_the_supervisor() {
 }
 
 #[test]
-fn shutdown_sets_how_long_a_child_may_take_to_end() {
+fn the_shutdown_setting_determines_when_a_child_is_killed() {
     let with = |shutdown| {
         let supervisor =
             Supervisor::new(Strategy::OneForOne).child(test_child("a").shutdown(shutdown));
@@ -375,11 +375,11 @@ fn shutdown_sets_how_long_a_child_may_take_to_end() {
 }
 
 #[test]
-fn a_failed_restart_is_tried_again_after_waiting_requests() {
+fn a_failed_restart_is_retried_after_queued_requests() {
     let mut tree = Tree::new(three(Strategy::OneForOne).intensity(5, Duration::from_secs(5)));
     tree.log();
     tree.fails_to_start.insert("b");
-    tree.end_child("b", boom());
+    tree.exit_child("b", boom());
     let request = tree.ask(Ask::WhichChildren);
     // Handles the first attempt and the request behind it, but not the second attempt.
     tree.solo.step();
@@ -400,11 +400,11 @@ fn a_failed_restart_is_tried_again_after_waiting_requests() {
 }
 
 #[test]
-fn repeated_failures_to_restart_end_the_supervisor() {
+fn repeated_restart_failures_shut_down_the_supervisor() {
     let mut tree = Tree::new(three(Strategy::OneForOne).intensity(2, Duration::from_secs(5)));
     tree.log();
     tree.fails_to_start.insert("b");
-    tree.end_child("b", boom());
+    tree.exit_child("b", boom());
     tree.settle();
     assert_eq!(tree.log(), ["b fails", "b fails", "c ends", "a ends"]);
     assert_eq!(tree.solo.ended(), Some(&ExitReason::Shutdown));
@@ -415,7 +415,7 @@ fn after_a_failed_one_for_all_restart_all_children_are_restarted() {
     let mut tree = Tree::new(three(Strategy::OneForAll).intensity(3, Duration::from_secs(5)));
     tree.log();
     tree.fails_to_start.insert("b");
-    tree.end_child("c", boom());
+    tree.exit_child("c", boom());
     tree.solo.step();
     tree.fails_to_start.clear();
     tree.fails_to_start.insert("b");
@@ -426,7 +426,7 @@ fn after_a_failed_one_for_all_restart_all_children_are_restarted() {
 }
 
 #[test]
-fn children_are_started_ended_and_deleted_on_request() {
+fn children_are_started_terminated_and_deleted_on_request() {
     let known = |id: &str| id.starts_with('x').then(|| test_child("x"));
     let mut tree = Tree::new(three(Strategy::OneForOne).dynamic(known));
     let start = |id: &str| Ask::StartChild { id: id.into(), args: vec![] };
@@ -470,8 +470,8 @@ fn simple_one_for_one_children_start_with_their_arguments() {
     for args in [b"x", b"y", b"z"] {
         tree.call(Ask::StartChild { id: String::new(), args: args.to_vec() });
     }
-    tree.end_child("y", boom());
-    tree.end_child("z", ExitReason::Normal);
+    tree.exit_child("y", boom());
+    tree.exit_child("z", ExitReason::Normal);
     tree.settle();
     assert_eq!(tree.log(), ["x starts", "y starts", "z starts", "y starts"]);
     let count = ChildCount { specs: 1, active: 2, supervisors: 0, workers: 2 };
@@ -484,7 +484,7 @@ fn simple_one_for_one_children_start_with_their_arguments() {
 }
 
 #[test]
-fn the_end_of_significant_children_can_end_the_supervisor() {
+fn the_exit_of_significant_children_triggers_auto_shutdown() {
     let significant = |id| test_child(id).restart(Restart::Transient).significant();
     let with = |auto_shutdown| {
         let supervisor = Supervisor::new(Strategy::OneForOne).auto_shutdown(auto_shutdown);
@@ -493,15 +493,15 @@ fn the_end_of_significant_children_can_end_the_supervisor() {
     };
     let mut tree = with(AutoShutdown::AnySignificant);
     tree.log();
-    tree.end_child("s", ExitReason::Normal);
+    tree.exit_child("s", ExitReason::Normal);
     tree.settle();
     assert_eq!(tree.log(), ["t ends", "a ends"]);
     assert_eq!(tree.solo.ended(), Some(&ExitReason::Shutdown));
     let mut tree = with(AutoShutdown::AllSignificant);
-    tree.end_child("s", ExitReason::Normal);
+    tree.exit_child("s", ExitReason::Normal);
     tree.settle();
     assert_eq!(tree.solo.ended(), None);
-    tree.end_child("t", ExitReason::Shutdown);
+    tree.exit_child("t", ExitReason::Shutdown);
     tree.settle();
     assert_eq!(tree.solo.ended(), Some(&ExitReason::Shutdown));
     let mut tree = with(AutoShutdown::AnySignificant);
@@ -541,14 +541,14 @@ fn an_invalid_specification_is_refused_before_any_child_starts() {
 }
 
 #[test]
-fn a_child_that_ends_during_a_restart_is_part_of_that_restart() {
+fn a_child_that_exits_during_a_restart_is_part_of_that_restart() {
     let mut tree = Tree::new(three(Strategy::OneForAll));
     tree.ignores_shutdown.insert("c");
     tree.log();
-    tree.end_child("b", boom());
-    // The supervisor now waits for the end of `c`.
+    tree.exit_child("b", boom());
+    // The supervisor now waits for `c` to exit.
     tree.settle();
-    tree.end_child("a", boom());
+    tree.exit_child("a", boom());
     let request = tree.ask(Ask::CountChildren);
     tree.advance(1);
     assert_eq!(tree.log(), ["c does not end"]);
@@ -561,7 +561,7 @@ fn a_child_that_ends_during_a_restart_is_part_of_that_restart() {
 }
 
 #[test]
-fn the_exit_of_the_parent_during_the_start_ends_the_children() {
+fn the_exit_of_the_parent_during_startup_stops_the_children() {
     let mut tree = Tree::not_started(three(Strategy::OneForOne));
     tree.solo.request(SystemRequest::Start.write().unwrap());
     // The first child was asked to start.
@@ -573,7 +573,7 @@ fn the_exit_of_the_parent_during_the_start_ends_the_children() {
 }
 
 #[test]
-fn a_start_request_for_an_idle_child_is_answered_after_the_child_has_ended() {
+fn starting_a_child_that_returns_ignore_completes_only_after_it_exits() {
     let known = |_: &str| Some(test_child("x"));
     let mut tree = Tree::new(Supervisor::new(Strategy::OneForOne).dynamic(known));
     tree.idle.insert("x");
@@ -593,7 +593,7 @@ fn a_start_request_for_an_idle_child_is_answered_after_the_child_has_ended() {
 fn max_waiting_limits_the_requests_during_a_change() {
     let mut tree = Tree::new(three(Strategy::OneForAll).max_waiting(2));
     tree.ignores_shutdown.insert("c");
-    tree.end_child("b", boom());
+    tree.exit_child("b", boom());
     tree.settle();
     let requests = [(); 3].map(|()| tree.ask(Ask::CountChildren));
     tree.settle();

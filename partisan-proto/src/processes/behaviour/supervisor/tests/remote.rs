@@ -13,7 +13,7 @@ enum RemoteEffect {
     Exit(ProcessId, ExitReason),
 }
 
-/// A supervisor of remote children. The test answers for the other nodes.
+/// A supervisor of remote children. The test simulates the other nodes.
 struct RemoteOwner {
     solo: Solo<SupervisorProcess>,
 }
@@ -132,7 +132,7 @@ fn a_remote_child_is_started_with_a_call_and_monitored() {
 }
 
 #[test]
-fn a_remote_child_is_restarted_when_it_ends_or_its_connection_is_lost() {
+fn a_remote_child_is_restarted_when_it_exits_or_its_connection_is_lost() {
     for reason in [boom(), ExitReason::NoConnection, ExitReason::NoProcess] {
         let mut owner = RemoteOwner::begin(one_for_one([remote(&[2])]));
         let monitor = owner.starts(process_on(2, 7));
@@ -146,7 +146,7 @@ fn a_remote_child_is_restarted_when_it_ends_or_its_connection_is_lost() {
 }
 
 #[test]
-fn a_transient_remote_child_is_not_restarted_after_an_orderly_end() {
+fn a_transient_remote_child_is_not_restarted_after_a_normal_exit() {
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2]).restart(Restart::Transient)]));
     let monitor = owner.starts(process_on(2, 7));
     owner.down(monitor, process_on(2, 7), ExitReason::Normal);
@@ -155,7 +155,7 @@ fn a_transient_remote_child_is_not_restarted_after_an_orderly_end() {
 }
 
 #[test]
-fn the_first_place_that_answers_starts_the_child() {
+fn the_first_place_that_replies_starts_the_child() {
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2, 3, 4])]));
     let (number, ..) = owner.call();
     owner.answer(number, Err(CallError::NoConnection));
@@ -182,7 +182,7 @@ fn a_remote_child_without_a_place_does_not_start() {
 }
 
 #[test]
-fn with_lost_retry_the_attempts_do_not_count() {
+fn with_lost_retry_attempts_do_not_count_toward_the_restart_intensity() {
     let every = Duration::from_secs(10);
     let mut owner = RemoteOwner::begin(one_for_one([remote(&[2]).lost(Lost::Retry(every))]));
     for _ in 0..5 {
@@ -198,7 +198,7 @@ fn with_lost_retry_the_attempts_do_not_count() {
         monitor = owner.starts(process_on(2, serial));
     }
     assert_eq!(owner.solo.ended(), None);
-    // Any other disorderly end counts.
+    // Any other abnormal exit counts toward the restart intensity.
     owner.down(monitor, process_on(2, 13), boom());
     let monitor = owner.starts(process_on(2, 14));
     owner.down(monitor, process_on(2, 14), boom());
@@ -222,7 +222,7 @@ fn a_remote_child_that_does_not_shut_down_in_time_is_killed() {
 }
 
 #[test]
-fn a_host_that_may_have_started_the_child_is_asked_to_end_it() {
+fn a_host_that_may_have_started_the_child_is_asked_to_release_it() {
     let child = ChildSpec::remote("r", |_| vec![Place::host(host(2), "kind", "x"), function(3)]);
     for (error, uncertain) in [
         (CallError::NoConnection, true),
@@ -281,7 +281,7 @@ fn a_host_does_not_restart_a_hosted_child() {
     let mut tree = hosting();
     tree.call(hosted(1, "a"));
     tree.log();
-    tree.end_child("a", boom());
+    tree.exit_child("a", boom());
     tree.settle();
     assert_eq!(
         (tree.log(), tree.call(Ask::CountChildren)),
@@ -290,7 +290,7 @@ fn a_host_does_not_restart_a_hosted_child() {
 }
 
 #[test]
-fn a_host_ends_the_children_of_an_owner_that_is_gone() {
+fn a_host_stops_the_children_of_an_unreachable_owner() {
     let mut tree = hosting();
     let request = tree.ask(hosted(1, "a"));
     tree.solo.run();
@@ -330,7 +330,7 @@ fn a_hosted_child_gets_its_owner_as_second_parent() {
 }
 
 #[test]
-fn a_lost_child_is_reported_as_a_disorderly_end() {
+fn a_lost_child_is_reported_as_an_abnormal_exit() {
     let mut owner =
         RemoteOwner::begin(one_for_one([remote(&[2]).lost(Lost::Retry(Duration::ZERO))]));
     let monitor = owner.starts(process_on(2, 7));

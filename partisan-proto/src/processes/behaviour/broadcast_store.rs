@@ -1,10 +1,10 @@
 //! Servers that store the messages of a broadcast handler.
 //!
-//! The application can store the messages of a handler itself
-//! ([`StoreConfig::Application`](crate::config::StoreConfig::Application)). The node then asks it
-//! [`Question`]s about them. This module turns these questions into calls of a server, so that a
-//! store is a pure state machine like every other server. The driver calls the server, and gives
-//! its answer to the node.
+//! The application can store a handler's messages itself
+//! ([`StoreConfig::Application`](crate::config::StoreConfig::Application)). The node then sends it
+//! queries ([`Question`]s) about them. This module converts those queries to server calls, so that
+//! a store can be a pure state machine like any other server. The driver calls the server and
+//! passes its reply back to the node.
 
 use alloc::vec::Vec;
 
@@ -14,8 +14,9 @@ use super::Protocol;
 use crate::interface::{ExchangeResult, Fetched, Merged, Question, Response};
 use crate::types::{HandlerId, Instance};
 
-/// A [`Question`] about the messages of a handler, as a call of its server
-/// (`partisan_plumtree_broadcast_handler`).
+/// A query ([`Question`]) about a broadcast handler's messages, as a call to the server that stores
+/// them (`partisan_plumtree_broadcast_handler`).
+#[doc(alias = "StoreQuery")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreQuestion {
     /// Add this message to the store (`merge/2`). The answer is [`StoreAnswer::New`],
@@ -38,8 +39,8 @@ pub enum StoreQuestion {
         /// The key of the message.
         key: Vec<u8>,
     },
-    /// Synchronize the store with that of a neighbor (`exchange/1`). The answer comes when the
-    /// exchange is over: [`StoreAnswer::Done`], [`StoreAnswer::Failed`] or
+    /// Run anti-entropy with a neighbor's store (`exchange/1`). The reply is sent when the
+    /// exchange completes: [`StoreAnswer::Done`], [`StoreAnswer::Failed`] or
     /// [`StoreAnswer::Ignored`].
     Exchange {
         /// The neighbor.
@@ -47,7 +48,8 @@ pub enum StoreQuestion {
     },
 }
 
-/// The answer of a server to a [`StoreQuestion`].
+/// A server's response to a [`StoreQuestion`].
+#[doc(alias = "StoreResponse")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreAnswer {
     /// The message was new.
@@ -68,14 +70,14 @@ pub enum StoreAnswer {
     Ignored,
 }
 
-/// A protocol whose calls include the questions about a handler's messages.
+/// A protocol whose calls include [`StoreQuestion`]s.
 pub trait StoreProtocol: Protocol<Call: From<StoreQuestion>, Reply: TryInto<StoreAnswer>> {}
 
 impl<P: Protocol<Call: From<StoreQuestion>, Reply: TryInto<StoreAnswer>>> StoreProtocol for P {}
 
 impl StoreQuestion {
-    /// Converts a node's question to a call, and returns it with the handler that it is about.
-    /// Returns `None` if the question is about no handler.
+    /// Converts a node's query to a call, and returns it with its handler. Returns `None` if the
+    /// query does not concern a broadcast handler.
     #[must_use]
     pub fn of(question: &Question) -> Option<(HandlerId, Self)> {
         Some(match question {
@@ -95,8 +97,8 @@ impl StoreQuestion {
 }
 
 impl StoreAnswer {
-    /// Converts this to the answer to a node's question. An answer that does not fit counts as a
-    /// failure. Returns `None` if the question is about no handler.
+    /// Converts this to the response to a node's query. A mismatched variant counts as a failure.
+    /// Returns `None` if the query does not concern a broadcast handler.
     #[must_use]
     pub fn response(self, question: &Question) -> Option<Response> {
         Some(match question {
@@ -108,7 +110,7 @@ impl StoreAnswer {
         })
     }
 
-    /// Converts this to the answer to [`StoreQuestion::Merge`].
+    /// Converts this to the response to [`StoreQuestion::Merge`].
     #[must_use]
     pub const fn merged(&self) -> Merged {
         match self {
@@ -119,7 +121,7 @@ impl StoreAnswer {
         }
     }
 
-    /// Converts this to the answer to [`StoreQuestion::Fetch`].
+    /// Converts this to the response to [`StoreQuestion::Fetch`].
     #[must_use]
     pub fn fetched(self) -> Fetched {
         match self {
@@ -129,7 +131,7 @@ impl StoreAnswer {
         }
     }
 
-    /// Converts this to the answer to [`StoreQuestion::Exchange`].
+    /// Converts this to the response to [`StoreQuestion::Exchange`].
     #[must_use]
     pub const fn ended(&self) -> ExchangeResult {
         match self {
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_question_becomes_a_call_and_its_reply_an_answer() {
+    fn a_query_converts_to_a_call_and_its_reply_to_a_response() {
         let (handler, asked) = StoreQuestion::of(&fetch()).unwrap();
         let expected = StoreQuestion::Fetch { key: b"k".to_vec() };
         assert_eq!((handler, asked), (HandlerId::from_u64(3), expected));
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_does_not_fit_is_a_failure() {
+    fn a_mismatched_reply_counts_as_a_failure() {
         let exchange = Question::Exchange {
             exchange: ExchangeId(1),
             handler: HandlerId::from_u64(3),

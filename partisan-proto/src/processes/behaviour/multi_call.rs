@@ -1,4 +1,4 @@
-//! Calls and casts to the servers of one name on several nodes (`multi_call`, `abcast`).
+//! Calls and casts to servers with the same name on several nodes (`multi_call`, `abcast`).
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -51,7 +51,7 @@ pub struct Servers<P> {
     protocol: core::marker::PhantomData<fn() -> P>,
 }
 
-/// Calls to several servers that wait for their answers.
+/// The pending calls of a multi-call, and the results so far.
 #[derive(Debug)]
 pub struct PendingAll<R> {
     left: OrderedMap<u64, (NodeId, Pending<R>)>,
@@ -68,7 +68,7 @@ pub struct Answers<R> {
 }
 
 impl<P: Protocol> Servers<P> {
-    /// Names the servers. Nothing checks that they exist or have the protocol `P`.
+    /// Creates a reference to the servers, without checking that they exist or implement `P`.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>, name: ProcessName) -> Self {
         let nodes = nodes.into_iter().collect();
         let lane = Lane::default();
@@ -88,8 +88,8 @@ impl<P: Protocol> Servers<P> {
         self.nodes.iter().map(named)
     }
 
-    /// Calls all servers at once, with one timeout for all (`gen_server:multi_call/4`). Pass each
-    /// signal to [`PendingAll::take`] to collect the answers. Late answers are dropped.
+    /// Calls all servers concurrently with the same timeout (`gen_server:multi_call/4`). Pass each
+    /// signal to [`PendingAll::take`] to collect the replies. Late replies are dropped.
     ///
     /// # Errors
     /// If the call does not serialize; then it is not sent to any server.
@@ -118,7 +118,7 @@ impl<P: Protocol> Servers<P> {
 }
 
 impl<R: Term> PendingAll<R> {
-    /// Handles a signal. Returns whether it ended one of these calls.
+    /// Handles a signal. Returns whether it completed one of these calls.
     pub fn take(&mut self, signal: &Signal) -> bool {
         let Some(number) = signal.number() else { return false };
         let answer = self.left.get(&number).and_then(|(_, pending)| pending.answer(signal));
@@ -131,13 +131,13 @@ impl<R: Term> PendingAll<R> {
         true
     }
 
-    /// Returns the result once all calls have ended, and only once. Without servers it is there at
-    /// once.
+    /// Takes the result once all calls have completed. If there are no servers, the result is
+    /// available immediately.
     pub fn answers(&mut self) -> Option<Answers<R>> {
         self.answers.take_if(|_| self.left.is_empty())
     }
 
-    /// Gives up the calls that have not ended. No answers to them come after this.
+    /// Abandons the pending calls. No replies to them are delivered afterward.
     pub fn abandon(self, cx: &mut ActorContext<'_>) {
         self.left.into_keys().for_each(|number| cx.abandon(number));
     }
@@ -173,7 +173,7 @@ mod tests {
         type Cast = u64;
     }
 
-    /// Calls all counters, and keeps the answers.
+    /// Calls all counters, and stores the result.
     #[derive(Debug)]
     struct Asker {
         counters: Servers<Counter>,
@@ -195,7 +195,7 @@ mod tests {
                     asked.take(&signal);
                     self.answers = self.answers.take().or_else(|| asked.answers());
                 }
-                // Any message makes it give up the calls.
+                // Any message makes it abandon the calls.
                 (_, asked) => asked.take().unwrap().abandon(cx),
             }
         }
@@ -209,13 +209,13 @@ mod tests {
     fn asked(nodes: u64) -> (Solo<Asker>, Vec<u64>) {
         let counters = Servers::new((1..=nodes).map(node), ProcessName::new("c").unwrap());
         let mut solo = Solo::start(Asker { counters, asked: None, answers: None });
-        let mut told = 0;
+        let mut casts = 0;
         let mut numbers = Vec::new();
         for effect in solo.take_effects() {
             match effect {
                 Effect::Send(send) => {
-                    told += 1;
-                    assert_eq!(send.to, node(told));
+                    casts += 1;
+                    assert_eq!(send.to, node(casts));
                 }
                 Effect::Act(ProcessAct::Call { number, server, timeout, .. }) => {
                     numbers.push(number);
@@ -225,7 +225,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        assert_eq!((told, numbers.len() as u64), (nodes, nodes));
+        assert_eq!((casts, numbers.len() as u64), (nodes, nodes));
         (solo, numbers)
     }
 
@@ -251,13 +251,13 @@ mod tests {
     }
 
     #[test]
-    fn without_servers_the_result_is_there_at_once() {
+    fn without_servers_the_result_is_available_immediately() {
         let (solo, _) = asked(0);
         assert_eq!(solo.actor().answers, Some(Answers { replies: vec![], bad_nodes: vec![] }));
     }
 
     #[test]
-    fn answers_to_other_calls_are_ignored() {
+    fn replies_to_other_calls_are_ignored() {
         let (mut solo, numbers) = asked(1);
         let mut pending = PendingAll::<u64> { left: OrderedMap::new(), answers: None };
         assert!(!pending.take(&Signal::Answer { number: numbers[0], result: reply(1) }));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn abandon_gives_up_the_open_calls() {
+    fn abandon_cancels_the_pending_calls() {
         let (mut solo, numbers) = asked(2);
         solo.signal(Signal::Answer { number: numbers[0], result: reply(1) });
         solo.message("stop");

@@ -1,4 +1,4 @@
-//! The requests to a supervisor.
+//! Handles the requests to a supervisor.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -51,7 +51,7 @@ impl SupervisorEngine {
 
     fn add(&mut self, id: &str, args: Vec<u8>, caller: Caller<Answer>) -> Result<(), ChildError> {
         if !self.is_simple() {
-            self.is_free(id)?;
+            self.check_name_free(id)?;
         }
         let key = self.children.add(self.spec_for(id)?, args, None);
         self.begin_change(Purpose::Add(caller.reply_to()), [Step::Start(key)]);
@@ -70,7 +70,7 @@ impl SupervisorEngine {
         Ok(spec)
     }
 
-    fn is_free(&self, id: &str) -> Result<(), ChildError> {
+    fn check_name_free(&self, id: &str) -> Result<(), ChildError> {
         match self.children.named(id).map(|(_, child)| (child.process, child.restarting)) {
             None => Ok(()),
             Some((Some(process), _)) => Err(ChildError::AlreadyStarted(process)),
@@ -79,7 +79,7 @@ impl SupervisorEngine {
         }
     }
 
-    /// Returns the child with this name, if it does not run.
+    /// Returns the child with this name, if it is stopped.
     fn stopped_child(&self, id: &str) -> Result<Key, ChildError> {
         if self.is_simple() {
             return Err(ChildError::Nameless);
@@ -100,7 +100,7 @@ impl SupervisorEngine {
 
     fn delete(&mut self, id: &str) -> Result<(), ChildError> {
         let key = self.stopped_child(id)?;
-        self.children.forget(key);
+        self.children.remove(key);
         Ok(())
     }
 
