@@ -1,7 +1,8 @@
-//! The authentication of Partisan 6.4 with shared keys: its settings, frames and proofs.
+//! Shared-key authentication, as in Partisan 6.4: settings, frames and proofs.
 //!
-//! It comes before the hello. The acceptor sends a challenge, the connector responds with its proof,
-//! and the acceptor sends its own proof or a rejection. These frames are no terms.
+//! The challenge-response exchange precedes the hello. The acceptor sends a challenge, the
+//! connector responds with its proof, and the acceptor sends its own proof or a rejection. A proof
+//! is an HMAC-SHA256 of the handshake transcript. These frames are not encoded as Erlang terms.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,21 +12,21 @@ use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
-use super::reference::checked;
+use super::reference::parse_node_name;
 use crate::types::NodeName;
 
-/// How every frame of the authentication begins.
+/// The prefix of every authentication frame.
 pub(super) const MAGIC: &[u8] = b"PAUTH1";
-/// The greatest size of such a frame.
+/// The maximum size of an authentication frame, in bytes.
 pub(super) const MAX_FRAME: usize = 4096;
-/// The method without a proof.
+/// The authentication method that requires no proof.
 pub(super) const ANONYMOUS: &str = "anonymous";
-/// The smallest length of a key, in bytes.
-const MIN_KEY: usize = 16;
+/// The minimum length of a key, in bytes.
+const MIN_KEY_LEN: usize = 16;
 /// How many methods a challenge may offer.
 const MAX_METHODS: u8 = 8;
-/// The greatest length of the name of a method.
-const MAX_METHOD: usize = 32;
+/// The maximum length of a method name, in bytes.
+const MAX_METHOD_LEN: usize = 32;
 
 /// The keys with which the nodes of a cluster prove to each other that they belong to it
 /// (`peer_auth_methods` of Partisan 6.4). Its `Debug` output does not contain them.
@@ -45,8 +46,8 @@ impl Authentication {
         Ok(Self { method: "hmac_secret", ..Self::keyring([key])? })
     }
 
-    /// The method `gossip_keyring`, with the keys in `peer_auth_keyring`. The node proves with the
-    /// first key, and accepts proofs with any of them.
+    /// The method `gossip_keyring`, with the keys in `peer_auth_keyring`. The node computes its own
+    /// proofs with the first key, and accepts proofs made with any of the keys.
     ///
     /// # Errors
     /// [`AuthenticationError::ShortKey`].
@@ -54,14 +55,14 @@ impl Authentication {
         keys: impl IntoIterator<Item = impl Into<Vec<u8>>>,
     ) -> Result<Self, AuthenticationError> {
         let keys: Vec<Vec<u8>> = keys.into_iter().map(Into::into).collect();
-        if keys.is_empty() || keys.iter().any(|key| key.len() < MIN_KEY) {
+        if keys.is_empty() || keys.iter().any(|key| key.len() < MIN_KEY_LEN) {
             return Err(AuthenticationError::ShortKey);
         }
         Ok(Self { method: "gossip_keyring", keys, allows_anonymous: false })
     }
 
-    /// Also admits peers without a key, as the method `anonymous` does while a cluster turns
-    /// authentication on. **Everybody who reaches the port can join then.**
+    /// Also admits peers without a key (the method `anonymous`), for use while a cluster rolls out
+    /// authentication. **Anyone who can reach the port can then join.**
     #[must_use]
     pub const fn or_anonymous(mut self) -> Self {
         self.allows_anonymous = true;
@@ -74,14 +75,14 @@ impl Authentication {
         settings.map(|it| it.method).into_iter().chain(anonymous).map(Into::into).collect()
     }
 
-    /// The proof of this node.
+    /// Computes this node's proof: the HMAC of the transcript under the first key.
     pub(super) fn prove(&self, transcript: &[u8]) -> Vec<u8> {
         let mac = self.macs(transcript).next();
         mac.map(|mac| mac.finalize().into_bytes().to_vec()).unwrap_or_default()
     }
 
-    /// Checks the proof of a peer. The time that it takes does not depend on the key that fits.
-    pub(super) fn is_proof(&self, transcript: &[u8], proof: &[u8]) -> bool {
+    /// Verifies a peer's proof. Tries every key, so that timing does not reveal which one matched.
+    pub(super) fn is_valid_proof(&self, transcript: &[u8], proof: &[u8]) -> bool {
         self.macs(transcript).filter_map(|mac| mac.verify_slice(proof).ok()).count() > 0
     }
 
@@ -97,14 +98,14 @@ impl fmt::Debug for Authentication {
     }
 }
 
-/// Why an authentication failed, or cannot be set.
+/// Why authentication failed, or could not be configured.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AuthenticationError {
     /// There is no key, or one is too short.
-    #[error("give at least one key, and only keys of at least {MIN_KEY} bytes")]
+    #[error("give at least one key, and only keys of at least {MIN_KEY_LEN} bytes")]
     ShortKey,
-    /// The peer demands one of these methods, and this node has none of them.
+    /// The peer requires one of these methods, and this node is configured for none of them.
     #[error(
         "the peer demands authentication by {}; give this node the cluster's key for `hmac_secret` \
          or `gossip_keyring` (`Config::authentication`, `--secret-file`, `--keyring-file`), or add \
@@ -112,32 +113,32 @@ pub enum AuthenticationError {
         .0.join(" or ")
     )]
     Method(Vec<String>),
-    /// This node demands authentication, and the peer has none, or another method.
+    /// This node requires authentication, and the peer uses none or a different method.
     #[error(
         "the peer does not authenticate by the method of this node; set the same \
-         `peer_auth_methods` on all nodes, which needs Partisan 6.4, or take the key from this node"
+`peer_auth_methods` on all nodes, which needs Partisan 6.4, or remove this node's key"
     )]
     Missing,
-    /// The proof of one side does not fit the keys of the other.
+    /// One side's proof does not match any of the other side's keys.
     #[error(
-        "the keys do not match; give all nodes the same key, and end TLS nowhere between the nodes"
+        "the keys do not match; give all nodes the same key, and do not terminate TLS between them"
     )]
     Key,
-    /// The peer broke the rules of the authentication.
+    /// The peer violated the authentication protocol.
     #[error("the peer sent a wrong frame during the authentication; check that it is Partisan")]
     Malformed,
 }
 
-/// What each side says about itself. The proofs cover all of it.
+/// One side's handshake parameters. The proofs cover all of these fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Party {
     pub(super) name: NodeName,
     pub(super) nonce: [u8; 32],
-    /// Whether it demands that the proofs cover the TLS session.
-    pub(super) binds: bool,
+    /// Whether this side requires the proofs to be bound to the TLS session.
+    pub(super) requires_binding: bool,
 }
 
-/// The first frame.
+/// The first authentication frame, which the acceptor sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Challenge {
     pub(super) methods: Vec<String>,
@@ -145,7 +146,7 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// The bytes that the proof of the `client` or of the `server` covers.
+    /// Builds the bytes that a proof covers. `role` is `client` or `server`.
     pub(super) fn transcript(
         &self,
         role: &str,
@@ -153,23 +154,23 @@ impl Challenge {
         connector: &Party,
         binding: Option<&[u8; 32]>,
     ) -> Vec<u8> {
-        let counted = |field: &[u8]| [&(field.len() as u32).to_be_bytes(), field].concat();
+        let length_prefixed = |field: &[u8]| [&(field.len() as u32).to_be_bytes(), field].concat();
         let mut bytes = b"partisan-peer-auth-v1".to_vec();
-        bytes.extend([role, method].iter().flat_map(|text| counted(text.as_bytes())));
+        bytes.extend([role, method].iter().flat_map(|text| length_prefixed(text.as_bytes())));
         bytes.extend((self.methods.len() as u32).to_be_bytes());
-        bytes.extend(self.methods.iter().flat_map(|text| counted(text.as_bytes())));
+        bytes.extend(self.methods.iter().flat_map(|text| length_prefixed(text.as_bytes())));
         for party in [&self.acceptor, connector] {
-            bytes.extend(counted(party.name.as_str().as_bytes()));
-            bytes.extend(counted(&party.nonce));
+            bytes.extend(length_prefixed(party.name.as_str().as_bytes()));
+            bytes.extend(length_prefixed(&party.nonce));
         }
-        bytes.extend(counted(if binding.is_some() { b"tls-exporter" } else { b"none" }));
-        bytes.extend(counted(binding.map_or(&[], |binding| binding)));
-        bytes.extend([self.acceptor.binds, connector.binds].map(u8::from));
+        bytes.extend(length_prefixed(if binding.is_some() { b"tls-exporter" } else { b"none" }));
+        bytes.extend(length_prefixed(binding.map_or(&[], |binding| binding)));
+        bytes.extend([self.acceptor.requires_binding, connector.requires_binding].map(u8::from));
         bytes
     }
 }
 
-/// A frame of the authentication.
+/// An authentication frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Challenge(Challenge),
@@ -179,7 +180,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// Reads a frame without its length.
+    /// Decodes a frame whose length prefix has been removed.
     pub(super) fn decode(frame: &[u8]) -> Option<Self> {
         let mut fields = Fields(frame.strip_prefix(MAGIC).filter(|_| frame.len() <= MAX_FRAME)?);
         let step = match fields.byte()? {
@@ -187,14 +188,14 @@ impl Step {
                 let count = fields.byte().filter(|count| (1..=MAX_METHODS).contains(count))?;
                 let methods = (0..count).map(|_| fields.method()).collect::<Option<_>>()?;
                 let (name, nonce) = fields.identity()?;
-                let acceptor = Party { name, nonce, binds: fields.flag()? };
+                let acceptor = Party { name, nonce, requires_binding: fields.flag()? };
                 Self::Challenge(Challenge { methods, acceptor })
             }
             2 => {
                 let method = fields.method()?;
                 let (name, nonce) = fields.identity()?;
                 let proof = fields.bytes()?.to_vec();
-                let connector = Party { name, nonce, binds: fields.flag()? };
+                let connector = Party { name, nonce, requires_binding: fields.flag()? };
                 Self::Response { method, connector, proof }
             }
             3 => Self::Accepted { proof: fields.bytes()?.to_vec() },
@@ -204,35 +205,41 @@ impl Step {
         fields.0.is_empty().then_some(step)
     }
 
-    /// Writes the frame with its length in front.
+    /// Encodes the frame, including its length prefix.
     pub(super) fn encode(&self) -> Bytes {
-        let counted = |field: &[u8]| [&(field.len() as u16).to_be_bytes(), field].concat();
+        let length_prefixed = |field: &[u8]| [&(field.len() as u16).to_be_bytes(), field].concat();
         let identity = |party: &Party| {
-            [counted(party.name.as_str().as_bytes()), counted(&party.nonce)].concat()
+            [length_prefixed(party.name.as_str().as_bytes()), length_prefixed(&party.nonce)]
+                .concat()
         };
         let mut bytes = MAGIC.to_vec();
         match self {
             Self::Challenge(Challenge { methods, acceptor }) => {
                 bytes.extend([1, methods.len() as u8]);
-                bytes.extend(methods.iter().flat_map(|method| counted(method.as_bytes())));
+                bytes.extend(methods.iter().flat_map(|method| length_prefixed(method.as_bytes())));
                 bytes.extend(identity(acceptor));
-                bytes.push(acceptor.binds.into());
+                bytes.push(acceptor.requires_binding.into());
             }
             Self::Response { method, connector, proof } => {
                 bytes.push(2);
                 bytes.extend(
-                    [counted(method.as_bytes()), identity(connector), counted(proof)].concat(),
+                    [
+                        length_prefixed(method.as_bytes()),
+                        identity(connector),
+                        length_prefixed(proof),
+                    ]
+                    .concat(),
                 );
-                bytes.push(connector.binds.into());
+                bytes.push(connector.requires_binding.into());
             }
-            Self::Accepted { proof } => bytes.extend([3].into_iter().chain(counted(proof))),
+            Self::Accepted { proof } => bytes.extend([3].into_iter().chain(length_prefixed(proof))),
             Self::Rejected => bytes.push(4),
         }
         [&(bytes.len() as u32).to_be_bytes(), &bytes[..]].concat().into()
     }
 }
 
-/// The rest of a frame.
+/// A cursor over the unread bytes of a frame.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -250,12 +257,12 @@ impl<'a> Fields<'a> {
     }
 
     fn method(&mut self) -> Option<String> {
-        let bytes = self.bytes().filter(|bytes| bytes.len() <= MAX_METHOD)?;
+        let bytes = self.bytes().filter(|bytes| bytes.len() <= MAX_METHOD_LEN)?;
         core::str::from_utf8(bytes).ok().map(Into::into)
     }
 
     fn identity(&mut self) -> Option<(NodeName, [u8; 32])> {
-        let name = checked(core::str::from_utf8(self.bytes()?).ok()?)?;
+        let name = parse_node_name(core::str::from_utf8(self.bytes()?).ok()?)?;
         Some((name, self.bytes()?.try_into().ok()?))
     }
 }

@@ -1,4 +1,4 @@
-//! The channels in the description of a node.
+//! The channels that a node advertises in its [`NodeSpec`](super::NodeSpec).
 
 use alloc::string::String;
 use core::fmt;
@@ -14,8 +14,8 @@ const MAX_PARALLELISM: u16 = 1024;
 
 /// A channel on which Erlang nodes send to this node: an entry of their setting `channels`.
 ///
-/// Its text is the name and then the options that are not the default, with `:` between them: the
-/// parallelism, `monotonic`, and `compressed` or `compressed=LEVEL`.
+/// The string form is the name followed by any non-default options, separated by `:`. The options
+/// are the parallelism, `monotonic`, and `compressed` or `compressed=LEVEL`.
 ///
 /// ```
 /// use partisan_proto::erlang::{Channel, Compression};
@@ -27,14 +27,14 @@ const MAX_PARALLELISM: u16 = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Channel {
-    /// The name. That of the default channel is `undefined`.
+    /// The channel name. The default channel is named `undefined`.
     pub name: String,
     /// How many connections each Erlang node opens for it, from 1 to 1,024. With more than one,
     /// messages may overtake each other.
     pub parallelism: u16,
     /// If true, a busy sender drops older messages.
     pub monotonic: bool,
-    /// Whether senders compress. They do only with `pid_encoding` and `ref_encoding` off.
+    /// Whether senders compress. This only applies if `pid_encoding` and `ref_encoding` are off.
     pub compression: Compression,
 }
 
@@ -56,7 +56,7 @@ impl Channel {
         Self { name: name.into(), parallelism: 1, monotonic: false, compression: Compression::Off }
     }
 
-    /// Reads an entry of the map of channels. Erlang nodes may leave `compression` out.
+    /// Decodes an entry of a spec's `channels` map. Erlang nodes may omit `compression`.
     pub(super) fn from_entry(name: &Term, options: &Term) -> Option<Self> {
         let Term::Map(options) = options else {
             return None;
@@ -79,7 +79,7 @@ impl Channel {
         channel.is_valid().then_some(channel)
     }
 
-    /// The entry for the map of channels.
+    /// Encodes the channel as an entry of a spec's `channels` map.
     pub(super) fn to_entry(&self) -> Result<(Term, Term), SpecError> {
         let name = Atom::new(&self.name).ok().filter(|_| self.is_valid());
         let compression = match self.compression {
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_channel_survives_its_text_and_its_term() {
+    fn channel_round_trips_through_text_and_term() {
         for text in ["a", "a:2", "a:monotonic", "a:1024:monotonic:compressed", "a:compressed=0"] {
             let channel: Channel = text.parse().unwrap();
             assert_eq!(channel.to_string(), text);

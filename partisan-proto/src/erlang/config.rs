@@ -7,81 +7,81 @@ use super::authentication::Authentication;
 use super::term::MAX_ATOM;
 use crate::types::Duration;
 
-/// Which members a node is connected to. All nodes of a cluster need the same manager.
+/// The membership manager, which decides the topology. All nodes of a cluster must use the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Manager {
-    /// All of them (`partisan_pluggable_peer_service_manager` with
+    /// A full mesh (`partisan_pluggable_peer_service_manager` with
     /// `partisan_full_membership_strategy`, the defaults).
     #[default]
     Pluggable,
-    /// A few neighbors, which pass on messages to the others
+    /// A partial view: each node has a few neighbors, which relay messages to the other nodes
     /// (`partisan_hyparview_peer_service_manager`).
     HyParView,
 }
 
-/// The settings of a [`Node`](super::Node). The defaults fit the defaults of Partisan.
+/// The settings of a [`Node`](super::Node). The defaults suit those of Erlang's Partisan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// The manager of the cluster (`peer_service_manager`).
     pub manager: Manager,
-    /// How often the node sends the membership to all members (`periodic_interval`), or to a
-    /// neighbor of HyParView (`shuffle_interval`).
+    /// How often the node gossips the membership to all members (`periodic_interval`). Under
+    /// HyParView, how often it starts a shuffle (`shuffle_interval`).
     pub gossip_interval: Duration,
-    /// The time limit for opening a connection.
+    /// The timeout for opening a connection.
     pub dial_timeout: Duration,
-    /// The time until the first repetition of a failed dial. It doubles with each failure.
+    /// The initial backoff after a failed dial. It doubles with each further failure.
     pub redial_min: Duration,
-    /// The greatest time between two dials.
+    /// The maximum backoff between dials, before jitter is added.
     pub redial_max: Duration,
-    /// The time limit for the handshake of a connection.
+    /// The timeout for a connection's handshake.
     pub handshake_timeout: Duration,
     /// How long a connection may be silent before the node sends a ping.
     pub ping_after: Duration,
     /// How long a connection may be silent before the node closes it.
     pub max_silence: Duration,
-    /// Whether the node monitors the server of each call, as Erlang nodes do. Then a call to a
-    /// server that does not exist or ends fails at once. Without, it fails after its timeout, and
-    /// takes two messages in place of six.
+    /// Whether the node monitors the server of each call, as Erlang nodes do. If true, a call fails
+    /// immediately when the server does not exist or exits. If false, such a call times out, but
+    /// each call costs two messages instead of six.
     pub monitor_calls: bool,
-    /// How often an acknowledged message is sent again.
+    /// How often a message that requires an acknowledgment is retransmitted until it gets one.
     pub retransmit_interval: Duration,
-    /// The greatest size of a frame, in bytes, in both directions. The node skips a longer one that
-    /// arrives. Partisan 6 closes the connection instead (`max_message_size`); Partisan 5 has no limit.
+    /// The maximum frame size in both directions, in bytes. This node skips larger incoming frames.
+    /// Partisan 6 closes the connection instead (`max_message_size`), and Partisan 5 has no limit.
     pub max_frame: usize,
-    /// How many connections others may have open to this node.
+    /// The maximum number of inbound connections.
     pub max_connections: usize,
-    /// How many bytes may wait for a connection to a member that is being dialed.
+    /// The maximum number of bytes queued for a member while it is being dialed.
     pub max_waiting: usize,
-    /// How many requests may wait for their answers.
+    /// The maximum number of requests that await a reply.
     pub max_requests: usize,
-    /// How many monitors all other nodes together may have on processes of this node. Beyond that,
-    /// the node that has the most loses an old one, with the reason `system_limit`.
+    /// The maximum total number of remote monitors on this node's processes. Beyond the limit, the
+    /// peer with the most monitors has an old one evicted, with the reason `system_limit`.
     pub max_monitors: usize,
-    /// The names that answer every call with `{error, declined}` while nothing is registered under
-    /// them. `*` stands for any text.
+    /// Name patterns for which the node replies `{error, declined}` to every call, unless the name
+    /// is registered. `*` is a wildcard.
     ///
-    /// Some Erlang programs call the same server on every member and do not survive `noproc`. The
-    /// default holds the names of plum_db, whose anti-entropy would stop for ever.
+    /// Some Erlang programs call the same server on every member and cannot handle `noproc`. The
+    /// default covers plum_db, whose anti-entropy would otherwise stop permanently.
     pub declined: Vec<String>,
-    /// The keys of a cluster that authenticates its nodes. Without them, the node refuses to join one
-    /// that demands it.
+    /// The shared keys, if the cluster authenticates its nodes. Without them, this node cannot join
+    /// a cluster that requires authentication.
     pub authentication: Option<Authentication>,
 }
 
 impl Config {
-    /// Whether the name fits one of [`Config::declined`].
+    /// Whether the name matches a pattern in [`Config::declined`].
     pub(super) fn is_declined(&self, name: &str) -> bool {
-        let fits = |pattern: &String| {
+        let is_match = |pattern: &String| {
             let Some((first, others)) = pattern.split_once('*') else {
                 return name == pattern;
             };
             let (middle, last) = others.rsplit_once('*').unwrap_or(("", others));
             let rest = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-            let behind = |rest, part| str::split_once(rest, part).map(|(_, rest)| rest);
-            rest.and_then(|rest| middle.split('*').try_fold(rest, behind)).is_some()
+            let after = |rest, part| str::split_once(rest, part).map(|(_, rest)| rest);
+            rest.and_then(|rest| middle.split('*').try_fold(rest, after)).is_some()
         };
-        name.chars().nth(MAX_ATOM).is_none() && self.declined.iter().any(fits)
+        name.chars().nth(MAX_ATOM).is_none() && self.declined.iter().any(is_match)
     }
 }
 
@@ -114,16 +114,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_text() {
-        let fits = |pattern: &str, name| {
+    fn wildcard_matches_any_text() {
+        let is_match = |pattern: &str, name| {
             Config { declined: alloc::vec![pattern.into()], ..Config::default() }.is_declined(name)
         };
         for (pattern, name) in [("a", "a"), ("*", "a"), ("a*", "a"), ("a*b*c", "aXbbYc")] {
-            assert!(fits(pattern, name), "{pattern} {name}");
+            assert!(is_match(pattern, name), "{pattern} {name}");
         }
         for (pattern, name) in [("a", "ab"), ("a*a", "a"), ("*a", "ab"), ("a*b*c*d", "acbd")] {
-            assert!(!fits(pattern, name), "{pattern} {name}");
+            assert!(!is_match(pattern, name), "{pattern} {name}");
         }
-        assert!(!fits("*", &"a".repeat(256)), "it is no atom");
+        assert!(!is_match("*", &"a".repeat(256)), "it is no atom");
     }
 }

@@ -1,10 +1,10 @@
-//! Cuts the bytes of a connection into frames, and skips those that are too long.
+//! Splits a connection's byte stream into frames, and skips oversized ones.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::interface::Event;
 use super::message::take_frame;
-use super::term::{FORMAT, FRONT};
+use super::term::{FORMAT, MAX_PREFIX};
 use crate::types::ConnectionId;
 
 /// Turns the bytes that arrive on one connection into events.
@@ -22,10 +22,10 @@ impl FrameReader {
         Self { connection, skipping: 0 }
     }
 
-    /// Takes the next [`Event::Received`] or [`Event::Skipped`] off the received bytes. Returns `None`
-    /// if it needs more bytes. [`Node::max_frame`](super::Node::max_frame) is the limit.
+    /// Takes the next [`Event::Received`] or [`Event::Skipped`] from the buffer. Returns `None` if
+    /// more bytes are needed. Pass [`Node::max_frame`](super::Node::max_frame) as `limit`.
     ///
-    /// A skipped frame takes no memory beyond its first bytes.
+    /// Only a short prefix of a skipped frame is buffered.
     pub fn take(&mut self, received: &mut BytesMut, limit: usize) -> Option<Event> {
         let skipped = self.skipping.min(received.len());
         received.advance(skipped);
@@ -36,8 +36,9 @@ impl FrameReader {
         }
         let (length, body) = received.split_first_chunk()?;
         let length = u32::from_be_bytes(*length);
-        let wanted = FRONT.min(length as usize);
-        // Other protocols only seem to announce a long frame, and wait for an answer.
+        let wanted = MAX_PREFIX.min(length as usize);
+        // Wait for the full prefix only if this looks like a term. A client of another protocol
+        // may be waiting for a response, and would never send that many bytes.
         if *body.first()? == FORMAT && body.len() < wanted {
             return None;
         }
@@ -55,8 +56,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_behind_a_long_one_arrive_in_chunks_of_any_size() {
-        let lengths = [100, 101, 1, 3 * FRONT, FRONT, 0, 7];
+    fn frames_after_an_oversized_frame_are_read_at_any_chunk_size() {
+        let lengths = [100, 101, 1, 3 * MAX_PREFIX, MAX_PREFIX, 0, 7];
         let frame = |length: usize| {
             [&(length as u32).to_be_bytes(), &*alloc::vec![FORMAT; length]].concat()
         };
@@ -76,10 +77,10 @@ mod tests {
                         other => panic!("{other:?}"),
                     });
                 }
-                assert!(received.len() < 4 + FRONT);
+                assert!(received.len() < 4 + MAX_PREFIX);
             }
             let expected =
-                lengths.map(|length| (length, (length > 100).then(|| length.min(FRONT))));
+                lengths.map(|length| (length, (length > 100).then(|| length.min(MAX_PREFIX))));
             assert_eq!(seen, expected, "in chunks of {chunk}");
         }
     }

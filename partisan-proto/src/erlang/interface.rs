@@ -1,4 +1,4 @@
-//! What a driver tells a node of an Erlang cluster, and what the node asks of it.
+//! The interface between a node and its driver: events and commands in, actions out.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,7 +13,7 @@ use super::rpc::Form;
 use super::term::{Term, TermError};
 use crate::types::{CloseReason, ConnectionId, Duration, Instant, NodeName, OpenError, Ticket};
 
-/// Something that happened. Every sequence of events is allowed.
+/// An input to the node. The node accepts events in any order.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A peer opened a connection. The driver numbers it with [`ConnectionId::accepted`].
@@ -37,10 +37,10 @@ pub enum Event {
     Received {
         /// The connection.
         connection: ConnectionId,
-        /// The frame without its length. A [`FrameReader`](super::FrameReader) cuts frames off.
+        /// The frame without its length prefix. See [`FrameReader`](super::FrameReader).
         frame: Bytes,
     },
-    /// A connection ended for another reason than an [`Action::Close`].
+    /// A connection closed for a reason other than an [`Action::Close`].
     Closed {
         /// The connection.
         connection: ConnectionId,
@@ -53,19 +53,19 @@ pub enum Event {
         /// The connection.
         connection: ConnectionId,
     },
-    /// The send queue of the connection has room again.
+    /// The connection's send queue is no longer congested.
     Drained {
         /// The connection.
         connection: ConnectionId,
     },
-    /// The application gives a command.
+    /// The application issued a command.
     Command {
-        /// The ticket that the answer will contain.
+        /// Correlates the command with its [`Action::Reply`].
         ticket: Ticket,
         /// The command.
         command: Command,
     },
-    /// The clock reached [`Outbox::wake_at`]. An early event does no harm.
+    /// The clock reached [`Outbox::wake_at`]. Spurious wakeups are harmless.
     Wake,
     /// A frame is longer than [`Node::max_frame`](super::Node::max_frame), and the driver's
     /// [`FrameReader`](super::FrameReader) skips it.
@@ -77,7 +77,7 @@ pub enum Event {
         /// Its first bytes.
         front: Bytes,
     },
-    /// TLS protects a connection. The driver says so before the first frame that arrives on it.
+    /// The connection uses TLS. The driver reports this before the first received frame.
     Encrypted {
         /// The connection.
         connection: ConnectionId,
@@ -87,51 +87,51 @@ pub enum Event {
     },
 }
 
-/// A command of the application. The node answers it exactly once, with [`Action::Reply`].
+/// A command from the application. The node replies exactly once, with [`Action::Reply`].
 #[derive(Clone, Debug)]
 pub enum Command {
-    /// Join the cluster of the node at this address. The answer is [`Answer::Done`], at once. The
-    /// node dials until it succeeds, leaves or stops.
+    /// Join the cluster of the node at this address. Replies immediately with [`Answer::Done`]. The
+    /// node keeps dialing until it succeeds, leaves or stops.
     Join(SocketAddr),
-    /// Like [`Command::Join`], but the answer is [`Answer::Joined`]. It comes when messages can
-    /// travel in both directions.
+    /// Like [`Command::Join`], but replies with [`Answer::Joined`] once the contact node is
+    /// connected in both directions.
     SyncJoin {
         /// The address of a member.
         address: SocketAddr,
-        /// How long to wait. After that, the answer is [`CommandError::Timeout`], and the join
+        /// The timeout. When it expires, the reply is [`CommandError::Timeout`], and the join
         /// continues in the background.
         deadline: Duration,
     },
-    /// Leave the cluster. The node tells all members, closes all connections and continues alone.
+    /// Leave the cluster. The node notifies all members, closes all connections and runs alone.
     Leave,
-    /// Remove another node from the cluster, whether it runs or not.
+    /// Remove another node from the cluster, whether or not it is running.
     Remove(NodeName),
-    /// Close all connections without leaving the cluster. The members go on dialing this node.
+    /// Close all connections without leaving the cluster. The members keep dialing this node.
     Stop,
     /// Register a name, so that messages to it are delivered and others can monitor it.
     Register(String),
-    /// Remove the registration of a name. Nodes that monitor it learn the reason.
+    /// Unregister a name. Remote monitors on it fire with the given reason.
     Unregister {
         /// The name.
         name: String,
         /// The reason, for example the atom `normal`.
         reason: Term,
     },
-    /// Send a message to a process. The answer is [`Answer::Done`] when the message is on its way.
+    /// Send a message to a process. Replies with [`Answer::Done`] once the message is queued.
     Send {
         /// The process.
         to: RemoteRef,
         /// The message.
         message: Term,
     },
-    /// Send a message again and again until the node of the process acknowledges it. The answer is
-    /// [`Answer::Done`] then.
+    /// Retransmit a message until the destination node acknowledges it, then reply with
+    /// [`Answer::Done`].
     SendAcknowledged {
         /// The process.
         to: RemoteRef,
         /// The message.
         message: Term,
-        /// When to give up.
+        /// How long to keep retransmitting.
         timeout: Duration,
     },
     /// Send a message to a server as `gen_server:cast/2` does.
@@ -141,7 +141,7 @@ pub enum Command {
         /// The message.
         message: Term,
     },
-    /// Send a request to a server as `gen_server:call/3` does. The answer is [`Answer::Value`].
+    /// Call a server as `gen_server:call/3` does. Replies with [`Answer::Value`].
     Call {
         /// The server.
         to: RemoteRef,
@@ -150,8 +150,8 @@ pub enum Command {
         /// How long to wait for the answer.
         timeout: Duration,
     },
-    /// Call a function on another node, as `partisan_rpc:call/5` does. The answer is
-    /// [`Answer::Value`]; failures of the function are `{badrpc, Reason}`, as in Erlang.
+    /// Call a function on another node, as `partisan_rpc:call/5` does. Replies with
+    /// [`Answer::Value`]. If the function fails, the value is `{badrpc, Reason}`, as in Erlang.
     Rpc {
         /// The node.
         node: NodeName,
@@ -164,40 +164,38 @@ pub enum Command {
         /// How long to wait for the answer.
         timeout: Duration,
     },
-    /// Monitor a process, as `partisan:monitor/2` does. The answer is [`Answer::Monitoring`]. When
-    /// the process ends, [`Action::Down`] follows.
+    /// Monitor a process, as `partisan:monitor/2` does. Replies with [`Answer::Monitoring`]. When
+    /// the process exits, the node emits [`Action::Down`].
     Monitor {
         /// The process.
         target: RemoteRef,
         /// How long to wait for the answer.
         timeout: Duration,
     },
-    /// End a monitor.
+    /// Remove a monitor.
     Demonitor(MonitorId),
-    /// Answer a request that was delivered.
+    /// Reply to a delivered request.
     Respond {
         /// The caller, as in the request.
         to: ReplyTo,
-        /// The answer.
+        /// The reply.
         reply: Term,
     },
-    /// Refuse a request that was delivered. A caller that monitors the server, as Erlang's callers
-    /// do, fails at once with this reason, as if the server had ended. Others wait in vain. The
-    /// result of a function call is `{badrpc, Reason}`; for a caller with Partisan 6, the function
-    /// fails with this error.
+    /// Reject a delivered request. A caller that monitors the server, as Erlang callers do, fails
+    /// immediately with this reason, as if the server had exited. Other callers time out. An RPC
+    /// returns `{badrpc, Reason}`; a Partisan 6 caller sees the function raise this error.
     Reject {
         /// The caller, as in the request.
         to: ReplyTo,
         /// The reason.
         reason: Term,
     },
-    /// Send a broadcast to all members, as `partisan:broadcast/2` does. It may be lost where a
-    /// connection is lost.
+    /// Broadcast to all members, as `partisan:broadcast/2` does. A member may miss the broadcast if
+    /// a connection fails.
     Broadcast {
         /// The handler: the module that receives the broadcast on Erlang nodes.
         handler: String,
-        /// The identifier, which that module understands. Nodes drop broadcasts whose identifier
-        /// they know.
+        /// The message ID, in a form that the handler understands. Nodes use it to drop duplicates.
         id: Term,
         /// The content.
         payload: Term,
@@ -208,7 +206,7 @@ pub enum Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonitorId(pub(super) u64);
 
-/// The process that waits for the answer to a request.
+/// The return address of a request: the process that awaits the reply.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReplyTo {
     pub(super) caller: RemoteRef,
@@ -223,7 +221,8 @@ impl ReplyTo {
     }
 }
 
-/// The answer to a command that succeeded.
+/// The reply to a successful command.
+#[doc(alias = "reply")]
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Answer {
@@ -241,22 +240,22 @@ pub enum Answer {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// There is no connection to the node in both directions.
+    /// The node is not connected in both directions.
     #[error("{0} is not connected; wait for `NodeUp`, and check that it is a member")]
     NotConnected(NodeName),
-    /// The connection was lost before the answer came. The request may have been carried out.
-    #[error("the connection to {0} was lost; the request may have been carried out all the same")]
+    /// The connection was lost before the reply arrived. The request may have been executed.
+    #[error("the connection to {0} was lost; the request may still have been executed")]
     ConnectionLost(NodeName),
-    /// Too many bytes wait to be sent to the node.
+    /// Backpressure: too many bytes are queued for the node.
     #[error("{0} reads too slowly; send again later")]
     Busy(NodeName),
-    /// There was no answer in time. The request may have been carried out.
-    #[error("no answer in time; the request may have been carried out all the same")]
+    /// The request timed out. It may have been executed.
+    #[error("the request timed out; it may still have been executed")]
     Timeout,
-    /// Too many requests wait for their answers.
-    #[error("too many requests wait for their answers; wait for some of them")]
+    /// Too many requests are in flight.
+    #[error("too many requests are in flight; wait for some of them to complete")]
     TooMany,
-    /// The message cannot be written.
+    /// The message cannot be encoded.
     #[error("the message cannot be sent: {0}")]
     Term(#[from] TermError),
     /// The name is registered already.
@@ -265,7 +264,7 @@ pub enum CommandError {
     /// Nothing is registered under the name.
     #[error("nothing is registered under the name {0}")]
     UnknownName(String),
-    /// The name belongs to the node's own services.
+    /// The name is reserved for the node's built-in services.
     #[error("the name {0} belongs to Partisan; use another one")]
     ReservedName(String),
     /// The reference does not name a process.
@@ -274,7 +273,7 @@ pub enum CommandError {
     /// The node refused the monitor.
     #[error("the node refused the monitor: {0}")]
     Refused(Term),
-    /// The server has ended before it answered, or refused the request. The reason is `noproc` if
+    /// The server exited before it replied, or rejected the request. The reason is `noproc` if
     /// there is no such process.
     #[error(
         "{server} ended or refused the request: {reason}; `noproc` means that it does not exist"
@@ -288,34 +287,34 @@ pub enum CommandError {
     /// The node to remove is not a member.
     #[error("{0} is not a member")]
     NotAMember(NodeName),
-    /// Erlang's HyParView manager cannot do it.
+    /// Erlang's HyParView manager does not support the operation.
     #[error("a node of a HyParView cluster cannot {0}")]
     NotInHyParView(&'static str),
     /// The node left its cluster, was removed, or is stopping.
     #[error("the node left its cluster or is stopping")]
     Left,
-    /// The answer arrived, and is too long or does not decode.
+    /// The reply arrived, but is too large or cannot be decoded.
     #[error("the request was carried out, and its answer cannot be read: {0}")]
     Unreadable(TermError),
-    /// The contact of a join and this node do not authenticate each other. The join continues in the
+    /// Authentication between this node and the contact node failed. The join continues in the
     /// background.
     #[error("the authentication failed: {0}")]
     Authentication(#[from] AuthenticationError),
 }
 
-/// A task for the driver. The driver must perform the actions in this order.
+/// An instruction for the driver. The driver must perform actions in the order they are emitted.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Open a connection. Answer with [`Event::Opened`] or [`Event::OpenFailed`].
+    /// Open a connection. Report the result with [`Event::Opened`] or [`Event::OpenFailed`].
     Open {
         /// The identifier of the new connection.
         connection: ConnectionId,
         /// The address.
         address: SocketAddr,
-        /// The time limit.
+        /// The connect timeout.
         timeout: Duration,
     },
-    /// Send these bytes. They are one frame with its length in front.
+    /// Send one frame, which already includes its length prefix.
     Send {
         /// The connection.
         connection: ConnectionId,
@@ -331,24 +330,24 @@ pub enum Action {
         /// Whether to send the queued frames first. The driver sets a deadline for that.
         flush: bool,
     },
-    /// Give a message to the process that is registered under a name.
+    /// Deliver a message to a registered process.
     Deliver(Delivery),
-    /// Pass on the answer to a command.
+    /// Return the result of a command to the application.
     Reply {
         /// The ticket of the command.
         ticket: Ticket,
         /// The result.
         result: Result<Answer, CommandError>,
     },
-    /// A monitored process ended, or the connection to its node was lost. The reason is
-    /// `noconnection` then.
+    /// A monitored process exited, or the connection to its node was lost. In the latter case the
+    /// reason is `noconnection`.
     Down {
-        /// The monitor, which is over.
+        /// The monitor that fired. It is no longer active.
         monitor: MonitorId,
         /// The reason.
         reason: Term,
     },
-    /// Tell the application about something that happened.
+    /// Pass a notification to the application.
     Notify(Notification),
 }
 
@@ -357,8 +356,8 @@ pub enum Action {
 pub struct Delivery {
     /// The name.
     pub to: String,
-    /// The node that sent the message. `None` if it has not said its name yet, as Erlang nodes may
-    /// send messages first.
+    /// The sending node. `None` if it is unknown, because Erlang nodes may send messages before
+    /// their hello.
     pub from: Option<NodeName>,
     /// The message.
     pub message: Message,
@@ -371,7 +370,7 @@ pub enum Message {
     Info(Term),
     /// A message that was sent with `gen_server:cast/2` (`handle_cast`).
     Cast(Term),
-    /// A request that was sent with `gen_server:call/3` (`handle_call`). Answer with
+    /// A request that was sent with `gen_server:call/3` (`handle_call`). Reply with
     /// [`Command::Respond`].
     Call {
         /// The request.
@@ -379,7 +378,7 @@ pub enum Message {
         /// The caller.
         reply_to: ReplyTo,
     },
-    /// A function call for [`RPC_NAME`]. Answer with [`Command::Respond`].
+    /// A remote procedure call, delivered to [`RPC_NAME`]. Reply with [`Command::Respond`].
     Rpc {
         /// The module.
         module: String,
@@ -401,19 +400,19 @@ pub enum Message {
     },
 }
 
-/// The name that receives broadcasts, once each. As long as nothing is registered under it, the
-/// node drops them.
+/// Register this name to receive broadcasts, deduplicated. While it is unregistered, the node
+/// delivers no broadcasts.
 pub const BROADCAST_NAME: &str = "partisan_plumtree_broadcast";
 
-/// The name that receives function calls. As long as nothing is registered under it, the node
-/// refuses them with the reason `undef`.
+/// Register this name to receive remote procedure calls. While it is unregistered, the node rejects
+/// them with the reason `undef`.
 pub const RPC_NAME: &str = "partisan_rpc_backend";
 
-/// Collects the actions of a node. The driver owns it and uses it again for each event.
+/// Collects a node's actions. The driver owns it and reuses it for every event.
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
     /// The actions to perform now, in this order. The driver removes them.
     pub actions: Vec<Action>,
-    /// The latest moment for the next [`Event::Wake`].
+    /// The deadline for the next [`Event::Wake`].
     pub wake_at: Option<Instant>,
 }

@@ -1,4 +1,8 @@
-//! The replicated set of members: an observed-remove set, as in `partisan_full_membership_strategy`.
+//! The replicated member set: an observed-remove set (OR-Set CRDT), as in
+//! `partisan_full_membership_strategy`.
+//!
+//! A node adds itself with a unique token. A removal marks all observed tokens as inactive, and
+//! they remain as tombstones. A merge takes the union of the tokens, and inactive wins over active.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,20 +12,20 @@ use super::term::Term;
 
 use crate::types::ordered::OrderedMap;
 
-/// How many descriptions of nodes the set may hold, those of former members included.
+/// The maximum number of node specs in the set, including those of former members.
 const MAX_SPECS: usize = 4096;
 /// How many tokens the set may hold. A node adds one at each start.
 const MAX_TOKENS: usize = 65_536;
-/// The greatest length of a token. Erlang's have 20 bytes.
-const MAX_TOKEN: usize = 64;
+/// The maximum length of a token, in bytes. Erlang nodes use 20.
+const MAX_TOKEN_LEN: usize = 64;
 
-/// Says that the sender is a node of this library. Erlang nodes ignore this field.
+/// The CRDT actor ID that marks the sender as a Rust node. Erlang nodes ignore this field.
 const ACTOR: &[u8] = b"partisan-rust";
 
-/// The number that a node makes when it adds itself.
+/// The unique tag that a node generates when it adds itself to the set.
 pub(super) type Token = Vec<u8>;
 
-/// Why a membership is refused.
+/// Why a peer's membership state was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MembershipError {
@@ -32,21 +36,21 @@ pub enum MembershipError {
          `partisan_full_membership_strategy` on all nodes"
     )]
     OtherStrategy,
-    /// The peer has another manager than this node.
+    /// The peer uses HyParView, but this node uses a full mesh.
     #[error(
         "it is that of a HyParView cluster; set the manager of this node to HyParView \
          (`partisan erlang --manager hyparview`), or `peer_service_manager` to \
          `partisan_pluggable_peer_service_manager` on all Erlang nodes"
     )]
     HyParView,
-    /// The peer has another manager than this node.
+    /// The peer uses a full mesh, but this node uses HyParView.
     #[error(
         "it is that of a full mesh; set the manager of this node to Pluggable \
          (`partisan erlang --manager pluggable`), or `peer_service_manager` to \
          `partisan_hyparview_peer_service_manager` on all Erlang nodes"
     )]
     FullMesh,
-    /// A description of a node would crash Erlang nodes.
+    /// The state contains a node spec that would crash Erlang nodes.
     #[error("a node has a wrong description: {0}")]
     Spec(#[from] SpecError),
     /// The membership has too many entries.
@@ -58,7 +62,7 @@ pub enum MembershipError {
 }
 
 impl MembershipError {
-    /// What a state is that a node does not accept.
+    /// Classifies a rejected state by the manager that produced it.
     pub(super) fn of(state: &Term) -> Self {
         let parts = state.as_tuple().unwrap_or_default();
         match (parts.first().and_then(Term::as_atom), parts.len()) {
@@ -74,12 +78,12 @@ impl MembershipError {
 pub(super) struct MemberSet(OrderedMap<Arc<NodeSpec>, OrderedMap<Token, bool>>);
 
 impl MemberSet {
-    /// The set of a node that is alone.
-    pub(super) fn alone(spec: Arc<NodeSpec>, token: Token) -> Self {
+    /// Creates a set that contains only the given node.
+    pub(super) fn singleton(spec: Arc<NodeSpec>, token: Token) -> Self {
         Self(OrderedMap::from_iter([(spec, OrderedMap::from_iter([(token, true)]))]))
     }
 
-    /// The members, in Erlang's order.
+    /// The members, in Erlang term order.
     pub(super) fn members(&self) -> impl Iterator<Item = &Arc<NodeSpec>> {
         let active = |tokens: &OrderedMap<Token, bool>| tokens.values().any(|active| *active);
         self.0.iter().filter(move |(_, tokens)| active(tokens)).map(|(spec, _)| spec)
@@ -89,7 +93,7 @@ impl MemberSet {
         self.0.get(spec).is_some_and(|tokens| tokens.values().any(|active| *active))
     }
 
-    /// Takes in all that another set knows. Returns whether that changed this one.
+    /// Merges another replica into this one. Returns whether this one changed.
     pub(super) fn merge(&mut self, other: &Self) -> Result<bool, MembershipError> {
         if self == other {
             return Ok(false);
@@ -115,7 +119,7 @@ impl MemberSet {
         Ok(changed)
     }
 
-    /// Removes the members for which the function says so. Returns whether there were any.
+    /// Removes the members that match the predicate. Returns whether there were any.
     pub(super) fn remove(&mut self, removed: impl Fn(&NodeSpec) -> bool) -> bool {
         let mut changed = false;
         for (_, tokens) in self.0.iter_mut().filter(|(spec, _)| removed(spec)) {
@@ -131,8 +135,8 @@ impl MemberSet {
         self.0.values().map(OrderedMap::len).sum()
     }
 
-    /// The set as nodes send it. Its lists are in Erlang's order, or the others would never find
-    /// them equal to their own.
+    /// Encodes the set for gossip. The lists must be in Erlang term order, because Erlang nodes
+    /// compare states structurally and would otherwise never consider them converged.
     pub(super) fn to_term(&self) -> Term {
         let token = |(token, active): (&Token, &bool)| {
             Term::tuple([Term::Binary(token.clone()), (*active).into()])
@@ -146,7 +150,7 @@ impl MemberSet {
         Term::tuple([Term::atom("full_v1"), Term::Binary(ACTOR.to_vec()), set])
     }
 
-    /// Reads a set, and whether a node of this library sent it.
+    /// Decodes a set. Also returns whether the sender is a Rust node.
     pub(super) fn from_term(term: &Term) -> Result<(Self, bool), MembershipError> {
         let other = MembershipError::OtherStrategy;
         let Some([kind, Term::Binary(actor), set]) = term.as_tuple() else {
@@ -185,7 +189,7 @@ fn token(term: &Term) -> Option<(Token, bool)> {
         "false" => false,
         _ => return None,
     };
-    (token.len() <= MAX_TOKEN).then(|| (token.clone(), active))
+    (token.len() <= MAX_TOKEN_LEN).then(|| (token.clone(), active))
 }
 
 #[cfg(test)]
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_knows_all_and_a_removal_wins() {
+    fn merge_is_a_union_in_which_removals_win() {
         let (one, _) = recorded_set("state_one");
         let (two, _) = recorded_set("gossip_two");
         let mut merged = one.clone();
@@ -227,12 +231,12 @@ mod tests {
         assert_eq!(merged.members().count(), 1);
         // The node comes back with a new token.
         let spec = one.members().next().unwrap();
-        assert_eq!(merged.merge(&MemberSet::alone(Arc::clone(spec), Vec::new())), Ok(true));
+        assert_eq!(merged.merge(&MemberSet::singleton(Arc::clone(spec), Vec::new())), Ok(true));
         assert!(merged.is_member(spec));
     }
 
     #[test]
-    fn a_set_does_not_grow_without_end() {
+    fn set_size_is_bounded() {
         let (mut set, _) = recorded_set("state_one");
         let spec = Arc::clone(set.members().next().unwrap());
         let tokens = (0..MAX_TOKENS as u32).map(|number| (number.to_be_bytes().to_vec(), true));

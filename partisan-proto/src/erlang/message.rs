@@ -1,4 +1,4 @@
-//! Frames: how they are cut, read and written.
+//! The wire format: framing, and the encoding and decoding of Partisan's messages.
 
 use alloc::format;
 use alloc::string::String;
@@ -7,18 +7,18 @@ use alloc::vec::Vec;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::channel::DEFAULT_CHANNEL;
-use super::reference::{RefKind, RemoteRef, checked, encoded, name_term, node_name};
+use super::reference::{RefKind, RemoteRef, encoded, name_term, node_name, parse_node_name};
 use super::term::{Atom, Term, TermError};
 use crate::types::NodeName;
 
 /// The name of the process that manages the membership on each node.
 pub(super) const MANAGER: &str = "partisan_pluggable_peer_service_manager";
-/// The name of the process that watches processes for other nodes.
+/// The name of the process that serves remote monitors on each node.
 pub(super) const MONITOR: &str = "partisan_monitor";
 /// Names that applications cannot register.
 pub(super) const RESERVED: [&str; 2] = [MANAGER, MONITOR];
 
-/// Cuts the first frame off the received bytes. Returns `None` until it is complete.
+/// Splits the first frame off the buffer. Returns `None` if the frame is still incomplete.
 ///
 /// # Errors
 /// [`TermError::TooLong`] if the frame claims more than `limit` bytes. A
@@ -38,7 +38,7 @@ pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>
     Ok(Some(received.split_to(length).freeze()))
 }
 
-/// Writes a frame with its length in front.
+/// Encodes a term as a length-prefixed frame.
 pub(super) fn frame(term: &Term, limit: usize) -> Result<Bytes, TermError> {
     let mut bytes = alloc::vec![0; 4];
     term.encode(&mut bytes)?;
@@ -48,32 +48,33 @@ pub(super) fn frame(term: &Term, limit: usize) -> Result<Bytes, TermError> {
     Ok(bytes.into())
 }
 
-/// A frame that arrived.
+/// A decoded incoming frame.
 #[derive(Debug)]
 pub(super) enum Incoming {
-    /// The acceptor says its name.
+    /// The acceptor's hello, with its node name.
     Greeting(NodeName),
-    /// The connector says its name, and that of the channel.
+    /// The connector's hello, with its node name and the channel name.
     Hello(NodeName, String),
-    /// The membership of the acceptor.
+    /// The acceptor's membership state.
     State(Term),
-    /// A keep-alive, and its answer.
+    /// A keep-alive. The pong echoes some of these fields.
     Ping { sender: Term, id: Term, time: Option<Term> },
-    /// An answer to a keep-alive.
+    /// The reply to a keep-alive.
     Pong,
-    /// A message of HyParView.
+    /// A HyParView protocol message.
     Membership(Term),
-    /// A message for a process of any node.
+    /// A message that is being relayed to its destination node.
     Relay(Relayed),
-    /// A message for a process, and what its sender wants back, if anything.
+    /// A message for a local process. If it must be acknowledged, `acknowledge` holds the sender
+    /// and the message ID (Partisan's `clock`).
     Forward { to: RefKind, acknowledge: Option<(NodeName, Term)>, message: Term },
 }
 
-/// A message that neighbors pass on.
+/// A message that neighbors relay to a node that is not directly connected.
 #[derive(Debug)]
 pub(super) struct Relayed {
     pub(super) node: NodeName,
-    /// The frame for that node.
+    /// The frame to deliver to `node`.
     pub(super) frame: Term,
     /// How many hops are left.
     pub(super) hops: i64,
@@ -96,7 +97,7 @@ pub(super) fn elements<const N: usize>(term: Term) -> Option<[Term; N]> {
 }
 
 impl Incoming {
-    /// Reads a frame. The error is the term, unchanged.
+    /// Decodes a frame. Returns the unchanged term as the error if it is not recognized.
     pub(super) fn from_term(term: Term) -> Result<Self, Term> {
         let Some((kind, rest)) = term.as_tuple().and_then(<[Term]>::split_first) else {
             return Err(term);
@@ -147,11 +148,11 @@ fn destination(term: &Term) -> Option<RefKind> {
     name.or_else(|| encoded(term)).or_else(reference)
 }
 
-/// Takes a message out of what some settings of Partisan put around it.
-pub(super) fn unwrapped(mut message: Term) -> Term {
+/// Strips the padding and causal-delivery envelopes that some Partisan settings add.
+pub(super) fn unwrap_envelopes(mut message: Term) -> Term {
     let is_wrapped = |message: &Term| match message.as_tuple() {
         Some([tag, _, _]) => tag.as_atom() == Some("$partisan_padded"),
-        // Causal messages: the label, the node, the process, what came before, and the clock.
+        // The fields are the label, node, process, dependencies, vector clock and message.
         Some([tag, _, node, _, Term::List(_), Term::List(_), _]) => {
             tag.as_atom() == Some("causal") && node_name(node).is_some()
         }
@@ -176,7 +177,7 @@ pub(super) fn forward(to: &RefKind, message: Term) -> Result<Term, TermError> {
     Ok(Term::tuple([Term::atom("forward_message"), address(to)?, message]))
 }
 
-/// The same for a message that must be acknowledged.
+/// Like [`forward`], for a message that must be acknowledged.
 pub(super) fn forward_acknowledged(
     me: &NodeName,
     clock: Term,
@@ -228,13 +229,13 @@ pub(super) fn gen_cast(message: Term) -> Term {
 
 /// The messages that `gen_server` understands.
 #[derive(Debug)]
-pub(super) enum Generic {
+pub(super) enum GenMessage {
     Call { caller: RemoteRef, tag: Term, request: Term },
     Cast(Term),
     Info(Term),
 }
 
-impl Generic {
+impl GenMessage {
     pub(super) fn from_term(message: Term, sender: Option<&NodeName>) -> Self {
         let read = |caller| match sender {
             Some(sender) => RemoteRef::from_term_of(caller, sender),
@@ -255,10 +256,10 @@ impl Generic {
     }
 }
 
-/// The name of the node that a gossip is from.
+/// Extracts the sender's name from the node spec in a gossip message.
 pub(super) fn gossip_sender(spec: &Term) -> Option<NodeName> {
     match spec {
-        Term::Map(map) => checked(map.get_atom("name")?.as_atom()?),
+        Term::Map(map) => parse_node_name(map.get_atom("name")?.as_atom()?),
         _ => None,
     }
 }

@@ -1,36 +1,36 @@
 //! A member of an Erlang cluster: the protocol of Partisan 5.0 and 6 for Erlang.
 //!
-//! A [`Node`] of this module joins a cluster of Erlang nodes as one of them. It is a state machine
-//! beside the native [`crate::Node`] and works in the same way: a driver passes [`Event`]s to
-//! [`Node::handle`] and performs the [`Action`]s. The two kinds of nodes cannot be mixed in one
-//! cluster, except that all of them speak the protocol of this module.
+//! This module's [`Node`] joins a cluster of Erlang nodes as a regular member. It is a separate
+//! state machine from the native [`crate::Node`], but is driven in the same way: a driver passes
+//! [`Event`]s to [`Node::handle`] and performs the [`Action`]s. The two use different wire
+//! protocols, so a native node cannot be a member of an Erlang cluster.
 //!
-//! | to | use |
+//! | Task | Types |
 //! |---|---|
-//! | drive a node | [`Node`], [`Event`], [`Action`], [`Outbox`], [`FrameReader`] |
-//! | ask something of it, and learn what happens | [`Command`], [`Answer`], [`Notification`] |
-//! | read and write terms | [`term`] |
+//! | Drive a node | [`Node`], [`Event`], [`Action`], [`Outbox`], [`FrameReader`] |
+//! | Issue commands and observe the cluster | [`Command`], [`Answer`], [`Notification`] |
+//! | Encode and decode Erlang terms | [`term`] |
 //!
-//! The node is a member of a full mesh (`partisan_pluggable_peer_service_manager` with
-//! `partisan_full_membership_strategy`, the defaults) or of a HyParView cluster
-//! (`partisan_hyparview_peer_service_manager`): see [`Manager`]. It sends and receives messages,
-//! makes and answers calls and function calls, and monitors in both directions. It receives
-//! broadcasts and sends its own ones, and passes on those of others in a HyParView cluster only.
+//! The node can join a full mesh (`partisan_pluggable_peer_service_manager` with
+//! `partisan_full_membership_strategy`, the defaults) or a HyParView cluster
+//! (`partisan_hyparview_peer_service_manager`): see [`Manager`]. It supports messages, `gen_server`
+//! calls, RPCs, monitors and broadcasts, all in both directions. It forwards other nodes'
+//! broadcasts only in a HyParView cluster.
+//! The protocol has no version negotiation. The node therefore accepts the formats of both Partisan
+//! 5 and 6, and replies in the format of the request. Its own requests use the format of Partisan
+//! 5, which Partisan 6 also accepts.
 //!
-//! No frame names the version of a peer. So the node reads the forms of Partisan 5 and 6, answers
-//! in the form of the request, and sends those of 5, which 6 accepts.
-//!
-//! | | Partisan 5 | Partisan 6 |
+//! | Feature | Partisan 5 | Partisan 6 |
 //! |---|---|---|
-//! | end of a monitored process | the cast `{'DOWN', Ref, process, Target, Reason}` to `partisan_monitor` | that tuple to the watcher's pid, and the cast `{gc_proc_mon_out, Ref}` to `partisan_monitor` |
-//! | loss of one channel | monitors stay | from 6.1, its monitors end in both directions, without a message |
-//! | broadcasts | to `partisan_plumtree_broadcast` | to `partisan_bcast_HANDLER`, with a tree and a channel for each group. The old name hands them on |
+//! | exit of a monitored process | the cast `{'DOWN', Ref, process, Target, Reason}` to `partisan_monitor` | that tuple to the watcher's pid, and the cast `{gc_proc_mon_out, Ref}` to `partisan_monitor` |
+//! | loss of one channel | monitors are kept | from 6.1, the channel's monitors are silently dropped in both directions |
+//! | broadcasts | sent to `partisan_plumtree_broadcast` | sent to `partisan_bcast_HANDLER`, with a tree and a channel for each group. The old name forwards to the group |
 //! | function call, to `partisan_rpc_backend` | `{call, M, F, A, Timeout, {origin, Pid}}`, answered by `{rpc_response, Value}`. Partisan 7 is to drop it | a monitor on that name, then `{'$partisan_erpc_req', Id, Alias, M, F, A}`. The answer goes to `{encoded_ref, "#Ref<...>"}`: `{'$partisan_erpc_res', Id, {Id, return, Value}}`, or with `{Id, error, Reason, Stack}` |
 //! | `block_call` | none | `{'$partisan_rpc_block_call', Id, Pid, M, F, A}`, answered by `{'$partisan_rpc_block_reply', Id, Value}` |
-//! | function cast | none | `{'$partisan_erpc_cast', M, F, A}`. It arrives as `Content::Rpc`, and its answer goes nowhere |
-//! | an unknown frame | stops its connection | is ignored from 6.2 |
-//! | peer discovery | adds and removes | only adds, from 6.3 |
-//! | authentication | none | optional from 6.4: three frames that begin with `PAUTH1`, in place of the acceptor's hello |
+//! | function cast | none | `{'$partisan_erpc_cast', M, F, A}`. It is delivered as `Content::Rpc`, and its reply is discarded |
+//! | an unknown frame | stops the connection | ignored from 6.2 |
+//! | peer discovery | adds and removes members | from 6.3, only adds members |
+//! | authentication | none | optional from 6.4: three frames that begin with `PAUTH1` replace the acceptor's hello |
 
 mod authentication;
 mod channel;

@@ -1,4 +1,4 @@
-//! What a node of an Erlang cluster tells the application.
+//! Notifications and counters that a node exposes to the application.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -13,30 +13,30 @@ use super::spec::NodeSpec;
 use super::term::TermError;
 use crate::types::{CloseReason, NodeName, OpenError};
 
-/// Something that happened in the cluster. For each node, up and down strictly alternate.
+/// A cluster event. For each node, `NodeUp` and `NodeDown` strictly alternate.
 ///
-/// Its text says what happened, and what to do about a problem.
+/// The `Display` output says what happened and, for a problem, what to do about it.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Notification {
     /// A node became a member, or a neighbor in a HyParView cluster.
     MemberJoined(Arc<NodeSpec>),
-    /// A node is not a member any longer, or no neighbor.
+    /// A node is no longer a member, or no longer a neighbor in a HyParView cluster.
     MemberLeft(NodeName),
     /// Another node removed this one from the cluster. It continues alone.
     Removed,
-    /// Messages to a node and back can travel.
+    /// A member is now connected in both directions.
     NodeUp(NodeName),
-    /// Messages to a node, or those from it, cannot travel any longer.
+    /// A member is no longer connected in both directions.
     NodeDown(NodeName),
-    /// A dial failed. The node repeats it.
+    /// A connection failed during its handshake. The node retries the dial.
     DialFailed {
         /// The address.
         address: SocketAddr,
         /// The reason.
         reason: CloseReason,
     },
-    /// A node could not be reached because its driver reported an error.
+    /// The driver could not open a connection.
     Unreachable {
         /// The address.
         address: SocketAddr,
@@ -45,53 +45,51 @@ pub enum Notification {
     },
     /// A peer sent a membership that this node does not accept. It is ignored.
     MembershipRefused {
-        /// The peer, if it has said its name.
+        /// The peer, if its hello has arrived.
         node: Option<NodeName>,
         /// The reason.
         error: MembershipError,
     },
-    /// A peer sent a frame that is too long or does not decode. The frame is dropped, and the
-    /// connection goes on.
+    /// A peer sent an oversized or undecodable frame. The frame is dropped, and the connection
+    /// stays open.
     FrameRefused {
-        /// The peer, if it has said its name.
+        /// The peer, if its hello has arrived.
         node: Option<NodeName>,
         /// The reason.
         error: TermError,
     },
-    /// A peer never agrees on the membership, however often it is told. The node answers it only at
-    /// the next interval.
+    /// A peer's membership does not converge despite repeated corrections. The node sends it no
+    /// more corrections until the next gossip interval.
     GossipStorm(NodeName),
-    /// This node is being removed, and an Erlang node has other channels. Peer discovery of Partisan
-    /// before 6.3 removes all such nodes, even those that it lists. [`Notification::Removed`] follows.
+    /// This node is being removed, and its channels differ from an Erlang node's. Before Partisan
+    /// 6.3, peer discovery removes such nodes even if it lists them. [`Notification::Removed`]
+    /// follows.
     OtherChannels {
         /// The Erlang node.
         node: NodeName,
         /// Its channels, which this node needs.
         channels: Vec<Channel>,
     },
-    /// A peer sent something of a form that this node does not know. It is dropped. The node tells
-    /// this once for each peer and form.
+    /// The node dropped a message of an unknown shape. Reported once per peer and shape.
     NotUnderstood {
-        /// The peer, if it has said its name.
+        /// The peer, if its hello has arrived.
         node: Option<NodeName>,
-        /// The part of this node for which it was meant.
+        /// The component of this node to which it was addressed.
         to: String,
         /// The tag and the size of the term, as `{tag,_,_}`.
         form: String,
     },
-    /// A message for a name that is not registered is dropped. The node tells this once for each peer
-    /// and name.
+    /// The node dropped a message for an unregistered name. Reported once per peer and name.
     Undeliverable {
-        /// The peer, if it has said its name.
+        /// The peer, if its hello has arrived.
         node: Option<NodeName>,
         /// The name.
         to: String,
     },
-    /// There are [`max_monitors`](super::Config::max_monitors), and this node has the most. It loses
-    /// an old one for each new one. The node tells this once for each peer.
+    /// The limit [`max_monitors`](super::Config::max_monitors) is reached, and this peer has the
+    /// most monitors. Each new monitor evicts one of its old ones. Reported once per peer.
     TooManyMonitors(NodeName),
-    /// An authentication failed, and its connection is closed. The node tells this once for each
-    /// address and error.
+    /// Authentication failed, and the connection was closed. Reported once per address and error.
     AuthenticationFailed {
         /// The address that this node dialed. `None` if the peer dialed.
         address: Option<SocketAddr>,
@@ -101,7 +99,7 @@ pub enum Notification {
 }
 
 impl Notification {
-    /// Whether something is lost or refused, so that an operator should read it.
+    /// Whether something was lost or rejected, and so deserves an operator's attention.
     #[must_use]
     pub const fn is_problem(&self) -> bool {
         !matches!(
@@ -139,7 +137,7 @@ impl fmt::Display for Notification {
                 write!(f, "a message of {} is ignored: {error}", called(node.as_ref()))
             }
             Self::GossipStorm(name) => {
-                write!(f, "{name} never agrees on the membership; it is told less often now")
+                write!(f, "{name} never agrees on the membership; gossip to it is now rate-limited")
             }
             Self::OtherChannels { node, channels } => write!(
                 f,
@@ -175,30 +173,30 @@ impl fmt::Display for Notification {
 }
 
 fn called(node: Option<&NodeName>) -> &str {
-    node.map_or("a stranger", NodeName::as_str)
+    node.map_or("an unidentified peer", NodeName::as_str)
 }
 
-/// How often each event has occurred since the start of the node.
+/// Event counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counters {
-    /// Memberships that were sent.
+    /// Membership messages sent.
     pub gossip_sent: u64,
-    /// Memberships that arrived.
+    /// Membership messages received.
     pub gossip_received: u64,
     /// Messages for a name or process that does not exist.
     pub undeliverable: u64,
-    /// Acknowledged messages and broadcasts that came again.
+    /// Duplicates of acknowledged messages and broadcasts.
     pub duplicates: u64,
-    /// Frames of an unknown kind, and answers that nothing waits for.
+    /// Frames of an unknown kind, and replies that match no pending request.
     pub ignored: u64,
     /// Frames that were too long or did not decode.
     pub refused: u64,
     /// Messages for a name of [`Config::declined`](super::Config::declined).
     pub declined: u64,
-    /// Monitors of other nodes that were removed because their watchers had ended.
+    /// Remote monitors that were removed because their watchers had exited.
     pub monitors_abandoned: u64,
-    /// Monitors of other nodes that were ended to make room for new ones.
+    /// Remote monitors that were evicted because the monitor table was full.
     pub monitors_evicted: u64,
     /// Connections whose authentication failed.
     pub unauthenticated: u64,

@@ -46,7 +46,7 @@ impl RemoteRef {
                     return None;
                 };
                 let text = core::str::from_utf8(text).ok()?;
-                let kind = marked(text).or_else(|| {
+                let kind = parse_tagged(text).or_else(|| {
                     text.strip_prefix("#Name").map(|name| RefKind::Name(name.into()))
                 })?;
                 Some(Self { node: node_name(node)?, kind })
@@ -64,8 +64,8 @@ impl RemoteRef {
 
     /// Reads a reference or a plain pid in a message from the node `sender`.
     ///
-    /// Erlang nodes with `pid_encoding` off send plain pids. Those of a node without Erlang's own
-    /// distribution do not name their node, and are taken for processes of the sender.
+    /// Erlang nodes with `pid_encoding` off send plain pids. A node that does not run distributed
+    /// Erlang omits its name from them, so such a pid is attributed to `sender`.
     #[must_use]
     pub fn from_term_of(term: &Term, sender: &NodeName) -> Option<Self> {
         let Term::Opaque(opaque) = term else {
@@ -74,12 +74,12 @@ impl RemoteRef {
         let (node, text) = opaque.as_pid()?;
         let node = match node.as_str() {
             "nonode@nohost" => sender.clone(),
-            node => checked(node)?,
+            node => parse_node_name(node)?,
         };
         Some(Self { node, kind: RefKind::Pid(text) })
     }
 
-    /// Reads `partisan:pid:NODE:0.169.0`. Further parts and the padding at the end mean nothing.
+    /// Parses `partisan:pid:NODE:0.169.0`. Ignores further parts and trailing padding.
     fn from_uri(text: &str) -> Option<Self> {
         let text = text.trim_end_matches('\u{19}').strip_prefix("partisan:")?;
         let mut parts = text.split(':');
@@ -92,7 +92,7 @@ impl RemoteRef {
             "name" => RefKind::Name(id.into()),
             _ => return None,
         };
-        Some(Self { node: checked(node)?, kind })
+        Some(Self { node: parse_node_name(node)?, kind })
     }
 
     /// The reference as an improper list.
@@ -115,13 +115,13 @@ impl fmt::Display for RemoteRef {
 }
 
 /// Reads `#Pid<...>` and `#Ref<...>`.
-fn marked(text: &str) -> Option<RefKind> {
+fn parse_tagged(text: &str) -> Option<RefKind> {
     let id = |mark| text.strip_prefix(mark).filter(|id| id.starts_with('<') && id.ends_with('>'));
     let pid = id("#Pid").map(|id| RefKind::Pid(id.into()));
     pid.or_else(|| id("#Ref").map(|id| RefKind::Reference(id.into())))
 }
 
-/// Reads `{encoded_pid, "<0.169.0>"}` and its kin. Messages are addressed in this form too.
+/// Parses `{encoded_pid, "<0.169.0>"}` and similar tuples, which also address messages.
 pub(super) fn encoded(term: &Term) -> Option<RefKind> {
     let [tag, text] = term.as_tuple()? else {
         return None;
@@ -137,21 +137,21 @@ pub(super) fn encoded(term: &Term) -> Option<RefKind> {
     }
 }
 
-/// Checks a text as the name of an Erlang node, which contains exactly one `@`.
-pub(super) fn checked(text: &str) -> Option<NodeName> {
+/// Parses the name of an Erlang node, which must contain exactly one `@`.
+pub(super) fn parse_node_name(text: &str) -> Option<NodeName> {
     let parts = text.split('@').filter(|part| !part.is_empty()).count();
     let fine = parts == 2 && text.matches('@').count() == 1;
     NodeName::new(text).ok().filter(|_| fine)
 }
 
-/// The name of a node from its atom.
+/// Decodes a node name from an atom.
 pub(super) fn node_name(term: &Term) -> Option<NodeName> {
-    checked(term.as_atom()?)
+    parse_node_name(term.as_atom()?)
 }
 
-/// The atom of a node.
+/// Encodes a node name as an atom.
 pub(super) fn name_term(name: &NodeName) -> Term {
-    // A name has at most 255 bytes, so it is short enough.
+    // The fallback is unreachable, because a node name has at most 255 bytes.
     Atom::new(name.as_str()).map_or_else(|_| Term::atom("undefined"), Term::Atom)
 }
 
@@ -191,7 +191,7 @@ mod tests {
             }
         }
         for name in ["a", "a@", "@h", "a@b@c", "a b@c"] {
-            assert_eq!(checked(name), None, "{name}");
+            assert_eq!(parse_node_name(name), None, "{name}");
         }
     }
 }

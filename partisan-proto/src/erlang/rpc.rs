@@ -1,4 +1,4 @@
-//! Function calls, in the forms of Partisan 5 and 6, and the answers to all requests.
+//! The RPC formats of Partisan 5 and 6, and the reply formats for all kinds of request.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use super::reference::{RefKind, RemoteRef};
 use super::term::{Atom, Term, TermError};
 use crate::types::NodeName;
 
-/// The kind of a request, with the term by which its caller knows the answer.
+/// The kind of a request, with the tag that correlates its reply.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Form {
     /// `partisan_gen_server:call`.
@@ -19,12 +19,12 @@ pub(super) enum Form {
     Erpc(Term),
     /// `partisan_rpc:block_call` of Partisan 6.
     Block(Term),
-    /// `partisan_erpc:cast` of Partisan 6, which has no answer.
+    /// `partisan_erpc:cast` of Partisan 6, which gets no reply.
     Cast,
 }
 
 impl Form {
-    /// The message that carries a value or a failure to the caller, if there is one.
+    /// Encodes the reply for a result. Returns `None` if this kind of request has no such reply.
     pub(super) fn answer(self, result: Result<Term, Term>) -> Option<Term> {
         let bad = |reason| Term::tuple([Term::atom("badrpc"), reason]);
         Some(match self {
@@ -56,11 +56,11 @@ pub(super) struct FunctionCall {
 }
 
 impl FunctionCall {
-    /// Reads the caller of a request from this node, and the place of the module in the request.
+    /// Returns the caller of an RPC sent by `from`, and the tuple index of the module name.
     pub(super) fn caller(request: &Term, from: &NodeName) -> Option<(ReplyTo, usize)> {
         let (kind, rest) = request.as_tuple()?.split_first()?;
         let read = |caller| RemoteRef::from_term_of(caller, from);
-        let (caller, form, place) = match (kind.as_atom()?, rest) {
+        let (caller, form, index) = match (kind.as_atom()?, rest) {
             ("call", [_, _, _, _, origin]) => (read(origin.as_tuple()?.get(1)?)?, Form::Rpc, 1),
             ("$partisan_erpc_req", [id, to, _, _, _]) => (read(to)?, Form::Erpc(id.clone()), 3),
             ("$partisan_rpc_block_call", [id, to, _, _, _]) => {
@@ -73,20 +73,20 @@ impl FunctionCall {
             ),
             _ => return None,
         };
-        Some((ReplyTo { caller, form }, place))
+        Some((ReplyTo { caller, form }, index))
     }
 
-    /// Reads a request from this node. The error is the request, unchanged.
+    /// Decodes an RPC sent by `from`. Returns the unchanged request as the error if it is invalid.
     pub(super) fn from_term(request: Term, from: &NodeName) -> Result<(Self, ReplyTo), Term> {
-        let read = Self::caller(&request, from).and_then(|(reply_to, place)| {
-            let [module, function, Term::List(_), ..] = request.as_tuple()?.get(place..)? else {
+        let read = Self::caller(&request, from).and_then(|(reply_to, index)| {
+            let [module, function, Term::List(_), ..] = request.as_tuple()?.get(index..)? else {
                 return None;
             };
-            Some((module.as_atom()?.into(), function.as_atom()?.into(), reply_to, place + 2))
+            Some((module.as_atom()?.into(), function.as_atom()?.into(), reply_to, index + 2))
         });
         match (read, request) {
-            (Some((module, function, reply_to, place)), Term::Tuple(parts)) => {
-                let arguments = match parts.into_iter().nth(place) {
+            (Some((module, function, reply_to, index)), Term::Tuple(parts)) => {
+                let arguments = match parts.into_iter().nth(index) {
                     Some(Term::List(arguments)) => arguments.into_iter().collect(),
                     _ => Vec::new(),
                 };
@@ -96,7 +96,7 @@ impl FunctionCall {
         }
     }
 
-    /// The request in the form that both versions serve.
+    /// Encodes the call in the format that both Partisan 5 and 6 accept.
     pub(super) fn into_request(self, caller: &RemoteRef, timeout: i64) -> Result<Term, TermError> {
         Ok(Term::tuple([
             Term::atom("call"),

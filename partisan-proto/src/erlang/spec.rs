@@ -1,4 +1,4 @@
-//! Descriptions of nodes, as they travel in the membership.
+//! Node specs: the descriptions of nodes that membership messages carry.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -7,7 +7,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use thiserror::Error;
 
 use super::channel::{Channel, DEFAULT_CHANNEL};
-use super::reference::{checked, name_term, node_name};
+use super::reference::{name_term, node_name, parse_node_name};
 use super::term::{Map, Term};
 use crate::types::NodeName;
 
@@ -16,7 +16,7 @@ const MAX_ADDRESSES: usize = 32;
 /// How many channels a node may have.
 const MAX_CHANNELS: usize = 256;
 
-/// Why a node cannot be described to an Erlang cluster.
+/// Why a node spec is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SpecError {
@@ -26,7 +26,7 @@ pub enum SpecError {
     /// There is no address that others can dial.
     #[error("name 1 to 32 addresses that others can dial, with an IP address and a port")]
     Address,
-    /// A term is not a description that all Erlang nodes understand.
+    /// The spec has a missing or invalid field.
     #[error("the description of a node lacks its {0}, or has a wrong one")]
     Field(&'static str),
     /// A channel has a wrong name or option, or there are too many.
@@ -39,8 +39,8 @@ pub enum SpecError {
 
 /// The description of a node: its name, addresses and channels.
 ///
-/// It is kept as the term that arrived, because the nodes of a cluster compare whole terms. Two
-/// descriptions are ordered as Erlang orders the terms.
+/// The spec keeps the exact term that was received, because nodes compare specs as whole terms.
+/// Specs are sorted in Erlang term order.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
     term: Term,
@@ -55,7 +55,7 @@ impl NodeSpec {
     /// # Errors
     /// [`SpecError`].
     pub fn new(name: &str, mut addresses: Vec<SocketAddr>) -> Result<Self, SpecError> {
-        let name = checked(name).ok_or(SpecError::Name)?;
+        let name = parse_node_name(name).ok_or(SpecError::Name)?;
         let dialable = |address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified();
         if !(1..=MAX_ADDRESSES).contains(&addresses.len()) || !addresses.iter().all(dialable) {
             return Err(SpecError::Address);
@@ -70,8 +70,8 @@ impl NodeSpec {
         Self { term: term.into(), name, addresses }.with_channels(&[])
     }
 
-    /// The same description with these channels, and the default channel if it is not among them.
-    /// Each Erlang node opens connections for all of them.
+    /// Sets the channels, and adds the default channel if it is missing. Each Erlang node opens
+    /// connections for all of them.
     ///
     /// # Errors
     /// [`SpecError::Channel`].
@@ -188,7 +188,7 @@ fn address(term: &Term) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, port))
 }
 
-/// The channels in a description. A missing default channel or option crashes Erlang nodes.
+/// Decodes a spec's channels. Rejects a missing default channel or option, which crashes Erlang.
 fn channels_of(spec: &Term) -> Option<Vec<Channel>> {
     let Term::Map(spec) = spec else {
         return None;
@@ -210,13 +210,13 @@ mod tests {
     }
 
     #[test]
-    fn a_description_reads_its_own_term() {
+    fn spec_round_trips_through_its_term() {
         let read = NodeSpec::from_term(spec().term().clone()).unwrap();
         assert_eq!((read.name(), read.addresses()), (spec().name(), spec().addresses()));
     }
 
     #[test]
-    fn a_description_that_crashes_erlang_nodes_is_refused() {
+    fn spec_that_would_crash_erlang_nodes_is_rejected() {
         let with = |key: &'static str, value: Term| {
             let Term::Map(mut map) = spec().term().clone() else {
                 panic!("no map");
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_needs_a_name_and_an_address_of_its_own() {
+    fn spec_requires_a_valid_name_and_a_dialable_address() {
         let address = |text: &str| alloc::vec![text.parse().unwrap()];
         assert_eq!(NodeSpec::new("a", address("127.0.0.1:1")), Err(SpecError::Name));
         assert_eq!(NodeSpec::new("a@h", address("0.0.0.0:1")), Err(SpecError::Address));

@@ -1,4 +1,4 @@
-//! The recorded frames, for tests.
+//! Test fixtures: frames recorded from Erlang nodes.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ pub(crate) struct Frame {
     pub(crate) name: &'static str,
     /// The term as `Display` writes it.
     pub(crate) text: String,
-    /// The whole frame with its length in front.
+    /// The whole frame, including its length prefix.
     pub(crate) bytes: Vec<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! One connection: a task that turns it to TLS if asked, and then reads and writes frames.
+//! The task of one connection: runs the optional TLS handshake, then reads and writes frames.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -17,15 +17,15 @@ use crate::io::Machine;
 use crate::io::network::stream::Stream;
 use crate::io::tls::{Tls, close_reason};
 
-/// How much is read at once, and about how much is written at once.
+/// The read size and the approximate write batch size, in bytes.
 const CHUNK: usize = 64 << 10;
 
-/// How long a dialer waits before it begins TLS. Erlang nodes lose what arrives while they still set up
-/// the connection, and then never answer.
-const TLS_PAUSE: Duration = Duration::from_millis(50);
-/// How long TLS may take. Erlang nodes wait for one second.
+/// How long the dialer waits before it starts the TLS handshake. Erlang nodes lose bytes that
+/// arrive while they are still setting up the socket, and then never respond.
+const TLS_START_DELAY: Duration = Duration::from_millis(50);
+/// The timeout of the TLS handshake. Erlang nodes use one second.
 const TLS_TIMEOUT: Duration = Duration::from_secs(3);
-/// How a TLS handshake begins.
+/// The first two bytes of a TLS handshake record.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
 
 /// What the tasks of all connections share.
@@ -38,12 +38,12 @@ pub(super) struct Driver {
     pub(super) mailbox_patience: Duration,
 }
 
-/// What the event loop and the writer know of the send queue.
+/// The send queue state that the event loop and the writer share.
 #[derive(Debug, Default)]
 struct Queue {
-    /// The bytes that wait to be written.
-    waiting: AtomicUsize,
-    /// The node was told that the queue is full.
+    /// The number of bytes not yet written.
+    queued: AtomicUsize,
+    /// Whether congestion has been reported to the node, and `Drained` has not yet followed.
     congested: AtomicBool,
 }
 
@@ -52,16 +52,16 @@ struct Queue {
 pub(super) struct Link {
     frames: mpsc::UnboundedSender<Bytes>,
     queue: Arc<Queue>,
-    /// The length of the longest frame since the queue was empty.
+    /// The length of the longest frame since the queue was last empty.
     longest: usize,
     task: JoinHandle<()>,
 }
 
-/// What a frame did to the send queue.
+/// The state of the send queue after a frame was added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sent {
-    /// There is room for more.
-    Room,
+    /// The frame was queued, and there is nothing new to report.
+    Queued,
     /// The queue has just become half full.
     Congested,
     /// The peer does not read, and the queue is full.
@@ -83,30 +83,31 @@ impl Link {
         Self { frames, queue, longest: 0, task }
     }
 
-    /// Queues a frame. `limit` is the size of the queue, apart from its longest frame.
+    /// Queues a frame. `limit` is the queue's capacity in bytes, not counting its longest frame.
     pub(super) fn send(&mut self, frame: Bytes, limit: usize) -> Sent {
         let length = frame.len();
-        let waiting = self.queue.waiting.fetch_add(length, SeqCst) + length;
-        // An error means that the writer has reported the end of the connection.
+        let queued = self.queue.queued.fetch_add(length, SeqCst) + length;
+        // An error means that the writer has already reported the connection as closed.
         let _ = self.frames.send(frame);
-        self.longest = if waiting == length { length } else { self.longest.max(length) };
-        if waiting.saturating_sub(self.longest) > limit {
+        self.longest = if queued == length { length } else { self.longest.max(length) };
+        if queued.saturating_sub(self.longest) > limit {
             return Sent::Stalled;
         }
-        if waiting <= limit / 2 || self.queue.congested.swap(true, SeqCst) {
-            return Sent::Room;
+        if queued <= limit / 2 || self.queue.congested.swap(true, SeqCst) {
+            return Sent::Queued;
         }
-        // The writer may have finished before it could see that it must report.
-        let drained = self.queue.waiting.load(SeqCst) == 0;
+        // Race: the writer may have drained the queue before `congested` was set above. It would
+        // then never send `Drained`, so check again.
+        let drained = self.queue.queued.load(SeqCst) == 0;
         if drained && self.queue.congested.swap(false, SeqCst) {
-            Sent::Room
+            Sent::Queued
         } else {
             Sent::Congested
         }
     }
 
-    /// Closes the connection, with `flush` after its last frames. The returned task ends when it is
-    /// closed.
+    /// Closes the connection. With `flush`, first writes the queued frames, and returns a task that
+    /// completes once the connection has closed.
     pub(super) fn close(self, flush: bool, timeout: Duration) -> Option<JoinHandle<()>> {
         let Self { frames, mut task, .. } = self;
         drop(frames);
@@ -115,15 +116,15 @@ impl Link {
             return None;
         }
         Some(tokio::spawn(async move {
-            // If unread bytes were thrown away, the peer might lose our last frames. So the task goes
-            // on until the peer closes its side.
+            // Closing a socket with unread data resets it, which may lose our last frames. Keep
+            // the task running until the peer closes its side.
             let _ = tokio::time::timeout(timeout, &mut task).await;
             task.abort();
         }))
     }
 }
 
-/// Runs a connection until it has ended in both directions.
+/// Runs a connection until both directions have closed.
 async fn run(
     id: ConnectionId,
     mut stream: Stream,
@@ -141,7 +142,7 @@ async fn run(
         if !id.is_dialled() {
             return tls.accept(stream, None).await;
         }
-        tokio::time::sleep(TLS_PAUSE).await;
+        tokio::time::sleep(TLS_START_DELAY).await;
         tls.connect(stream, None).await
     };
     let Ok(secured) = tokio::time::timeout(TLS_TIMEOUT, secured).await else {
@@ -156,7 +157,7 @@ async fn run(
             let writing = write(id, to, frames, &queue, &driver);
             tokio::select! {
                 biased;
-                // Erlang nodes cannot show a renewed certificate, except on a new connection.
+                // Close, because an Erlang node presents a renewed certificate only on reconnect.
                 error = session.until_invalid(None, drop) => {
                     let _ = driver.inputs.send(Input::Closed(id, error.into())).await;
                 }
@@ -180,7 +181,7 @@ async fn read(
     let mut reader = FrameReader::new(id);
     let reason = loop {
         let Some(event) = reader.take(&mut buffer, max_frame) else {
-            // Memory grows with what arrives, whatever length the frame claims.
+            // Grow the buffer as data arrives, because the frame's length prefix is untrusted.
             buffer.reserve(CHUNK);
             match from.read_buf(&mut buffer).await {
                 Ok(0) => break CloseReason::ClosedByPeer,
@@ -196,7 +197,7 @@ async fn read(
             );
         }
         let (done, handled) = oneshot::channel();
-        // An error means that the event loop has closed the connection, or has ended.
+        // An error means that the event loop has closed the connection or has stopped.
         let _ = driver.inputs.send(Input::Received(id, event, done)).await;
         let Ok((deliveries, next)) = handled.await else {
             return discard(from).await;
@@ -213,19 +214,19 @@ async fn discard(mut from: impl AsyncRead + Unpin) {
     while let Ok(1..) = from.read(&mut buffer).await {}
 }
 
-/// Puts messages into their mailboxes. A full one holds up the connection for a while.
-async fn deliver(deliveries: Deliveries, patience: Duration) {
+/// Delivers messages to their mailboxes. A full mailbox pauses the reader for up to `timeout`.
+async fn deliver(deliveries: Deliveries, timeout: Duration) {
     for (mailbox, message) in deliveries {
-        if mailbox.send_timeout(message, patience).await.is_err() {
+        if mailbox.send_timeout(message, timeout).await.is_err() {
             tracing::warn!("a mailbox is full or gone; a message from an Erlang node is dropped");
         }
     }
 }
 
-/// Delivers the messages of a node to itself, in order.
-pub(super) async fn deliver_all(mut waiting: mpsc::Receiver<Deliveries>, patience: Duration) {
-    while let Some(deliveries) = waiting.recv().await {
-        deliver(deliveries, patience).await;
+/// Delivers the messages that the node sends to itself, in FIFO order.
+pub(super) async fn deliver_all(mut queued: mpsc::Receiver<Deliveries>, timeout: Duration) {
+    while let Some(deliveries) = queued.recv().await {
+        deliver(deliveries, timeout).await;
     }
 }
 
@@ -248,7 +249,7 @@ async fn write(
             let _ = driver.inputs.send(Input::Closed(id, CloseReason::Broken)).await;
             return;
         }
-        let left = queue.waiting.fetch_sub(batch.len(), SeqCst) - batch.len();
+        let left = queue.queued.fetch_sub(batch.len(), SeqCst) - batch.len();
         batch.clear();
         batch.shrink_to(2 * CHUNK);
         if left == 0 && queue.congested.swap(false, SeqCst) {

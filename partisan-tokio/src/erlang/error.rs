@@ -11,10 +11,10 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The name, the addresses or the channels are not fit for an Erlang cluster.
+    /// The name, addresses or channels are invalid for an Erlang cluster.
     #[error("{0}")]
     Spec(#[from] SpecError),
-    /// The operating system refuses to listen at this address.
+    /// The listener could not be bound to this address.
     #[error("cannot listen at {address}: {error}; use a free port and an address of this machine")]
     Bind {
         /// The address.
@@ -25,13 +25,13 @@ pub enum StartError {
     /// The files for TLS cannot be used.
     #[error(transparent)]
     Tls(Box<crate::StartError>),
-    /// The native node shares its port with another Erlang node.
+    /// The native node already shares its port with another Erlang node.
     #[error("the native node shares its port with another Erlang node; stop that one first")]
     PortShared,
     /// The native node has stopped.
     #[error("the native node has stopped and accepts no connections; start it again")]
     NativeStopped,
-    /// The operating system gave no random numbers.
+    /// The operating system's random number generator failed.
     #[error("the operating system gave no random numbers: {0}")]
     Random(getrandom::Error),
 }
@@ -40,16 +40,16 @@ pub enum StartError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// The node refused the command, or there was no answer.
+    /// The node rejected the command, or the request got no reply.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// A value cannot become a term, or a term is of another type than the expected one.
+    /// A value could not be converted to or from a term.
     #[error("the message does not fit its type: {0}")]
     Convert(#[from] ConvertError),
     /// The node has stopped.
     #[error("the node has stopped; start it again to use it")]
     Stopped,
-    /// The condition did not come true in time.
+    /// The condition was not met before the deadline.
     #[error("the deadline has passed")]
     Deadline,
 }

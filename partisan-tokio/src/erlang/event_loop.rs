@@ -1,4 +1,8 @@
-//! The task that owns the protocol. It never waits for a peer.
+//! The task that owns the protocol state machine.
+//!
+//! Handles and connection tasks send it [`Input`]s, and it performs the resulting actions. It never
+//! blocks on a peer. Each connection's reader delivers that connection's messages itself, so a full
+//! mailbox applies backpressure to that connection only.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -24,48 +28,48 @@ use crate::io::network::stream::{Listener, Stream};
 use crate::types::send_gate::{Guarded, SendGate};
 use crate::types::watch;
 
-/// How long a sender waits at most before it tries again.
-const RETRY: Duration = Duration::from_millis(100);
-/// The time of silence after which the system probes a connection.
+/// The maximum delay before a sender under backpressure retries.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The idle time after which TCP keep-alive probes start.
 const TCP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Messages for mailboxes.
+/// Received messages, each paired with its destination mailbox.
 pub(super) type Deliveries = Vec<(mpsc::Sender<Received>, Received)>;
-/// The result of a command. A monitor comes with the channel that tells of the end.
-pub(super) type Done = Result<Answered, CommandError>;
-type Answered = (Answer, Option<oneshot::Receiver<Term>>);
+/// The result of a command. For a new monitor, it includes the receiver for the exit reason.
+pub(super) type CommandResult = Result<CommandOutput, CommandError>;
+type CommandOutput = (Answer, Option<oneshot::Receiver<Term>>);
 
-/// What the event loop handles.
+/// An input to the event loop.
 #[derive(Debug)]
 pub(super) enum Input {
-    /// A command, and where its result goes, if anywhere.
-    Command(Command, Option<oneshot::Sender<Done>>),
-    /// A name, and its mailbox.
-    Register(String, mpsc::Sender<Received>, oneshot::Sender<Done>),
+    /// A command, with an optional channel for its result.
+    Command(Command, Option<oneshot::Sender<CommandResult>>),
+    /// Registers a name with its mailbox.
+    Register(String, mpsc::Sender<Received>, oneshot::Sender<CommandResult>),
     Accepted(Stream),
     Opened(ConnectionId, Result<Stream, OpenError>),
     /// The channel binding of a connection with TLS.
     Encrypted(ConnectionId, [u8; 32]),
-    /// A frame, and where its messages and the limit for the next frame go.
+    /// A frame, with a channel that returns its deliveries and the size limit of the next frame.
     Received(ConnectionId, Event, oneshot::Sender<(Deliveries, usize)>),
     Drained(ConnectionId),
     Closed(ConnectionId, CloseReason),
 }
 
-/// The way to the event loop.
+/// A handle for sending requests to the event loop.
 #[derive(Clone, Debug)]
 pub(super) struct Requests {
     pub(super) inputs: mpsc::Sender<Input>,
-    pub(super) send_gate: SendGate,
-    /// Wakes those that wait for room in a send queue.
+    pub(super) entrance: Entrance,
+    /// Wakes the senders that wait for a congested send queue to drain.
     pub(super) drained: Arc<Notify>,
 }
 
 impl Requests {
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
-        input: impl FnOnce(oneshot::Sender<Done>) -> Input,
-    ) -> Result<Answered, NodeError> {
+        input: impl FnOnce(oneshot::Sender<CommandResult>) -> Input,
+    ) -> Result<CommandOutput, NodeError> {
         let (reply, done) = oneshot::channel();
         if !self.send_gate.send(&self.inputs, input(reply)).await {
             return Err(NodeError::Stopped);
@@ -74,11 +78,11 @@ impl Requests {
     }
 
     pub(super) async fn command(&self, command: Command) -> Result<Answer, NodeError> {
-        self.ask(|reply| Input::Command(command, Some(reply))).await.map(|(answer, _)| answer)
+        self.request(|reply| Input::Command(command, Some(reply))).await.map(|(answer, _)| answer)
     }
 
-    /// Gives a command again and again while a node reads too slowly.
-    pub(super) async fn patiently(
+    /// Issues a command, and retries for as long as it fails with `Busy`.
+    pub(super) async fn command_with_backpressure(
         &self,
         command: impl Fn() -> Result<Command, NodeError>,
     ) -> Result<Answer, NodeError> {
@@ -88,13 +92,13 @@ impl Requests {
                 Err(NodeError::Command(CommandError::Busy(_))) => {}
                 result => return result,
             }
-            // Frames may also wait for a connection that is being dialed.
-            let _ = tokio::time::timeout(RETRY, drained).await;
+            // `Busy` can also come from a pending dial, which signals no drain, hence the timeout.
+            let _ = tokio::time::timeout(RETRY_INTERVAL, drained).await;
         }
     }
 
-    /// Sends an input without waiting, from where nothing can wait.
-    pub(super) fn in_background(&self, input: Input) {
+    /// Sends an input from synchronous code such as `Drop`. Spawns a task if the queue is full.
+    pub(super) fn send_detached(&self, input: Input) {
         if let Err(mpsc::error::TrySendError::Full(input)) = self.inputs.try_send(input)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -118,22 +122,22 @@ pub(super) struct EventLoop {
     pub(super) state: State,
 }
 
-/// What the event loop keeps for the node.
+/// The driver's mutable state: connections, mailboxes and pending replies.
 #[derive(Default)]
 pub(super) struct State {
     links: OrderedMap<ConnectionId, Link>,
     dialing: OrderedMap<ConnectionId, AbortHandle>,
     mailboxes: OrderedMap<String, mpsc::Sender<Received>>,
-    replies: OrderedMap<Ticket, oneshot::Sender<Done>>,
+    replies: OrderedMap<Ticket, oneshot::Sender<CommandResult>>,
     monitors: OrderedMap<MonitorId, oneshot::Sender<Term>>,
-    /// The messages that the present event brought.
+    /// The deliveries that the current event has produced.
     deliveries: Deliveries,
     closing: JoinSet<()>,
     tickets: u64,
     accepted: u64,
 }
 
-/// A node that is killed leaves no task behind.
+/// Aborts all connection tasks, so that a killed node leaks none.
 impl Drop for State {
     fn drop(&mut self) {
         self.dialing.values().for_each(AbortHandle::abort);
@@ -157,7 +161,7 @@ impl EventLoop {
             let input = tokio::select! {
                 biased;
                 input = inputs.recv() => input,
-                // Longer waits than a day are as good as one.
+                // Cap the sleep at one day. Waking early is harmless.
                 () = tokio::time::sleep(wait.min(Duration::from_secs(86_400))) => None,
             };
             let is_stop = matches!(input, Some(Input::Command(Command::Stop, _)));
@@ -165,7 +169,7 @@ impl EventLoop {
                 Some(input) => self.on_input(input),
                 None => {
                     self.handle(Event::Wake);
-                    // Notifications publish everything else.
+                    // Only the counters need refreshing: `perform` publishes all other changes.
                     self.view.send_modify(|view| view.counters = *self.node.counters());
                 }
             }
@@ -173,9 +177,9 @@ impl EventLoop {
                 break;
             }
         }
-        // The port is free once these tasks have ended.
+        // Await the helpers, because the listening port is only free once they have stopped.
         helpers.shutdown().await;
-        // Tasks of connections wait for this.
+        // Drop the receiver first, because connection tasks may be blocked sending to it.
         drop(inputs);
         while self.state.closing.join_next().await.is_some() {}
     }
@@ -199,7 +203,7 @@ impl EventLoop {
                 self.command(command, reply);
             }
             Input::Register(name, mailbox, reply) => {
-                // The name may be taken, and then it keeps its mailbox.
+                // If the name is already registered, it keeps its existing mailbox.
                 self.state.mailboxes.entry(name.clone()).or_insert(mailbox);
                 self.command(Command::Register(name), Some(reply));
             }
@@ -224,15 +228,15 @@ impl EventLoop {
             Input::Encrypted(connection, binding) => {
                 self.handle(Event::Encrypted { connection, binding })
             }
-            Input::Received(connection, event, done) if self.has(connection) => {
+            Input::Received(connection, event, done) if self.is_open(connection) => {
                 self.handle(event);
                 let deliveries = std::mem::take(&mut self.state.deliveries);
-                // If the frame closed the connection, its reader needs no answer to its own end.
-                if self.has(connection) || !deliveries.is_empty() {
+                // If the frame closed the connection, drop `done` so the reader discards input.
+                if self.is_open(connection) || !deliveries.is_empty() {
                     let _ = done.send((deliveries, self.node.max_frame(connection)));
                 }
             }
-            Input::Drained(connection) if self.has(connection) => {
+            Input::Drained(connection) if self.is_open(connection) => {
                 self.handle(Event::Drained { connection });
                 self.requests.drained.notify_waiters();
             }
@@ -242,12 +246,12 @@ impl EventLoop {
                     self.handle(Event::Closed { connection, reason });
                 }
             }
-            // The connection was closed before.
+            // The connection was closed while this input was queued.
             Input::Received(..) | Input::Drained(_) => {}
         }
         let deliveries = std::mem::take(&mut self.state.deliveries);
         if !deliveries.is_empty() {
-            // Messages from this node to itself have no connection to hold up.
+            // Messages to this node itself have no connection that could apply backpressure.
             if self.local.try_send(deliveries).is_err() {
                 tracing::warn!("a mailbox is full; a message of this node to itself is dropped");
             }
@@ -259,11 +263,11 @@ impl EventLoop {
         self.state.links.insert(connection, link);
     }
 
-    fn has(&self, connection: ConnectionId) -> bool {
+    fn is_open(&self, connection: ConnectionId) -> bool {
         self.state.links.contains_key(&connection)
     }
 
-    fn command(&mut self, command: Command, reply: Option<oneshot::Sender<Done>>) {
+    fn command(&mut self, command: Command, reply: Option<oneshot::Sender<CommandResult>>) {
         self.state.tickets += 1;
         let ticket = Ticket(self.state.tickets);
         if let Some(reply) = reply {
@@ -273,7 +277,7 @@ impl EventLoop {
     }
 
     fn perform(&mut self) {
-        // An action may cause further ones, when a send queue is full.
+        // Loop, because a send to a congested queue can make the node emit further actions.
         while !self.outbox.actions.is_empty() {
             let actions = std::mem::take(&mut self.outbox.actions);
             if actions.iter().any(|action| matches!(action, Action::Notify(_))) {
@@ -313,7 +317,7 @@ impl EventLoop {
             }
             Action::Deliver(delivery) => self.deliver(delivery),
             Action::Reply { ticket, result } => {
-                let result = result.map(|answer| (self.watched(&answer), answer));
+                let result = result.map(|answer| (self.register_monitor(&answer), answer));
                 if let Some(reply) = self.state.replies.remove(&ticket) {
                     let _ = reply.send(result.map(|(down, answer)| (answer, down)));
                 }
@@ -327,8 +331,8 @@ impl EventLoop {
         }
     }
 
-    /// The channel that tells of the end of a process, if the answer begins a monitor.
-    fn watched(&mut self, answer: &Answer) -> Option<oneshot::Receiver<Term>> {
+    /// If the reply confirms a new monitor, returns a receiver for the process's exit reason.
+    fn register_monitor(&mut self, answer: &Answer) -> Option<oneshot::Receiver<Term>> {
         let Answer::Monitoring(monitor) = answer else {
             return None;
         };
@@ -342,7 +346,7 @@ impl EventLoop {
             true => tracing::warn!(problem = ?notification.to_string(), "Erlang cluster"),
             false => tracing::info!(?notification, "Erlang cluster"),
         }
-        // An error means that nobody listens.
+        // An error means that there are no subscribers.
         let _ = self.events.send(NodeEvent::Notification(notification));
     }
 
@@ -351,7 +355,7 @@ impl EventLoop {
             return;
         };
         let event = match link.send(frame, self.settings.send_queue) {
-            Sent::Room => return,
+            Sent::Queued => return,
             Sent::Congested => Event::Congested { connection },
             Sent::Stalled => {
                 if let Some(link) = self.state.links.remove(&connection) {
@@ -360,7 +364,7 @@ impl EventLoop {
                 Event::Closed { connection, reason: CloseReason::Stalled }
             }
         };
-        // The node leaves further actions behind those that are being performed.
+        // `perform` runs any resulting actions after the current batch.
         let now = self.now();
         self.node.handle(now, event, &mut self.outbox);
     }
@@ -400,7 +404,7 @@ pub(super) async fn accept(mut listener: Listener, inputs: mpsc::Sender<Input>) 
     }
 }
 
-/// Takes the connections that a native node accepts for this one.
+/// Receives the connections that a native node accepts for this node on their shared port.
 pub(super) async fn accept_shared(
     mut accepted: mpsc::Receiver<Stream>,
     inputs: mpsc::Sender<Input>,

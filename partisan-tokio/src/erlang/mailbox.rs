@@ -14,8 +14,8 @@ use tokio::sync::mpsc;
 use super::error::NodeError;
 use super::event_loop::{Input, Requests};
 
-/// The messages that arrive for a registered name. Dropping it removes the registration, and nodes
-/// that monitor the name learn that the process ended with the reason `normal`.
+/// Receives the messages for a registered name. Dropping it unregisters the name, and remote
+/// monitors on the name fire with the reason `normal`.
 #[derive(Debug)]
 pub struct Mailbox {
     name: String,
@@ -43,7 +43,7 @@ impl Mailbox {
         self.next().await
     }
 
-    /// Ends the registration with this reason, which nodes that monitor the name learn.
+    /// Unregisters the name. Remote monitors on it fire with this reason.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -63,11 +63,11 @@ impl Stream for Mailbox {
 
 impl Drop for Mailbox {
     fn drop(&mut self) {
-        // Without a name, the registration has ended already.
+        // An empty name means that `end` has already unregistered it.
         if !self.name.is_empty() {
             let name = std::mem::take(&mut self.name);
             let command = Command::Unregister { name, reason: Term::atom("normal") };
-            self.requests.in_background(Input::Command(command, None));
+            self.requests.send_detached(Input::Command(command, None));
         }
     }
 }
@@ -75,7 +75,7 @@ impl Drop for Mailbox {
 /// A message that arrived.
 #[derive(Debug)]
 pub struct Received {
-    /// The node that sent it. `None` if it had not said its name yet.
+    /// The sending node. `None` if it is unknown, for example because its hello had not arrived.
     pub from: Option<NodeName>,
     /// The message.
     pub content: Content,
@@ -89,7 +89,7 @@ pub enum Content {
     Info(Term),
     /// A cast (`handle_cast`).
     Cast(Term),
-    /// A call (`handle_call`), which waits for an answer.
+    /// A call (`handle_call`), whose caller awaits a reply.
     Call(Call),
     /// A function call, for the name [`RPC_NAME`](super::RPC_NAME) only.
     Rpc {
@@ -111,7 +111,7 @@ pub enum Content {
     },
 }
 
-/// A request that waits for an answer.
+/// A request whose caller awaits a reply.
 #[derive(Debug)]
 pub struct Call {
     pub(super) request: Term,
@@ -134,7 +134,7 @@ impl Call {
         Ok(from_term(self.request.clone())?)
     }
 
-    /// Sends the answer.
+    /// Sends the reply.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::NotConnected`](super::CommandError) if the caller's node is
@@ -144,8 +144,8 @@ impl Call {
         self.requests.command(command).await.map(|_| ())
     }
 
-    /// Refuses the request. The caller fails at once with this reason, as if the server had ended,
-    /// unless it does not monitor the server.
+    /// Rejects the request. If the caller monitors the server, it fails immediately with this
+    /// reason, as if the server had exited.
     ///
     /// # Errors
     /// [`NodeError::Stopped`].

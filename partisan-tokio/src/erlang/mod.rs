@@ -1,7 +1,7 @@
 //! A member of an Erlang cluster with Partisan 5.0 or 6, on TCP or in a simulated network.
 //!
-//! [`Node`] joins a cluster of Erlang nodes as one of them: their processes can call it, and it can
-//! call theirs. It is another kind of node than [`crate::Node`] and speaks another protocol; one
+//! [`Node`] joins a cluster of Erlang nodes as a regular member: their processes can call it, and
+//! it can call theirs. It is separate from [`crate::Node`] and speaks a different protocol. One
 //! program can run both.
 //!
 //! ```
@@ -34,8 +34,8 @@
 //! # }
 //! ```
 //!
-//! Messages are terms. Every method takes and returns types with serde, and
-//! [`Term`] where no type fits: [`partisan_proto::erlang::term`] has the table of conversions.
+//! Messages are Erlang terms. The methods convert them from and to serde types; use [`Term`] for
+//! untyped data. [`partisan_proto::erlang::term`] documents the conversions.
 
 mod connection;
 mod error;
@@ -53,7 +53,7 @@ pub use mailbox::{Call, Content, Mailbox, Received};
 pub use node::{EventStream, Monitor, Node, NodeEvent, View};
 pub use settings::{Settings, TlsFiles};
 
-// The other types of its signatures.
+// Re-export the other types that appear in this module's signatures.
 #[doc(no_inline)]
 pub use crate::api::behaviour::ServerHandle;
 #[doc(no_inline)]

@@ -39,7 +39,7 @@ pub(super) struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.requests.in_background(Input::Command(Command::Stop, None));
+        self.requests.send_detached(Input::Command(Command::Stop, None));
     }
 }
 
@@ -48,9 +48,9 @@ impl Drop for Running {
 pub struct View {
     /// All members, this node included. In a HyParView cluster, these are the neighbors.
     pub members: Arc<[Arc<NodeSpec>]>,
-    /// The other nodes to which messages can travel, and back.
+    /// The members that are connected in both directions.
     pub connected: Arc<[NodeName]>,
-    /// How often each event had occurred, at the last gossip interval or later.
+    /// The event counters, at most one gossip interval old.
     pub counters: Counters,
 }
 
@@ -71,13 +71,13 @@ impl Node {
         self.0.spec.name()
     }
 
-    /// The node's description of itself.
+    /// The node's spec: its name, addresses and channels.
     #[must_use]
     pub fn spec(&self) -> &Arc<NodeSpec> {
         &self.0.spec
     }
 
-    /// The first address that the node tells others.
+    /// The node's first advertised address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.0.spec.addresses()[0]
@@ -95,13 +95,13 @@ impl Node {
         Arc::clone(&self.0.view.borrow().members)
     }
 
-    /// Whether messages can travel to a node and back.
+    /// Whether a node is connected in both directions.
     #[must_use]
     pub fn is_connected(&self, node: &NodeName) -> bool {
         self.0.view.borrow().connected.contains(node)
     }
 
-    /// The events of the node from now on.
+    /// Subscribes to the node's events.
     #[must_use]
     pub fn events(&self) -> EventStream {
         let receiver = self.0.events.upgrade().map(|events| events.subscribe());
@@ -134,12 +134,12 @@ impl Node {
         self.done(Command::Join(address)).await
     }
 
-    /// Joins the cluster of the node at this address, and waits until messages to it and back can
-    /// travel. Returns the name of that node.
+    /// Joins the cluster of the node at this address, and waits until that node is connected in
+    /// both directions. Returns its name.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::Timeout`] when the deadline has passed;
-    /// [`CommandError::Authentication`]. The join then goes on in the background.
+    /// [`CommandError::Authentication`]. In both cases the join continues in the background.
     pub async fn sync_join(
         &self,
         address: SocketAddr,
@@ -151,7 +151,7 @@ impl Node {
         }
     }
 
-    /// Leaves the cluster. The node tells all members and continues alone.
+    /// Leaves the cluster. The node notifies all members and keeps running alone.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -159,7 +159,7 @@ impl Node {
         self.done(Command::Leave).await
     }
 
-    /// Removes another node from the cluster, whether it runs or not.
+    /// Removes another node from the cluster, whether or not it is running.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::NotInHyParView`].
@@ -176,12 +176,12 @@ impl Node {
     pub async fn register(&self, name: &str) -> Result<Mailbox, NodeError> {
         let (mailbox, messages) = mpsc::channel(self.0.mailbox);
         let register = |reply| Input::Register(name.to_owned(), mailbox, reply);
-        self.0.requests.ask(register).await?;
+        self.0.requests.request(register).await?;
         Ok(Mailbox::new(name.to_owned(), messages, self.0.requests.clone()))
     }
 
-    /// Sends a message to a process, without a guarantee that it arrives. Waits while the node
-    /// reads too slowly.
+    /// Sends a message to a process, without a delivery guarantee. Waits while the destination node
+    /// applies backpressure.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::NotConnected`].
@@ -191,10 +191,10 @@ impl Node {
         message: &T,
     ) -> Result<(), NodeError> {
         let command = || Ok(Command::Send { to: to.clone(), message: to_term(message)? });
-        self.0.requests.patiently(command).await.map(|_| ())
+        self.0.requests.command_with_backpressure(command).await.map(|_| ())
     }
 
-    /// Sends a message to a process until its node acknowledges it. The node may deliver it twice.
+    /// Retransmits a message until its destination acknowledges it. It may be delivered twice.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::Timeout`].
@@ -209,8 +209,8 @@ impl Node {
         self.done(Command::SendAcknowledged { to, message, timeout }).await
     }
 
-    /// Sends a message to a server, as `gen_server:cast/2` does. Waits while the node reads too
-    /// slowly.
+    /// Sends a message to a server, as `gen_server:cast/2` does. Waits while the destination node
+    /// applies backpressure.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::NotConnected`].
@@ -220,10 +220,10 @@ impl Node {
         message: &T,
     ) -> Result<(), NodeError> {
         let command = || Ok(Command::Cast { to: to.clone(), message: to_term(message)? });
-        self.0.requests.patiently(command).await.map(|_| ())
+        self.0.requests.command_with_backpressure(command).await.map(|_| ())
     }
 
-    /// Calls a server, as `gen_server:call/3` does, and returns its answer.
+    /// Calls a server, as `gen_server:call/3` does, and returns its reply.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::Ended`] with the reason `noproc` if there is no such server;
@@ -261,8 +261,8 @@ impl Node {
     }
 
     /// Sends a broadcast to all members, as `partisan:broadcast/2` does. `handler` is the module
-    /// that receives it on Erlang nodes, in its function `merge/2`, and `id` an identifier that this
-    /// module understands. Waits while a member reads too slowly.
+    /// whose `merge/2` receives it on Erlang nodes, and `id` is a message ID that this module
+    /// understands. Waits while any member applies backpressure.
     ///
     /// # Errors
     /// [`NodeError`].
@@ -277,7 +277,7 @@ impl Node {
             let payload = to_term(payload)?;
             Ok(Command::Broadcast { handler: handler.to_owned(), id, payload })
         };
-        self.0.requests.patiently(command).await.map(|_| ())
+        self.0.requests.command_with_backpressure(command).await.map(|_| ())
     }
 
     /// Monitors a process, as `partisan:monitor/2` does.
@@ -291,14 +291,14 @@ impl Node {
     ) -> Result<Monitor, NodeError> {
         let command = Command::Monitor { target: target.clone(), timeout };
         let requests = self.0.requests.clone();
-        match requests.ask(|reply| Input::Command(command, Some(reply))).await? {
+        match requests.request(|reply| Input::Command(command, Some(reply))).await? {
             (Answer::Monitoring(id), Some(down)) => Ok(Monitor { id, down, requests }),
             _ => Err(CommandError::Left.into()),
         }
     }
 
-    /// Stops the node without leaving the cluster. Members go on dialing it: use [`Node::leave`]
-    /// first if it does not come back soon.
+    /// Stops the node without leaving the cluster. Members keep dialing it, so call [`Node::leave`]
+    /// first if it will not restart soon.
     pub async fn shutdown(&self) {
         // An error means that the node is stopping already.
         let _ = self.done(Command::Stop).await;
@@ -319,7 +319,7 @@ impl Node {
     }
 }
 
-/// A monitor on a process of another node. Dropping it ends it.
+/// A monitor on a remote process. Dropping it removes the monitor.
 #[derive(Debug)]
 pub struct Monitor {
     id: MonitorId,
@@ -328,11 +328,11 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Waits for the end of the process and returns the reason: `noproc` if there was no such
+    /// Waits for the process to exit and returns the reason: `noproc` if there was no such
     /// process, `noconnection` if the connection to its node was lost.
     ///
     /// # Errors
-    /// [`NodeError::Stopped`] if this node stopped before.
+    /// [`NodeError::Stopped`] if this node stops first.
     pub async fn ended(mut self) -> Result<Term, NodeError> {
         (&mut self.down).await.map_err(|_| NodeError::Stopped)
     }
@@ -340,7 +340,7 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        self.requests.in_background(Input::Command(Command::Demonitor(self.id), None));
+        self.requests.send_detached(Input::Command(Command::Demonitor(self.id), None));
     }
 }
 

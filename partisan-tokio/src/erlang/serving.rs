@@ -1,4 +1,4 @@
-//! Servers of a native node as servers of an Erlang cluster.
+//! Exposes the servers of a native node to an Erlang cluster.
 
 use std::future::pending;
 
@@ -16,24 +16,23 @@ use crate::api::calls::RequestError;
 use crate::api::process::Monitor;
 use crate::api::sending::SendOptions;
 
-/// How many calls to one server may wait for its answers. Further ones are refused.
+/// The maximum number of calls in flight per server. Further calls are rejected.
 const MAX_CALLS: usize = 16_384;
 
 impl Node {
-    /// Registers a server under a name, so that Erlang processes call it like any `gen_server`. The
-    /// server is one that a native node started: a [`GenServer`](crate::behaviour::GenServer), state
-    /// machine or event manager, which need not know that.
+    /// Registers a server under a name, so that Erlang processes can call it like any `gen_server`.
+    /// The server runs unmodified on a native node. It can be a
+    /// [`GenServer`](crate::behaviour::GenServer), a state machine or an event manager.
     ///
-    /// Calls, replies and casts become terms and values as
+    /// Calls, replies and casts are converted between terms and Rust values as
     /// [`partisan_proto::erlang::term`] describes. Plain messages arrive as
     /// [`Info::Message`](crate::behaviour::Info::Message) whose payload is a [`Term`];
-    /// [`Node::serve_with_infos`] gives them another type. A call that does not fit the type of the
-    /// server fails with `{badarg, Text}`; a cast or plain message that does not is dropped, with a
-    /// warning in the log.
+    /// [`Node::serve_with_infos`] gives them another type. A call of the wrong type fails with
+    /// `{badarg, Text}`. A cast or plain message of the wrong type is dropped with a warning.
     ///
-    /// The registration ends with the server, and nodes that monitor the name learn the reason. A
-    /// handle by name stands for whichever process has that name, also after restarts, so its
-    /// registration lasts as long as this node.
+    /// When the server exits, the name is unregistered and remote monitors fire with the exit
+    /// reason. A handle that addresses its server by name survives server restarts, so its
+    /// registration lasts as long as this node runs.
     ///
     /// ```
     /// use std::time::Duration;
@@ -94,8 +93,8 @@ impl Node {
         self.serve_with_infos::<Term, P>(name, server).await
     }
 
-    /// As [`Node::serve`], for a server whose plain messages are of the type `I`. They arrive as if a
-    /// native node had sent them.
+    /// Like [`Node::serve`], for a server whose plain messages have the type `I`. They arrive as if
+    /// a native node had sent them.
     ///
     /// # Errors
     /// [`NodeError`]; [`CommandError::NameTaken`](super::CommandError::NameTaken).
@@ -117,7 +116,7 @@ impl Node {
     }
 }
 
-/// Passes messages to a server until it ends or the node stops.
+/// Forwards messages to a server until it exits or the node stops.
 async fn serve<I: Value, P: Protocol>(
     mut mailbox: Mailbox,
     server: ServerHandle<P>,
@@ -136,25 +135,25 @@ async fn serve<I: Value, P: Protocol>(
             Some(_) = calls.join_next() => {}
             reason = ended => break reason,
             received = mailbox.recv() => match received {
-                Some(received) => pass::<I, P>(received.content, &server, &mut calls).await,
+                Some(received) => forward::<I, P>(received.content, &server, &mut calls).await,
                 None => return,
             },
         }
     };
-    // The server may have sent its last answers just before its end.
+    // The server may have replied just before it exited, so forward those replies before `DOWN`.
     while calls.join_next().await.is_some() {}
     // An error means that this node has stopped.
     let _ = mailbox.end(reason_term(&reason)).await;
 }
 
-/// Passes one message to a server. The answer to a call follows in a task of its own.
-async fn pass<I: Value, P: Protocol>(
+/// Forwards one message to a server. For a call, a separate task awaits the reply.
+async fn forward<I: Value, P: Protocol>(
     content: Content,
     server: &ServerHandle<P>,
     calls: &mut JoinSet<()>,
 ) {
-    let misfit = match content {
-        Content::Call(call) => return pass_call(call, server, calls).await,
+    let type_error = match content {
+        Content::Call(call) => return forward_call(call, server, calls).await,
         Content::Cast(cast) => match from_term(cast) {
             Ok(cast) => return server.cast(&cast).await,
             Err(error) => error,
@@ -170,22 +169,22 @@ async fn pass<I: Value, P: Protocol>(
             }
             Err(error) => error,
         },
-        // These come to reserved names, and those have no typed servers.
+        // These only arrive for `RPC_NAME` and `BROADCAST_NAME`, which have no typed servers.
         Content::Rpc { call, .. } => return refuse(call, Term::atom("undef")).await,
         Content::Broadcast { .. } => return,
     };
-    tracing::warn!(?server, error = %misfit, "a message from an Erlang node is of another type");
+    tracing::warn!(?server, error = %type_error, "a message from an Erlang node is of another type");
 }
 
-async fn pass_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: &mut JoinSet<()>) {
+async fn forward_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: &mut JoinSet<()>) {
     if calls.len() >= MAX_CALLS {
         return refuse(call, Term::atom("system_limit")).await;
     }
     let request = match call.request::<P::Call>() {
         Ok(request) => request,
-        Err(error) => return refuse(call, described("badarg", &error)).await,
+        Err(error) => return refuse(call, tagged_text("badarg", &error)).await,
     };
-    // The caller has a timeout of its own.
+    // No timeout is needed here, because the Erlang caller has its own.
     match server.send_request(&request, server.options().no_timeout()).await {
         Ok(pending) => {
             calls.spawn(async move {
@@ -195,7 +194,7 @@ async fn pass_call<P: Protocol>(call: Call, server: &ServerHandle<P>, calls: &mu
                             tracing::debug!(%error, "an answer to an Erlang node was not sent");
                         }
                     }
-                    Ok(Err(error)) => refuse(call, described("badarg", &error)).await,
+                    Ok(Err(error)) => refuse(call, tagged_text("badarg", &error)).await,
                     Err(error) => refuse(call, failure_term(&error)).await,
                 }
             });
@@ -210,17 +209,17 @@ async fn refuse(call: Call, reason: Term) {
     let _ = call.reject(reason).await;
 }
 
-/// Why a call has no answer, as Erlang would say it.
+/// Converts a failed call to the equivalent Erlang error reason.
 fn failure_term(error: &RequestError) -> Term {
     match error.failure() {
         Some(Failure::NoProcess) => Term::atom("noproc"),
         Some(Failure::Exited(reason)) => reason_term(reason),
         Some(Failure::Overloaded) => Term::atom("system_limit"),
-        _ => described("error", error),
+        _ => tagged_text("error", error),
     }
 }
 
-/// An exit reason as Erlang writes it.
+/// Converts an exit reason to its Erlang equivalent.
 fn reason_term(reason: &ExitReason) -> Term {
     let atom = match reason {
         ExitReason::Normal => "normal",
@@ -233,13 +232,13 @@ fn reason_term(reason: &ExitReason) -> Term {
             let content = Term::Binary(bytes.as_bytes().to_vec());
             return Term::tuple([Term::atom("shutdown"), content]);
         }
-        ExitReason::Panicked(text) => return described("panic", &text.text()),
+        ExitReason::Panicked(text) => return tagged_text("panic", &text.text()),
         ExitReason::Other(bytes) => return Term::Binary(bytes.as_bytes().to_vec()),
     };
     Term::atom(atom)
 }
 
-/// `{Kind, Text}`.
-fn described(kind: &'static str, text: &impl ToString) -> Term {
+/// Builds the tuple `{Kind, Text}`.
+fn tagged_text(kind: &'static str, text: &impl ToString) -> Term {
     Term::tuple([Term::atom(kind), Term::text(&text.to_string())])
 }

@@ -13,35 +13,36 @@ use crate::io::tls::{EncryptionMode, TlsConfig};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// The name, as Erlang nodes have it: `name@host`, unique in its cluster.
+    /// The Erlang node name, `name@host`. It must be unique in the cluster.
     pub name: String,
-    /// The address to listen at. Port 0 means any free port. Members connect to it, so it must stay
-    /// the same across restarts, unless the node leaves before.
+    /// The address to listen on. Port 0 means any free port. Members keep dialing this address, so
+    /// it must stay the same across restarts unless the node leaves first.
     pub listen: SocketAddr,
-    /// The addresses to tell other nodes, in place of `listen`. Needed behind network address
-    /// translation, and when listening at `0.0.0.0`.
+    /// The addresses to advertise instead of `listen`. Required behind NAT, and when listening on
+    /// `0.0.0.0`.
     pub advertise: Vec<SocketAddr>,
-    /// The channels in the description of the node, beside the default one. Peer discovery of
-    /// Partisan before 6.3 removes a node unless they are exactly those of the Erlang nodes, with
-    /// `partisan_membership`.
+    /// The channels to advertise in addition to the default channel. Before Partisan 6.3, peer
+    /// discovery removes a node unless its channels exactly match those of the Erlang nodes,
+    /// including `partisan_membership`.
     pub channels: Vec<Channel>,
-    /// The files for TLS, which all nodes of a cluster use, or none. Erlang nodes do with `tls` set to
-    /// `true`.
+    /// The TLS files. Either all nodes of a cluster use TLS or none do. Erlang nodes enable it by
+    /// setting `tls` to `true`.
     pub tls: Option<TlsFiles>,
     /// The settings of the protocol.
     pub config: Config,
-    /// How many messages may wait in a mailbox.
+    /// The capacity of each mailbox, in messages.
     pub mailbox: usize,
-    /// How long a connection waits for room in a full mailbox. Then the message is dropped and
-    /// counted. Everything else on that connection waits meanwhile.
+    /// The timeout for delivering to a full mailbox, after which the message is dropped with a
+    /// warning. The connection is not read in the meantime.
+    #[doc(alias = "mailbox_timeout")]
     pub mailbox_patience: Duration,
-    /// How many bytes may wait to be sent to a node. When half of it waits, sending fails. When all
-    /// of it is taken, not counting the longest frame, the connection is closed.
+    /// The capacity of each connection's send queue, in bytes. Backpressure starts at half of it.
+    /// If the queue exceeds it, not counting the longest frame, the connection is closed.
     pub send_queue: usize,
-    /// How long the last frames of a connection may take that the node closes.
+    /// The timeout for flushing queued frames when the node closes a connection.
     pub flush_timeout: Duration,
-    /// Runs the node in a simulated network, for tests. Only the port of `listen` counts there, and
-    /// connections are not encrypted. Default: TCP.
+    /// Runs the node in a simulated network, for tests. Only the port of `listen` is used there,
+    /// and connections are not encrypted. Default: TCP.
     pub network: Option<SimulatedNetwork>,
 }
 
@@ -92,28 +93,28 @@ impl Settings {
     }
 }
 
-/// The files for TLS, in PEM: what Erlang nodes have in `tls_server_options` and
-/// `tls_client_options`. New ones are in use soon after they have replaced the old ones.
+/// The PEM files for TLS, which correspond to Erlang's `tls_server_options` and
+/// `tls_client_options`. The node reloads them shortly after they are replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsFiles {
-    /// The certificate of this node, and then those of intermediate authorities (`certfile`).
+    /// This node's certificate chain, with the leaf first (`certfile`).
     pub certificate: PathBuf,
     /// The private key of the certificate (`keyfile`).
     pub key: PathBuf,
-    /// The authorities of the cluster (`cacertfile` with `{verify, verify_peer}`). Each peer must show
-    /// a certificate that one of them has signed; the names in it do not matter. Without this, peers
-    /// need no certificate, and anybody who reaches the node can join.
+    /// The trusted CA certificates (`cacertfile` with `{verify, verify_peer}`). Each peer must
+    /// present a certificate signed by one of them, but its names are not checked. If `None`, peers
+    /// need no certificate, and anyone who can reach the node can join.
     pub authority: Option<PathBuf>,
 }
 
 impl TlsFiles {
-    /// The certificate and key of this node, without an authority.
+    /// Uses this certificate and key, without a CA for verifying peers.
     pub fn new(certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         Self { certificate: certificate.into(), key: key.into(), authority: None }
     }
 
-    /// Peers must show a certificate that an authority in this file has signed.
+    /// Requires peers to present a certificate signed by a CA in this file.
     #[must_use]
     pub fn authority(mut self, file: impl Into<PathBuf>) -> Self {
         self.authority = Some(file.into());

@@ -1,4 +1,4 @@
-//! Starting a node, with a port of its own or on that of a native node.
+//! Starts a node, either on its own port or on a port shared with a native node.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use crate::io::{Machine, TaskKind, tls};
 use crate::types::send_gate::SendGate;
 use crate::types::watch;
 
-/// How many requests may wait for the event loop.
-const INPUTS: usize = 1024;
-/// How many events a slow subscriber may be behind.
-const EVENTS: usize = 1024;
-/// How many connections may wait until the node accepts them.
+/// The capacity of the event loop's input queue.
+const INPUT_CAPACITY: usize = 1024;
+/// How many events a subscriber can lag behind before it misses some.
+const EVENT_CAPACITY: usize = 1024;
+/// The TCP listen backlog.
 const BACKLOG: usize = 1024;
 
 impl Node {
-    /// Starts a node. It listens and is alone.
+    /// Starts a node as a cluster of one, and begins listening.
     ///
     /// # Errors
     /// [`StartError`].
@@ -38,12 +38,12 @@ impl Node {
         Self::run(settings, machine, vec![address], |inputs| accept(listener, inputs))
     }
 
-    /// Starts a node that shares the machine and the port of a native node. [`Settings::listen`] and
-    /// [`Settings::network`] have no effect.
+    /// Starts a node that shares the machine and the port of a native node. [`Settings::listen`]
+    /// and [`Settings::network`] have no effect.
     ///
-    /// The first bytes of a connection tell the two protocols apart. A peer that is silent for 200 ms
-    /// speaks that of Erlang clusters, whose nodes wait for a greeting. The port works as long as the
-    /// native node runs.
+    /// The first bytes of a connection identify its protocol. A peer that stays silent for 200 ms
+    /// is treated as an Erlang node, because those wait for the acceptor's hello. The port stays
+    /// open as long as the native node runs.
     ///
     /// ```
     /// use partisan_tokio::{Node, NodeName, Settings, erlang};
@@ -61,7 +61,7 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// [`StartError`]. Set [`Settings::advertise`] if the native node tells others only host names.
+    /// [`StartError`]. Set [`Settings::advertise`] if the native node advertises only host names.
     pub async fn start_beside(
         native: &crate::Node,
         settings: Settings,
@@ -96,12 +96,12 @@ impl Node {
         let mut outbox = Outbox::default();
         let config = settings.config.clone();
         let node = erlang::Node::start(Instant::ZERO, spec, &seed, config, &mut outbox);
-        let (inputs, receiver) = mpsc::channel(INPUTS);
+        let (inputs, receiver) = mpsc::channel(INPUT_CAPACITY);
         let (view, published) = watch::channel(View::of(&node));
-        let events = broadcast::Sender::new(EVENTS);
-        let send_gate = SendGate::default();
-        let receiver = send_gate.guard(receiver);
-        let requests = Requests { inputs: inputs.clone(), send_gate, drained: Arc::default() };
+        let events = broadcast::Sender::new(EVENT_CAPACITY);
+        let entrance = Entrance::default();
+        let receiver = entrance.guard(receiver);
+        let requests = Requests { inputs: inputs.clone(), entrance, drained: Arc::default() };
         let running = Running {
             spec: Arc::clone(node.spec()),
             mailbox: settings.mailbox.max(1),
@@ -117,7 +117,7 @@ impl Node {
         let mailbox_patience = settings.mailbox_patience;
         let driver = Driver { machine: machine.clone(), inputs, tls, mailbox_patience };
         let started = tokio::time::Instant::now();
-        let (local, waiting) = mpsc::channel(INPUTS);
+        let (local, waiting) = mpsc::channel(INPUT_CAPACITY);
         tokio::spawn(deliver_all(waiting, settings.mailbox_patience));
         let state = State::default();
         let event_loop = EventLoop {

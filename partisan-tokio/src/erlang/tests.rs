@@ -31,7 +31,7 @@ async fn native(name: &str) -> crate::Node {
 }
 
 /// Waits until each node is connected to exactly the others.
-async fn form(nodes: &[&Node]) {
+async fn wait_for_full_mesh(nodes: &[&Node]) {
     for node in nodes {
         let agrees = |view: &View| {
             view.members.len() == nodes.len() && view.connected.len() == nodes.len() - 1
@@ -59,7 +59,7 @@ async fn three_nodes_call_each_other_and_one_leaves() {
     let contact = b.sync_join(a.address(), DEADLINE).await.unwrap();
     assert_eq!(contact, *a.name());
     c.join(b.address()).await.unwrap();
-    form(&[&a, &b, &c]).await;
+    wait_for_full_mesh(&[&a, &b, &c]).await;
 
     for node in [&a, &b, &c] {
         tokio::spawn(serve(node.register("calc").await.unwrap()));
@@ -79,8 +79,8 @@ async fn three_nodes_call_each_other_and_one_leaves() {
     let monitor = a.monitor(&calc, DEADLINE).await.unwrap();
     c.leave().await.unwrap();
     assert_eq!(monitor.ended().await.unwrap(), Term::atom("noconnection"));
-    form(&[&a, &b]).await;
-    form(&[&c]).await;
+    wait_for_full_mesh(&[&a, &b]).await;
+    wait_for_full_mesh(&[&c]).await;
     let error = a.send(&calc, &1).await.unwrap_err();
     assert_eq!(error, CommandError::NotConnected(c.name().clone()).into());
     for node in [a, b, c] {
@@ -90,7 +90,7 @@ async fn three_nodes_call_each_other_and_one_leaves() {
 }
 
 #[tokio::test]
-async fn messages_arrive_in_order_and_a_slow_receiver_slows_its_sender() {
+async fn messages_arrive_in_order_under_backpressure() {
     let (a, b) = (start("a").await, start("b").await);
     a.sync_join(b.address(), DEADLINE).await.unwrap();
     let mut mailbox = b.register("sink").await.unwrap();
@@ -121,7 +121,7 @@ async fn messages_arrive_in_order_and_a_slow_receiver_slows_its_sender() {
 }
 
 #[tokio::test]
-async fn broadcasts_arrive_once_and_calls_to_nobody_fail_at_once() {
+async fn broadcasts_are_deduplicated_and_calls_to_missing_servers_fail_fast() {
     let (a, b) = (start("a").await, start("b").await);
     a.sync_join(b.address(), DEADLINE).await.unwrap();
     let mut broadcasts = b.register(BROADCAST_NAME).await.unwrap();
@@ -181,7 +181,7 @@ async fn wrong_settings_are_explained() {
 }
 
 #[tokio::test]
-async fn a_frame_that_is_too_long_is_skipped_and_told() {
+async fn oversized_frame_is_skipped_and_reported() {
     let mut settings = Settings::new("a@127.0.0.1");
     settings.config.max_frame = 100_000;
     settings.channels = vec!["data:2".parse().unwrap()];
@@ -191,7 +191,7 @@ async fn a_frame_that_is_too_long_is_skipped_and_told() {
     settings.send_queue = 1 << 20;
     let b = Node::start(settings).await.unwrap();
     b.sync_join(a.address(), DEADLINE).await.unwrap();
-    form(&[&a, &b]).await;
+    wait_for_full_mesh(&[&a, &b]).await;
     assert!(b.members().iter().any(|member| member.channels().len() == 2));
     tokio::spawn(serve(a.register("calc").await.unwrap()));
     let calc = RemoteRef::name(a.name().clone(), "calc");

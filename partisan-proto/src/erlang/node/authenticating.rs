@@ -1,4 +1,7 @@
-//! The authentication of a connection, which comes before its hello.
+//! The authentication state machine of a connection, which runs before the hello.
+//!
+//! The acceptor goes from `Start` through `Challenged` and `AwaitingHello` to `Done`. The connector
+//! goes from `Start` through `Responded` to `Done`. Without authentication, both skip to `Done`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,30 +14,34 @@ use crate::erlang::notification::Notification;
 use crate::types::{ConnectionId, NodeName, Refusal};
 
 use super::Node;
+use super::connections::Flush;
 
-/// How far the authentication of a connection is.
+/// The authentication state of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
-    /// The acceptor has sent nothing yet, or this node has not as the acceptor.
+pub(super) enum AuthPhase {
+    /// The acceptor, which may be this node, has not sent its first frame yet.
     Start,
     /// This node accepted the connection, and waits for the response to its challenge.
     Challenged(Challenge),
-    /// This node dialed, and waits for a proof over this transcript. `anonymous` has none.
+    /// This node dialed, and waits for the acceptor's proof over `transcript`. The transcript is
+    /// `None` for the method `anonymous`.
     Responded { acceptor: NodeName, transcript: Option<Vec<u8>> },
     /// The connector has authenticated. Its next frame must be a hello with this name.
-    Named(NodeName),
-    /// All frames are terms.
-    Over,
+    AwaitingHello(NodeName),
+    /// Authentication is complete or not required. All further frames are Erlang terms.
+    Done,
 }
 
 impl Node {
-    /// The greatest size of the next frame on a connection, in bytes. It is small until a peer has
-    /// authenticated, where it must.
+    /// The maximum size of the next frame on a connection, in bytes. If authentication is
+    /// configured, the limit is small until the peer has authenticated.
     #[must_use]
     pub fn max_frame(&self, connection: ConnectionId) -> usize {
-        let phase = self.connections.get(&connection).map(|known| &known.phase);
+        let phase = self.connections.get(&connection).map(|conn| &conn.phase);
         match (&self.config.authentication, phase) {
-            (None, _) | (_, Some(Phase::Over | Phase::Named(_))) => self.config.max_frame,
+            (None, _) | (_, Some(AuthPhase::Done | AuthPhase::AwaitingHello(_))) => {
+                self.config.max_frame
+            }
             _ => MAX_FRAME,
         }
     }
@@ -42,41 +49,42 @@ impl Node {
     /// Sends the challenge to a peer that dialed this node. Returns false if the node has no keys.
     pub(super) fn challenge(&mut self, connection: ConnectionId) -> bool {
         let Some(settings) = &self.config.authentication else {
-            self.enter(connection, Phase::Over);
+            self.set_auth_phase(connection, AuthPhase::Done);
             return false;
         };
         let methods = Authentication::methods(Some(settings));
-        let challenge = Challenge { methods, acceptor: self.party(connection) };
+        let challenge = Challenge { methods, acceptor: self.local_party(connection) };
         self.send_step(connection, &Step::Challenge(challenge.clone()));
-        self.enter(connection, Phase::Challenged(challenge));
+        self.set_auth_phase(connection, AuthPhase::Challenged(challenge));
         true
     }
 
-    /// Handles a frame if it belongs to the authentication, or breaks it. Returns false if it is a
-    /// term that the node may read.
+    /// Consumes a frame that is part of the authentication exchange or violates it. Returns false
+    /// if the caller should decode the frame as a term instead.
     pub(super) fn authenticate(&mut self, connection: ConnectionId, frame: &[u8]) -> bool {
-        let phase = match self.connections.get(&connection).map(|known| &known.phase) {
-            Some(Phase::Over | Phase::Named(_)) | None => return false,
+        let phase = match self.connections.get(&connection).map(|conn| &conn.phase) {
+            Some(AuthPhase::Done | AuthPhase::AwaitingHello(_)) | None => return false,
             Some(phase) => phase.clone(),
         };
         let accepted = Authentication::methods(self.config.authentication.as_ref());
         let result = match (phase, Step::decode(frame)) {
-            (Phase::Start, Some(Step::Challenge(challenge))) => {
+            (AuthPhase::Start, Some(Step::Challenge(challenge))) => {
                 self.on_challenge(connection, challenge, &accepted)
             }
-            (Phase::Challenged(challenge), Some(Step::Response { method, connector, proof })) => {
-                self.on_response(connection, &challenge, &method, connector, &proof)
-            }
-            (Phase::Responded { acceptor, transcript }, Some(Step::Accepted { proof })) => {
-                self.check(transcript.as_deref(), &proof).map(|()| {
-                    self.enter(connection, Phase::Over);
+            (
+                AuthPhase::Challenged(challenge),
+                Some(Step::Response { method, connector, proof }),
+            ) => self.on_response(connection, &challenge, &method, connector, &proof),
+            (AuthPhase::Responded { acceptor, transcript }, Some(Step::Accepted { proof })) => {
+                self.verify_proof(transcript.as_deref(), &proof).map(|()| {
+                    self.set_auth_phase(connection, AuthPhase::Done);
                     self.on_greeting(connection, acceptor);
                 })
             }
-            (Phase::Responded { .. }, Some(Step::Rejected)) => Err(AuthenticationError::Key),
+            (AuthPhase::Responded { .. }, Some(Step::Rejected)) => Err(AuthenticationError::Key),
             _ if frame.starts_with(MAGIC) => Err(AuthenticationError::Malformed),
-            (Phase::Start, _) if accepted.iter().any(|method| method == ANONYMOUS) => {
-                self.enter(connection, Phase::Over);
+            (AuthPhase::Start, _) if accepted.iter().any(|method| method == ANONYMOUS) => {
+                self.set_auth_phase(connection, AuthPhase::Done);
                 return false;
             }
             _ => Err(AuthenticationError::Missing),
@@ -93,22 +101,23 @@ impl Node {
         challenge: Challenge,
         accepted: &[String],
     ) -> Result<(), AuthenticationError> {
-        // A proof for another node would admit the host at this address there.
-        let target = self.connections.get(&connection).and_then(|known| known.target.as_ref());
+        // Check the name before sending a proof. Otherwise the host at this address could relay
+        // another node's challenge, and use our proof to authenticate to that node.
+        let target = self.connections.get(&connection).and_then(|conn| conn.target.as_ref());
         let name = &challenge.acceptor.name;
         if let Some(refusal) = target.and_then(|target| target.refusal(self.spec.name(), name)) {
-            self.close(connection, refusal.into(), false);
+            self.close(connection, refusal.into(), Flush::No);
             return Ok(());
         }
         let method = challenge.methods.iter().find(|method| accepted.contains(method)).cloned();
         let method =
             method.ok_or_else(|| AuthenticationError::Method(challenge.methods.clone()))?;
-        let connector = self.party(connection);
+        let connector = self.local_party(connection);
         let [ours, theirs] = self.transcripts(connection, &challenge, &method, &connector);
         let proof = self.prove(ours.as_deref());
         self.send_step(connection, &Step::Response { method, connector, proof });
         let acceptor = challenge.acceptor.name;
-        self.enter(connection, Phase::Responded { acceptor, transcript: theirs });
+        self.set_auth_phase(connection, AuthPhase::Responded { acceptor, transcript: theirs });
         Ok(())
     }
 
@@ -124,13 +133,13 @@ impl Node {
             return Err(AuthenticationError::Missing);
         }
         let [theirs, ours] = self.transcripts(connection, challenge, method, &connector);
-        self.check(theirs.as_deref(), proof)?;
+        self.verify_proof(theirs.as_deref(), proof)?;
         self.send_step(connection, &Step::Accepted { proof: self.prove(ours.as_deref()) });
-        self.enter(connection, Phase::Named(connector.name));
+        self.set_auth_phase(connection, AuthPhase::AwaitingHello(connector.name));
         Ok(())
     }
 
-    /// What the proofs of the connector and of the acceptor cover.
+    /// Returns the transcripts for the connector's proof and the acceptor's proof, in that order.
     fn transcripts(
         &self,
         connection: ConnectionId,
@@ -138,7 +147,7 @@ impl Node {
         method: &str,
         connector: &Party,
     ) -> [Option<Vec<u8>>; 2] {
-        let binding = self.connections.get(&connection).and_then(|known| known.binding.as_ref());
+        let binding = self.connections.get(&connection).and_then(|conn| conn.binding.as_ref());
         let transcript = |role| challenge.transcript(role, method, connector, binding);
         ["client", "server"].map(|role| (method != ANONYMOUS).then(|| transcript(role)))
     }
@@ -148,27 +157,32 @@ impl Node {
         keys.map(|(keys, transcript)| keys.prove(transcript)).unwrap_or_default()
     }
 
-    fn check(&self, transcript: Option<&[u8]>, proof: &[u8]) -> Result<(), AuthenticationError> {
-        let fits = match (&self.config.authentication, transcript) {
-            (Some(keys), Some(transcript)) => keys.is_proof(transcript, proof),
+    fn verify_proof(
+        &self,
+        transcript: Option<&[u8]>,
+        proof: &[u8],
+    ) -> Result<(), AuthenticationError> {
+        let is_valid = match (&self.config.authentication, transcript) {
+            (Some(keys), Some(transcript)) => keys.is_valid_proof(transcript, proof),
             (_, transcript) => transcript.is_none() && proof.is_empty(),
         };
-        fits.then_some(()).ok_or(AuthenticationError::Key)
+        is_valid.then_some(()).ok_or(AuthenticationError::Key)
     }
 
-    /// This node's side of a connection.
+    /// Creates this node's handshake parameters for a connection, with a fresh nonce.
     ///
-    /// An acceptor writes its challenge before TLS is complete, and so does not say that it binds.
-    /// Nothing is lost: its proofs cover every TLS session, so that of a peer who was made to use an
-    /// older TLS, without a binding, does not fit.
-    fn party(&mut self, connection: ConnectionId) -> Party {
-        let binds = self.connections.get(&connection).is_some_and(|known| known.binding.is_some());
-        Party { name: self.spec.name().clone(), nonce: self.nonces.draw(), binds }
+    /// An acceptor creates its challenge before the TLS handshake completes, so it does not set
+    /// `requires_binding`. This is safe because its transcripts always include the binding of a TLS
+    /// session: if a peer is downgraded to a TLS version without one, its proof does not verify.
+    fn local_party(&mut self, connection: ConnectionId) -> Party {
+        let requires_binding =
+            self.connections.get(&connection).is_some_and(|conn| conn.binding.is_some());
+        Party { name: self.spec.name().clone(), nonce: self.nonces.draw(), requires_binding }
     }
 
-    fn enter(&mut self, connection: ConnectionId, phase: Phase) {
-        if let Some(known) = self.connections.get_mut(&connection) {
-            known.phase = phase;
+    fn set_auth_phase(&mut self, connection: ConnectionId, phase: AuthPhase) {
+        if let Some(conn) = self.connections.get_mut(&connection) {
+            conn.phase = phase;
         }
     }
 
@@ -176,21 +190,23 @@ impl Node {
         self.actions.push(Action::Send { connection, frame: step.encode() });
     }
 
-    /// Closes a connection whose authentication failed, and says why.
+    /// Closes a connection whose authentication failed, and reports the error.
     pub(super) fn refuse(&mut self, connection: ConnectionId, error: AuthenticationError) {
-        let Some(known) = self.connections.get(&connection) else {
+        let Some(conn) = self.connections.get(&connection) else {
             return;
         };
-        let target = known.target.clone();
-        if matches!(known.phase, Phase::Challenged(_)) {
+        let target = conn.target.clone();
+        if matches!(conn.phase, AuthPhase::Challenged(_)) {
             self.send_step(connection, &Step::Rejected);
         }
         if let Some(join) = target.as_ref().and_then(|target| target.join) {
-            self.end_join_wait(join, error.clone().into());
+            self.fail_join_waiter(join, error.clone().into());
         }
         self.counters.unauthenticated += 1;
         let address = target.map(|target| target.address);
         self.notify_once(Notification::AuthenticationFailed { address, error });
-        self.close(connection, Refusal::Secret.into(), address.is_none());
+        // An acceptor flushes, so that its rejection reaches the connector.
+        let flush = if address.is_none() { Flush::Yes } else { Flush::No };
+        self.close(connection, Refusal::Secret.into(), flush);
     }
 }

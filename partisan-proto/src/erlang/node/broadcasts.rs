@@ -1,10 +1,16 @@
-//! Broadcasts of Plumtree. In a full mesh the node is a leaf of every tree, and passes on no broadcast
-//! but its own. In a partial one it gives each broadcast to all neighbors once. In both, it prunes the
-//! peers that push needless copies, and grafts those that announce a broadcast that it lacks.
+//! Takes part in the Plumtree broadcasts of an Erlang cluster.
 //!
-//! Partisan 5 has one process for all handlers, and Partisan 6 one for each group of handlers. The
-//! node answers the process that sent a message. It pushes to the process of Partisan 5, which nodes
-//! of both versions have, and which hands a broadcast to its group.
+//! Unlike a full Plumtree node, this node maintains no tree and never pushes lazily:
+//!
+//! - In a full mesh it is a leaf of every tree. It sends only its own broadcasts, to all members.
+//! - With a partial view it floods: it forwards each new broadcast once to all other neighbors, so
+//!   a lost connection cannot stall a broadcast.
+//! - In both cases it replies `prune` to a duplicate, and `graft` to an `i_have` for a broadcast
+//!   that it is missing.
+//!
+//! Partisan 5 has one broadcast process for all handlers, and Partisan 6 has one per group of
+//! handlers. The node addresses replies to the process name at which the message arrived. It pushes
+//! to the Partisan 5 name, which Partisan 6 also serves by dispatching to the right group.
 
 use alloc::format;
 use alloc::string::String;
@@ -13,7 +19,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::erlang::interface::{Action, Answer, BROADCAST_NAME, CommandError, Delivery, Message};
-use crate::erlang::message::{self, Generic, elements, gen_cast};
+use crate::erlang::message::{self, GenMessage, elements, gen_cast};
 use crate::erlang::reference::{RefKind, name_term, node_name};
 use crate::erlang::term::{Atom, Term, TermError};
 use crate::types::NodeName;
@@ -21,26 +27,26 @@ use crate::types::NodeName;
 use super::Node;
 use super::peers::{Origin, Outgoing};
 
-/// The handler of the broadcasts with which Erlang nodes keep their trees in shape. All nodes use
-/// the same identifiers for them.
+/// The handler of the heartbeat broadcasts that Erlang nodes use to maintain their trees. All nodes
+/// use the same message IDs for them.
 const HEARTBEAT: &str = "partisan_plumtree_backend";
-/// How the name of a group begins, unless the settings give it another one.
+/// The default prefix of the process name of a Partisan 6 broadcast group.
 const GROUP: &str = "partisan_bcast_";
-/// How often the node asks one peer for a broadcast. A peer that cannot deliver it would otherwise
-/// announce it, and be asked, for ever.
+/// The maximum number of grafts per peer and broadcast. Without a limit, a peer that announces a
+/// broadcast but cannot deliver it would be grafted forever.
 const MAX_GRAFTS: usize = 3;
 
-/// Whether a message for a name that is not registered is for a group of Partisan 6.
+/// Whether a message to an unregistered name is meant for a Partisan 6 broadcast group.
 pub(super) fn is_plumtree(name: &str, message: &Term) -> bool {
     let has_form = match message.as_tuple() {
-        Some([tag, cast]) => tag.as_atom() == Some("$gen_cast") && kind_of(cast).is_some(),
+        Some([tag, cast]) => tag.as_atom() == Some("$gen_cast") && plumtree_tag(cast).is_some(),
         _ => false,
     };
     has_form || name.starts_with(GROUP)
 }
 
-/// The tag of a message of Plumtree. All of them end with the names of the root and the sender.
-fn kind_of(cast: &Term) -> Option<&str> {
+/// Returns the tag of a valid Plumtree message. All of them end with the root and the sender.
+fn plumtree_tag(cast: &Term) -> Option<&str> {
     let [kind, content @ .., root, sender] = cast.as_tuple()? else {
         return None;
     };
@@ -54,15 +60,15 @@ fn kind_of(cast: &Term) -> Option<&str> {
 }
 
 impl Node {
-    /// A message arrived for a process that spreads broadcasts.
+    /// Handles a message addressed to a Plumtree broadcast process.
     pub(super) fn on_plumtree_message(&mut self, from: Option<NodeName>, to: &str, message: Term) {
-        let cast = match Generic::from_term(message, None) {
-            Generic::Cast(cast) => cast,
-            Generic::Info(other) | Generic::Call { request: other, .. } => {
+        let cast = match GenMessage::from_term(message, None) {
+            GenMessage::Cast(cast) => cast,
+            GenMessage::Info(other) | GenMessage::Call { request: other, .. } => {
                 return self.on_unknown(from, to, &other);
             }
         };
-        match kind_of(&cast) {
+        match plumtree_tag(&cast) {
             Some("broadcast") => {
                 if let Some(pushed) = elements(cast) {
                     self.on_broadcast(from, to, pushed);
@@ -81,18 +87,19 @@ impl Node {
 
     fn on_broadcast(&mut self, from: Option<NodeName>, group: &str, pushed: [Term; 7]) {
         let [_, id, _, handler, _, root, sender] = &pushed;
-        let passes_on = self.membership.is_partial();
-        // Heartbeats count for a subscriber: in Partisan 5 they shape the tree of all handlers.
-        let is_wanted = passes_on || self.names.contains(BROADCAST_NAME);
+        let is_forwarder = self.membership.is_partial();
+        // A subscribed node must not prune heartbeats, because in Partisan 5 they shape the tree
+        // that all handlers share.
+        let is_wanted = is_forwarder || self.names.contains(BROADCAST_NAME);
         if !is_wanted || !self.broadcasts.insert(handler.as_atom().unwrap_or_default(), id) {
             self.counters.duplicates += u64::from(is_wanted);
             let prune = alloc::vec![Term::atom("prune"), root.clone()];
-            // Nodes of this library push to all peers, whatever they are told.
-            let peer = from.or_else(|| node_name(sender)).filter(|peer| !self.is_kin(peer));
-            return self.tell_tree(peer, group, prune);
+            // Rust peers ignore `prune`, so do not send it to them.
+            let peer = from.or_else(|| node_name(sender)).filter(|peer| !self.is_rust_peer(peer));
+            return self.send_plumtree(peer, group, prune);
         }
-        if passes_on {
-            self.pass_on(from.as_ref(), &pushed);
+        if is_forwarder {
+            self.forward_broadcast(from.as_ref(), &pushed);
         }
         let Some(handler) = self.subscribed(handler) else {
             return;
@@ -103,20 +110,20 @@ impl Node {
         self.actions.push(Action::Deliver(Delivery { to, from, message }));
     }
 
-    /// Sends a message of Plumtree to a group of a peer. It adds the name of this node.
-    fn tell_tree(&mut self, peer: Option<NodeName>, group: &str, mut parts: Vec<Term>) {
+    /// Sends a Plumtree message to a peer's broadcast group, with this node appended as the sender.
+    fn send_plumtree(&mut self, peer: Option<NodeName>, group: &str, mut parts: Vec<Term>) {
         parts.push(name_term(self.spec.name()));
         if let Some(peer) = peer {
             let to = RefKind::Name(group.into());
             let cast = gen_cast(Term::tuple(parts));
-            // If it is lost, the next copy or announcement has the same effect.
+            // Loss is harmless, because the next duplicate or `i_have` triggers the same reply.
             let _ = self.send_to(&peer, to, cast, Origin::Protocol);
         }
     }
 
-    /// Gives a broadcast to the other neighbors. Some may have it already, and say so in vain: without
-    /// a tree, no lost connection can hold up a broadcast.
-    fn pass_on(&mut self, from: Option<&NodeName>, pushed: &[Term; 7]) {
+    /// Forwards a broadcast to all neighbors except its sender. Their `prune` replies are ignored:
+    /// because there is no tree, a lost connection cannot stall a broadcast.
+    fn forward_broadcast(&mut self, from: Option<&NodeName>, pushed: &[Term; 7]) {
         let [kind, id, payload, handler, round, root, sender] = pushed;
         let Term::Integer(round) = round else {
             return;
@@ -131,32 +138,32 @@ impl Node {
         let others = self.connected().filter(|name| Some(*name) != from.or(sender.as_ref()));
         let others: Vec<NodeName> = others.cloned().collect();
         for neighbor in others {
-            // A neighbor that reads too slowly gets it from others, if at all.
+            // Skip a congested neighbor. It may still receive the broadcast from another node.
             let _ = self.transmit(&neighbor, frame.clone(), Origin::Application);
         }
     }
 
-    /// The frame that gives a broadcast to a peer.
+    /// Encodes the frame for an eager push of a broadcast.
     fn push(&self, broadcast: Term) -> Result<Bytes, TermError> {
         let push = message::forward(&message::name(BROADCAST_NAME), gen_cast(broadcast))?;
         message::frame(&push, self.config.max_frame)
     }
 
-    /// A peer has a broadcast, and repeats that each second until it has an answer.
+    /// Handles an `i_have`. The peer repeats it every second until it gets a reply.
     fn on_announcement(&mut self, from: Option<NodeName>, group: &str, announced: [Term; 6]) {
         let [_, id, handler, round, root, sender] = announced;
         let peer = from.or_else(|| node_name(&sender));
-        // An answer that cannot be sent must not count as an attempt.
-        if !peer.as_ref().and_then(|it| self.peers.get(it)).is_some_and(|it| it.takes_frames()) {
+        // A graft that cannot be sent must not count against `MAX_GRAFTS`.
+        if !peer.as_ref().and_then(|it| self.peers.get(it)).is_some_and(|it| it.can_send()) {
             return;
         }
         let is_wanted = self.membership.is_partial() || self.subscribed(&handler).is_some();
         let name = handler.as_atom().unwrap_or_default();
-        let asks = is_wanted
+        let should_graft = is_wanted
             && !self.broadcasts.contains(name, &id)
             && (0..MAX_GRAFTS).any(|n| self.grafts.insert(&format!("{n} {sender} {name}"), &id));
-        let answer = Term::atom(if asks { "graft" } else { "ignored_i_have" });
-        self.tell_tree(peer, group, alloc::vec![answer, id, handler, round, root]);
+        let answer = Term::atom(if should_graft { "graft" } else { "ignored_i_have" });
+        self.send_plumtree(peer, group, alloc::vec![answer, id, handler, round, root]);
     }
 
     /// The name of the handler, if the application receives its broadcasts.
@@ -180,16 +187,16 @@ impl Node {
         let frame = self.push(broadcast)?;
         let mut receivers = Vec::new();
         for (name, peer) in self.peers.iter().filter(|(_, peer)| !peer.addresses.is_empty()) {
-            // All or none, so that the application can repeat it.
+            // Send to all members or to none, so that the application can retry.
             if peer.congested && matches!(peer.outgoing, Outgoing::Ready(_)) {
                 return Err(CommandError::Busy(name.clone()));
             }
             receivers.push(name.clone());
         }
-        // Peers may send it back.
+        // Mark the broadcast as seen, because peers may echo it back.
         self.broadcasts.insert(handler, &id);
         for receiver in receivers {
-            // Members without a connection get it from others, if at all.
+            // Skip a disconnected member. It may still receive the broadcast from another node.
             let _ = self.transmit(&receiver, frame.clone(), Origin::Application);
         }
         Ok(Answer::Done)

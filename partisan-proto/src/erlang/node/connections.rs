@@ -1,7 +1,10 @@
-//! Connections: their handshake, keep-alive and end.
+//! The lifecycle of a connection: handshake, keep-alive and close.
 //!
-//! Messages travel from the side that dialed to the side that accepted. The other direction carries
-//! only the greeting, the membership and keep-alives, or Erlang nodes close the connection.
+//! The handshake has three frames: the acceptor's hello (the *greeting*), the connector's hello,
+//! and the acceptor's membership state.
+//!
+//! Messages flow only from the connector to the acceptor. The reverse direction carries just the
+//! handshake and keep-alives, because Erlang nodes close the connection on anything else.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,35 +18,42 @@ use crate::erlang::reference::{name_term, node_name};
 use crate::erlang::term::{FORMAT, Term, TermError};
 use crate::types::{CloseReason, ConnectionId, DecodeError, Instant, NodeName, OpenError, Refusal};
 
-use super::authenticating::Phase;
+use super::authenticating::AuthPhase;
 use super::dialing::Target;
 use super::peers::PingForm;
 use super::{Node, Timer};
 
-/// How far the handshake of a connection is.
+/// The handshake state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The driver opens the connection.
+    /// The driver is still opening the connection.
     Opening,
-    /// The peer has not said its name yet.
-    Nameless,
-    /// The peer has not sent its membership yet. Only for connections that this node dialed.
-    Stateless,
+    /// The peer's hello has not arrived yet.
+    AwaitingHello,
+    /// The peer's membership state has not arrived yet. Only for outbound connections.
+    AwaitingState,
     /// The handshake is complete.
     Ready,
+}
+
+/// Whether to send the queued frames before closing a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flush {
+    Yes,
+    No,
 }
 
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) stage: Stage,
-    /// The node at the other end, once it has said its name.
+    /// The peer's name, once its hello has arrived.
     pub(super) peer: Option<NodeName>,
-    /// What the node dialed. `None` for a connection that the peer dialed.
+    /// The dial target. `None` for an inbound connection.
     pub(super) target: Option<Target>,
-    pub(super) phase: Phase,
+    pub(super) phase: AuthPhase,
     /// The channel binding, if TLS protects the connection.
     pub(super) binding: Option<[u8; 32]>,
-    heard_at: Instant,
+    last_received_at: Instant,
     timer_at: Instant,
 }
 
@@ -52,16 +62,17 @@ impl Node {
         let opening = if target.is_some() { self.config.dial_timeout } else { Default::default() };
         let timer_at = self.now + opening + self.config.handshake_timeout;
         self.timers.set(timer_at, Timer::Connection(connection));
-        let stage = if target.is_some() { Stage::Opening } else { Stage::Nameless };
-        let heard_at = self.now;
-        let phase = Phase::Start;
+        let stage = if target.is_some() { Stage::Opening } else { Stage::AwaitingHello };
+        let last_received_at = self.now;
+        let phase = AuthPhase::Start;
         let binding = None;
-        let known = Connection { stage, peer: None, target, phase, binding, heard_at, timer_at };
-        self.connections.insert(connection, known);
+        let conn =
+            Connection { stage, peer: None, target, phase, binding, last_received_at, timer_at };
+        self.connections.insert(connection, conn);
     }
 
     pub(super) fn on_accepted(&mut self, connection: ConnectionId) {
-        let accepted = self.connections.keys().filter(|known| !known.is_dialled()).count();
+        let accepted = self.connections.keys().filter(|conn| !conn.is_dialled()).count();
         if self.connections.contains_key(&connection) || connection.is_dialled() {
             return;
         }
@@ -78,47 +89,48 @@ impl Node {
     }
 
     pub(super) fn on_encrypted(&mut self, connection: ConnectionId, binding: [u8; 32]) {
-        if let Some(known) = self.connections.get_mut(&connection) {
-            known.binding = Some(binding);
+        if let Some(conn) = self.connections.get_mut(&connection) {
+            conn.binding = Some(binding);
         }
     }
 
     pub(super) fn on_opened(&mut self, connection: ConnectionId) {
-        if let Some(known) = self.connections.get_mut(&connection)
-            && known.stage == Stage::Opening
+        if let Some(conn) = self.connections.get_mut(&connection)
+            && conn.stage == Stage::Opening
         {
-            known.stage = Stage::Nameless;
-            known.heard_at = self.now;
+            conn.stage = Stage::AwaitingHello;
+            conn.last_received_at = self.now;
         }
     }
 
     pub(super) fn on_open_failed(&mut self, connection: ConnectionId, error: OpenError) {
-        if let Some(Target { address, .. }) = self.forget_connection(connection, None) {
+        if let Some(Target { address, .. }) = self.remove_connection(connection, None) {
             self.notify(Notification::Unreachable { address, error });
         }
     }
 
     pub(super) fn on_closed(&mut self, connection: ConnectionId, reason: CloseReason) {
-        self.forget_connection(connection, Some(reason));
+        self.remove_connection(connection, Some(reason));
     }
 
-    pub(super) fn close(&mut self, connection: ConnectionId, reason: CloseReason, flush: bool) {
+    pub(super) fn close(&mut self, connection: ConnectionId, reason: CloseReason, flush: Flush) {
         if self.connections.contains_key(&connection) {
+            let flush = flush == Flush::Yes;
             self.actions.push(Action::Close { connection, reason, flush });
-            self.forget_connection(connection, Some(reason));
+            self.remove_connection(connection, Some(reason));
         }
     }
 
-    /// Removes a connection, and does what follows from its end. Returns what it was dialed for.
-    fn forget_connection(
+    /// Removes a connection and updates its peer's state. Returns the dial target, if outbound.
+    fn remove_connection(
         &mut self,
         connection: ConnectionId,
         reason: Option<CloseReason>,
     ) -> Option<Target> {
-        let known = self.connections.remove(&connection)?;
-        self.timers.cancel(known.timer_at, Timer::Connection(connection));
-        // With these reasons, this node itself gives up a dial that it does not need any longer.
-        let is_needless = matches!(
+        let conn = self.connections.remove(&connection)?;
+        self.timers.cancel(conn.timer_at, Timer::Connection(connection));
+        // These reasons mean that this node canceled the dial itself, so they are not failures.
+        let is_canceled = matches!(
             reason,
             Some(
                 CloseReason::Surplus
@@ -127,22 +139,22 @@ impl Node {
                     | CloseReason::Stopped
             )
         );
-        if let (Some(reason), Some(target)) = (reason, &known.target)
-            && known.stage != Stage::Ready
-            && !is_needless
+        if let (Some(reason), Some(target)) = (reason, &conn.target)
+            && conn.stage != Stage::Ready
+            && !is_canceled
         {
             self.notify(Notification::DialFailed { address: target.address, reason });
         }
-        match &known.target {
-            Some(target) => self.on_dialed_connection_lost(connection, target, known.stage),
-            None => self.on_accepted_connection_lost(connection, known.peer),
+        match &conn.target {
+            Some(target) => self.on_dialed_connection_lost(connection, target, conn.stage),
+            None => self.on_accepted_connection_lost(connection, conn.peer),
         }
-        known.target
+        conn.target
     }
 
-    /// Sends a frame of the handshake or keep-alive.
+    /// Sends a handshake or keep-alive frame.
     fn send_on(&mut self, connection: ConnectionId, term: &Term) {
-        // These frames are small, except for a membership that is too long for the others, too.
+        // Only a membership state can exceed the limit, and then peers would reject it as well.
         if let Ok(frame) = message::frame(term, self.config.max_frame) {
             self.actions.push(Action::Send { connection, frame });
         }
@@ -152,61 +164,62 @@ impl Node {
         if self.authenticate(connection, frame) {
             return;
         }
-        let Some(known) = self.connections.get_mut(&connection) else {
+        let Some(conn) = self.connections.get_mut(&connection) else {
             return;
         };
-        known.heard_at = self.now;
-        let is_ready = known.stage == Stage::Ready;
-        let node = known.peer.clone();
+        conn.last_received_at = self.now;
+        let is_ready = conn.stage == Stage::Ready;
+        let node = conn.peer.clone();
         let incoming = Term::decode(frame, self.config.max_frame).map(Incoming::from_term);
-        if let Phase::Named(name) = &known.phase {
-            if !matches!(&incoming, Ok(Ok(Incoming::Hello(said, _))) if said == name) {
+        if let AuthPhase::AwaitingHello(name) = &conn.phase {
+            if !matches!(&incoming, Ok(Ok(Incoming::Hello(claimed, _))) if claimed == name) {
                 return self.refuse(connection, AuthenticationError::Malformed);
             }
-            known.phase = Phase::Over;
+            conn.phase = AuthPhase::Done;
         }
-        let foreign = DecodeError::NotPartisan.into();
+        let not_partisan = DecodeError::NotPartisan.into();
         match incoming {
             Ok(Ok(incoming)) => self.on_incoming(connection, incoming),
-            Ok(Err(_)) if !is_ready => self.close(connection, foreign, false),
+            Ok(Err(_)) if !is_ready => self.close(connection, not_partisan, Flush::No),
             Ok(Err(term)) => self.on_unknown(node, "the connection", &term),
-            // Erlang nodes write some long tuples wrong. The frames behind them are sound.
-            Err(error) => self.on_unreadable(connection, frame, error, foreign),
+            // Stay open: Erlang nodes misencode some long tuples, but later frames are fine.
+            Err(error) => self.on_unreadable(connection, frame, error, not_partisan),
         }
     }
 
     pub(super) fn on_skipped(&mut self, connection: ConnectionId, length: u32, front: &[u8]) {
         let limit = self.max_frame(connection);
-        let Some(known) = self.connections.get_mut(&connection) else {
+        let Some(conn) = self.connections.get_mut(&connection) else {
             return;
         };
-        known.heard_at = self.now;
+        conn.last_received_at = self.now;
         let reason = DecodeError::Oversize { length, limit: limit.try_into().unwrap_or(u32::MAX) };
-        if known.phase == Phase::Over && front.first() == Some(&FORMAT) {
+        if conn.phase == AuthPhase::Done && front.first() == Some(&FORMAT) {
             self.on_unreadable(connection, front, TermError::TooLong { limit }, reason.into());
         } else {
-            self.close(connection, reason.into(), false);
+            self.close(connection, reason.into(), Flush::No);
         }
     }
 
-    /// The acceptor of a connection that this node dialed says its name.
+    /// Handles the acceptor's hello on an outbound connection.
     pub(super) fn on_greeting(&mut self, connection: ConnectionId, name: NodeName) {
-        let Some(known) = self.connections.get_mut(&connection) else {
+        let Some(conn) = self.connections.get_mut(&connection) else {
             return;
         };
-        let (Stage::Nameless, Some(target)) = (known.stage, &known.target) else {
+        let (Stage::AwaitingHello, Some(target)) = (conn.stage, &conn.target) else {
             self.counters.ignored += 1;
             return;
         };
         if let Some(refusal) = target.refusal(self.spec.name(), &name) {
-            return self.close(connection, refusal.into(), false);
+            return self.close(connection, refusal.into(), Flush::No);
         }
         let is_contact = target.name.is_none();
-        known.stage = Stage::Stateless;
-        known.peer = Some(name.clone());
+        conn.stage = Stage::AwaitingState;
+        conn.peer = Some(name.clone());
         if is_contact && self.peers.get(&name).is_some_and(|peer| peer.up) {
-            self.on_contact_answered(connection, &name);
-            return self.close(connection, CloseReason::Surplus, false);
+            // The contact node is already connected, so this connection is redundant.
+            self.on_contact_connected(connection, &name);
+            return self.close(connection, CloseReason::Surplus, Flush::No);
         }
         let me = name_term(self.spec.name());
         self.send_on(
@@ -215,56 +228,57 @@ impl Node {
         );
     }
 
-    /// The peer that dialed this node says its name.
+    /// Handles the connector's hello on an inbound connection.
     pub(super) fn on_hello(&mut self, connection: ConnectionId, name: NodeName, channel: String) {
-        let Some(known) = self.connections.get_mut(&connection) else {
+        let Some(conn) = self.connections.get_mut(&connection) else {
             return;
         };
-        if known.target.is_some() || known.stage != Stage::Nameless {
+        if conn.target.is_some() || conn.stage != Stage::AwaitingHello {
             self.counters.ignored += 1;
             return;
         }
         if name == *self.spec.name() {
-            return self.close(connection, Refusal::SelfConnection.into(), false);
+            return self.close(connection, Refusal::SelfConnection.into(), Flush::No);
         }
-        known.stage = Stage::Ready;
-        known.peer = Some(name.clone());
-        let (state, is_all) = self.consult(|membership, cx| membership.state_for(cx, &name));
+        conn.stage = Stage::Ready;
+        conn.peer = Some(name.clone());
+        let (state, should_close) =
+            self.with_membership(|membership, cx| membership.state_for(cx, &name));
         let undefined = Term::atom("undefined");
         self.send_on(connection, &Term::tuple([Term::atom("state"), undefined, state]));
-        if is_all {
-            return self.close(connection, CloseReason::Left, true);
+        if should_close {
+            return self.close(connection, CloseReason::Left, Flush::Yes);
         }
         self.on_peer_connected(connection, name, channel);
     }
 
-    /// The acceptor of a connection that this node dialed sends its membership.
+    /// Handles the acceptor's membership state, which completes an outbound handshake.
     pub(super) fn on_state(&mut self, connection: ConnectionId, state: &Term) {
-        let Some(known) = self.connections.get(&connection) else {
+        let Some(conn) = self.connections.get(&connection) else {
             return;
         };
-        let (Stage::Stateless, Some(name)) = (known.stage, known.peer.clone()) else {
+        let (Stage::AwaitingState, Some(name)) = (conn.stage, conn.peer.clone()) else {
             self.counters.ignored += 1;
             return;
         };
-        let is_contact = known.target.as_ref().is_some_and(|target| target.join.is_some());
-        let (result, changes) =
-            self.consider(|membership, cx| membership.on_state(cx, &name, state, is_contact));
+        let is_contact = conn.target.as_ref().is_some_and(|target| target.join.is_some());
+        let (result, changes) = self
+            .query_membership(|membership, cx| membership.on_state(cx, &name, state, is_contact));
         match result {
-            Ok(is_kin) => {
-                if let Some(known) = self.connections.get_mut(&connection) {
-                    known.stage = Stage::Ready;
+            Ok(is_rust_peer) => {
+                if let Some(conn) = self.connections.get_mut(&connection) {
+                    conn.stage = Stage::Ready;
                 }
-                self.on_dialed(connection, &name, is_kin, changes);
+                self.on_dialed(connection, &name, is_rust_peer, changes);
             }
             Err(error) => {
                 self.notify(Notification::MembershipRefused { node: Some(name), error });
-                self.close(connection, CloseReason::OTHER_MANAGER, false);
+                self.close(connection, CloseReason::OTHER_MANAGER, Flush::No);
             }
         }
     }
 
-    /// Answers a ping in the form in which it came: the two forms exclude each other.
+    /// Replies to a ping in the same format, because the two ping formats are incompatible.
     pub(super) fn on_ping(
         &mut self,
         connection: ConnectionId,
@@ -274,7 +288,7 @@ impl Node {
     ) {
         let pong = Term::atom("pong");
         let form = if time.is_some() { PingForm::Timed } else { PingForm::Plain };
-        let answer = match time {
+        let reply = match time {
             Some(time) => Term::tuple([pong, name_term(self.spec.name()), id, time]),
             None => Term::tuple([pong, sender.clone(), id]),
         };
@@ -282,47 +296,47 @@ impl Node {
         if let Some(peer) = peer {
             peer.pings = Some(form);
         }
-        self.send_on(connection, &answer);
+        self.send_on(connection, &reply);
     }
 
-    /// Closes the connections of peers that dialed this node and have not made it a member of their
-    /// cluster since. Erlang nodes may lose a join, and cannot repeat it while they are connected.
-    pub(super) fn disconnect_strangers(&mut self) {
-        let is_stranger = |(id, known): (&ConnectionId, &Connection)| {
-            let peer = known.peer.as_ref().and_then(|name| self.peers.get(name));
-            let is_stranger = peer.is_some_and(|peer| peer.addresses.is_empty());
-            let is_silent = self.now.since(known.heard_at) >= self.config.gossip_interval;
-            (!id.is_dialled() && is_stranger && is_silent).then_some(*id)
+    /// Closes idle inbound connections from peers that have not become members. An Erlang node can
+    /// lose a join, and cannot retry it while the connection stays open.
+    pub(super) fn disconnect_idle_non_members(&mut self) {
+        let is_non_member = |(id, conn): (&ConnectionId, &Connection)| {
+            let peer = conn.peer.as_ref().and_then(|name| self.peers.get(name));
+            let is_non_member = peer.is_some_and(|peer| peer.addresses.is_empty());
+            let is_silent = self.now.since(conn.last_received_at) >= self.config.gossip_interval;
+            (!id.is_dialled() && is_non_member && is_silent).then_some(*id)
         };
-        let strangers: Vec<ConnectionId> =
-            self.connections.iter().filter_map(is_stranger).collect();
-        for connection in strangers {
-            self.close(connection, CloseReason::NotWanted, true);
+        let non_members: Vec<ConnectionId> =
+            self.connections.iter().filter_map(is_non_member).collect();
+        for connection in non_members {
+            self.close(connection, CloseReason::NotWanted, Flush::Yes);
         }
     }
 
-    /// Pings a silent peer, or gives it up.
-    pub(super) fn on_silence(&mut self, connection: ConnectionId) {
-        let Some(known) = self.connections.get_mut(&connection) else {
+    /// Enforces the handshake timeout, pings an idle peer, and closes the connection to a dead one.
+    pub(super) fn on_connection_timer(&mut self, connection: ConnectionId) {
+        let Some(conn) = self.connections.get_mut(&connection) else {
             return;
         };
-        if known.stage != Stage::Ready {
-            return self.close(connection, CloseReason::HandshakeTimeout, false);
+        if conn.stage != Stage::Ready {
+            return self.close(connection, CloseReason::HandshakeTimeout, Flush::No);
         }
-        let silence = self.now.since(known.heard_at);
-        let peer = known.peer.as_ref().and_then(|name| self.peers.get(name));
+        let silence = self.now.since(conn.last_received_at);
+        let peer = conn.peer.as_ref().and_then(|name| self.peers.get(name));
         let pings = peer.and_then(|peer| peer.pings);
         if pings.is_some() && silence >= self.config.max_silence {
-            return self.close(connection, CloseReason::PingTimeout, false);
+            return self.close(connection, CloseReason::PingTimeout, Flush::No);
         }
         let due = silence >= self.config.ping_after;
-        // Once a ping is due, it is repeated until the peer answers or is given up.
+        // Once a ping is due, repeat it until the peer replies or `max_silence` is reached.
         let wait = if due { self.config.ping_after / 2 } else { self.config.ping_after - silence };
-        known.timer_at = self.now + wait;
-        self.timers.set(known.timer_at, Timer::Connection(connection));
-        // Some versions understand no pings from the side that accepted.
+        conn.timer_at = self.now + wait;
+        self.timers.set(conn.timer_at, Timer::Connection(connection));
+        // Only the connector pings, because some Partisan versions reject pings from the acceptor.
         if let Some(form) = pings.filter(|_| due && connection.is_dialled()) {
-            let number = self.next_number();
+            let number = self.next_id();
             let id = self.reference(number).to_term();
             let mut ping = alloc::vec![Term::atom("ping"), name_term(self.spec.name()), id];
             if form == PingForm::Timed {

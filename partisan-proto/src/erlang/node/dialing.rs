@@ -1,4 +1,4 @@
-//! Dialing: members that are not connected, and the contacts of joins.
+//! Dials disconnected members and the contact nodes of joins, with exponential backoff.
 
 use core::mem;
 use core::net::SocketAddr;
@@ -13,18 +13,18 @@ use super::{Node, Timer};
 /// How many joins may be in progress.
 const MAX_JOINS: usize = 64;
 
-/// What a connection was dialed for.
+/// The target of an outbound connection.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     pub(super) address: SocketAddr,
-    /// The member that must answer. `None` for a contact, of which only the address is known.
+    /// The expected member. `None` for a contact node, for which only the address is known.
     pub(super) name: Option<NodeName>,
-    /// The number of the join.
+    /// The ID of the join that this dial belongs to, if any.
     pub(super) join: Option<u64>,
 }
 
 impl Target {
-    /// Why the node that answers is not the right one.
+    /// Returns the reason to refuse the node that answered, if it is not the expected one.
     pub(super) fn refusal(&self, me: &NodeName, answered: &NodeName) -> Option<Refusal> {
         if answered == me {
             return Some(Refusal::SelfConnection);
@@ -38,7 +38,7 @@ impl Target {
 pub(super) struct Join {
     number: u64,
     address: SocketAddr,
-    /// The command that waits for the result, and until when.
+    /// The ticket and deadline of a `SyncJoin` that awaits the result.
     waiting: Option<(Ticket, Instant)>,
     /// The node that answered at the address.
     contact: Option<NodeName>,
@@ -47,7 +47,7 @@ pub(super) struct Join {
 
 impl Node {
     fn open(&mut self, target: Target) -> ConnectionId {
-        let connection = ConnectionId::dialled(self.next_number());
+        let connection = ConnectionId::dialled(self.next_id());
         let address = target.address;
         let timeout = self.config.dial_timeout;
         self.add_connection(connection, Some(target));
@@ -55,7 +55,7 @@ impl Node {
         connection
     }
 
-    /// The time until the next attempt. A part of it is random, so that nodes do not dial in step.
+    /// Returns the exponential backoff, with jitter so that nodes do not redial in lockstep.
     fn redial_delay(&mut self, failures: u32) -> Duration {
         let doubled =
             self.config.redial_min.saturating_mul(1 << failures.saturating_sub(1).min(10));
@@ -63,7 +63,7 @@ impl Node {
         delay.saturating_add(self.random.up_to(delay / 4))
     }
 
-    /// Dials a member that has no connection from this node.
+    /// Dials a member, unless an outbound connection to it is open or being opened.
     pub(super) fn dial_member(&mut self, name: &NodeName) {
         let Some(peer) = self.peers.get_mut(name) else {
             return;
@@ -76,7 +76,7 @@ impl Node {
             Outgoing::DialAt(at) => self.timers.cancel(at, Timer::Dial(name.clone())),
             Outgoing::None => {}
         }
-        // A node that came back elsewhere has several descriptions until the old one is removed.
+        // Rotate through the addresses: a node that moved has several specs until the old one goes.
         let address = peer.addresses[peer.failures as usize % peer.addresses.len()];
         let connection = self.open(Target { address, name: Some(name.clone()), join: None });
         if let Some(peer) = self.peers.get_mut(name) {
@@ -95,27 +95,28 @@ impl Node {
         {
             self.on_contact_failed(join);
         }
-        let carries = |outgoing| {
+        let uses_connection = |outgoing| {
             outgoing == Outgoing::Ready(connection) || outgoing == Outgoing::Dialing(connection)
         };
-        let carrier = self.peers.iter_mut().find(|(_, peer)| carries(peer.outgoing));
-        let Some((name, peer)) = carrier else { return };
+        let owner = self.peers.iter_mut().find(|(_, peer)| uses_connection(peer.outgoing));
+        let Some((name, peer)) = owner else { return };
         let name = name.clone();
         peer.outgoing = Outgoing::None;
         peer.failures = if stage == Stage::Ready { 1 } else { peer.failures.saturating_add(1) };
         peer.waiting.clear();
         let failures = peer.failures;
         self.update_up(&name);
-        self.consult(|membership, cx| membership.on_connection_lost(cx, &name, true));
-        let is_kept = self.peers.get(&name).is_some_and(|peer| !peer.addresses.is_empty());
-        if is_kept && !self.stopped {
+        let is_dialed = true;
+        self.with_membership(|membership, cx| membership.on_connection_lost(cx, &name, is_dialed));
+        let is_wanted_peer = self.peers.get(&name).is_some_and(|peer| !peer.addresses.is_empty());
+        if is_wanted_peer && !self.stopped {
             let at = self.now + self.redial_delay(failures);
             self.timers.set(at, Timer::Dial(name.clone()));
             if let Some(peer) = self.peers.get_mut(&name) {
                 peer.outgoing = Outgoing::DialAt(at);
             }
         }
-        self.forget_stranger(&name);
+        self.remove_peer_if_unused(&name);
     }
 
     pub(super) fn join(
@@ -127,7 +128,7 @@ impl Node {
             return Err(CommandError::TooMany);
         }
         self.membership.on_join_command();
-        let number = self.next_number();
+        let number = self.next_id();
         let waiting = waiting.map(|(ticket, deadline)| (ticket, self.now + deadline));
         if let Some((_, deadline)) = waiting {
             self.timers.set(deadline, Timer::JoinDeadline(number));
@@ -154,9 +155,9 @@ impl Node {
         self.timers.set(at, Timer::Join(number));
     }
 
-    /// A node answered the dial of a join. From now on it is dialed as a member.
-    pub(super) fn on_contact_answered(&mut self, connection: ConnectionId, name: &NodeName) {
-        let target = self.connections.get(&connection).and_then(|known| known.target.as_ref());
+    /// Records which node answered a join's dial. From now on it is dialed as a member.
+    pub(super) fn on_contact_connected(&mut self, connection: ConnectionId, name: &NodeName) {
+        let target = self.connections.get(&connection).and_then(|conn| conn.target.as_ref());
         let Some(number) = target.and_then(|target| target.join) else {
             return;
         };
@@ -171,7 +172,7 @@ impl Node {
         }
     }
 
-    /// Messages to a node and back can travel, which ends the wait for a join.
+    /// Completes every `SyncJoin` whose contact node is now connected in both directions.
     pub(super) fn on_contact_up(&mut self, name: &NodeName) {
         let joins = mem::take(&mut self.joins);
         for join in joins {
@@ -185,8 +186,8 @@ impl Node {
         }
     }
 
-    /// Ends the wait for a join with an error. The join goes on.
-    pub(super) fn end_join_wait(&mut self, number: u64, error: CommandError) {
+    /// Fails a pending `SyncJoin` command. The join itself continues in the background.
+    pub(super) fn fail_join_waiter(&mut self, number: u64, error: CommandError) {
         let join = self.joins.iter_mut().find(|join| join.number == number);
         if let Some((ticket, deadline)) = join.and_then(|join| join.waiting.take()) {
             self.timers.cancel(deadline, Timer::JoinDeadline(number));
@@ -195,8 +196,8 @@ impl Node {
         }
     }
 
-    /// Ends all joins, because the node leaves or stops.
-    pub(super) fn end_joins(&mut self) {
+    /// Cancels all joins because the node is leaving or stopping.
+    pub(super) fn cancel_joins(&mut self) {
         for join in mem::take(&mut self.joins) {
             if let Some((ticket, deadline)) = join.waiting {
                 self.timers.cancel(deadline, Timer::JoinDeadline(join.number));

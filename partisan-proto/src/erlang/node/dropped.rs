@@ -1,15 +1,15 @@
-//! What the node drops: it counts all of it, tells the application, and lets no sender wait for ever.
+//! Handles dropped messages: counts them, notifies the application, and unblocks their senders.
 //!
-//! It acknowledges a message that it cannot read, since an Erlang node would repeat that every
-//! second. Nodes of this library get no such acknowledgement, since their applications would
-//! believe it.
+//! The node acknowledges an undecodable message from an Erlang node, which would otherwise
+//! retransmit it every second. It does not acknowledge one from a Rust peer, because that peer's
+//! application would take the acknowledgment as proof of delivery.
 
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::erlang::interface::{RPC_NAME, ReplyTo};
-use crate::erlang::message::{Generic, Incoming, MONITOR, unwrapped};
+use crate::erlang::message::{GenMessage, Incoming, MONITOR, unwrap_envelopes};
 use crate::erlang::notification::Notification;
 use crate::erlang::reference::RefKind;
 use crate::erlang::rpc::{Form, FunctionCall};
@@ -17,35 +17,35 @@ use crate::erlang::term::{MAX_ATOM, Term, TermError, UNREAD};
 use crate::types::{CloseReason, ConnectionId, NodeName};
 
 use super::Node;
-use super::connections::Stage;
+use super::connections::{Flush, Stage};
 
-/// How many notifications the node remembers in order not to repeat them. Further ones wait for the
-/// next gossip interval, at which it forgets them all.
-const MAX_TOLD: usize = 256;
+/// The maximum number of notifications remembered for deduplication. At the limit, new ones are
+/// suppressed until the next gossip interval clears the list.
+const MAX_REPORTED: usize = 256;
 /// How many elements of a tuple a notification shows.
 const MAX_SHOWN: usize = 8;
 
 impl Node {
-    /// Tells the application, unless it was told the same before.
+    /// Notifies the application, unless the same notification has already been reported.
     pub(super) fn notify_once(&mut self, notification: Notification) {
-        if self.told.len() < MAX_TOLD && !self.told.contains(&notification) {
-            self.told.push(notification.clone());
+        if self.reported.len() < MAX_REPORTED && !self.reported.contains(&notification) {
+            self.reported.push(notification.clone());
             self.notify(notification);
         }
     }
 
-    /// Makes room for new notifications, if there is none.
-    pub(super) fn forget_told(&mut self) {
-        if self.told.len() >= MAX_TOLD {
-            self.told.clear();
+    /// Clears the deduplication list if it is full, so that new notifications get through again.
+    pub(super) fn reset_reported_if_full(&mut self) {
+        if self.reported.len() >= MAX_REPORTED {
+            self.reported.clear();
         }
     }
 
-    /// Drops a frame of an unknown form, or such a message for a part of the node itself.
+    /// Drops an unrecognized frame, or an unrecognized message to one of the built-in services.
     pub(super) fn on_unknown(&mut self, node: Option<NodeName>, to: &str, message: &Term) {
         self.counters.ignored += 1;
         let to = shortened(to);
-        let form = form(message);
+        let form = shape(message);
         self.notify_once(Notification::NotUnderstood { node, to, form });
     }
 
@@ -55,8 +55,8 @@ impl Node {
         self.notify_once(Notification::Undeliverable { node, to: shortened(to) });
     }
 
-    /// Drops a frame that is too long or does not decode. If even its first bytes make no sense, and
-    /// the peer has not shaken hands, the connection is closed for this reason.
+    /// Drops a frame that is oversized or undecodable. Closes the connection with `reason` if the
+    /// handshake is incomplete and the frame's prefix is not a message for a process either.
     pub(super) fn on_unreadable(
         &mut self,
         connection: ConnectionId,
@@ -64,41 +64,41 @@ impl Node {
         error: TermError,
         reason: CloseReason,
     ) {
-        let Some(known) = self.connections.get(&connection) else {
+        let Some(conn) = self.connections.get(&connection) else {
             return;
         };
-        let is_ready = known.stage == Stage::Ready;
-        let from = known.peer.clone();
-        let front = Term::decode_front(bytes).filter(|_| !connection.is_dialled());
+        let is_ready = conn.stage == Stage::Ready;
+        let from = conn.peer.clone();
+        let front = Term::decode_prefix(bytes).filter(|_| !connection.is_dialled());
         let forward = match front.and_then(|front| Incoming::from_term(front).ok()) {
             Some(Incoming::Forward { to, acknowledge, message }) => {
                 Some((to, acknowledge, message))
             }
             _ if is_ready => None,
-            _ => return self.close(connection, reason, false),
+            _ => return self.close(connection, reason, Flush::No),
         };
         self.counters.refused += 1;
         self.notify(Notification::FrameRefused { node: from.clone(), error: error.clone() });
         let Some((to, acknowledge, message)) = forward else {
             return;
         };
-        // An Erlang node would repeat it every second, for ever, and never tells its application of
-        // an acknowledgment. A node of this library does, and gives up by itself.
+        // An Erlang node would retransmit forever, and never shows acknowledgments to its
+        // application. A Rust peer does show them, and stops retransmitting on its own timeout.
         if let Some((sender, clock)) = acknowledge
             && to != RefKind::Name(UNREAD.into())
-            && !self.is_kin(&sender)
+            && !self.is_rust_peer(&sender)
         {
             self.acknowledge(&sender, clock);
         }
-        self.end_wait(from, &to, unwrapped(message), error);
+        self.fail_waiter(from, &to, unwrap_envelopes(message), error);
     }
 
-    /// Ends the wait of the caller whose request or answer is unreadable, or of the watcher whose
-    /// reason is.
-    fn end_wait(&mut self, from: Option<NodeName>, to: &RefKind, front: Term, error: TermError) {
+    /// Unblocks whoever waits on an undecodable message: the caller for a request or a reply, or
+    /// the watcher for a `DOWN`. `front` is the decodable prefix of the message.
+    fn fail_waiter(&mut self, from: Option<NodeName>, to: &RefKind, front: Term, error: TermError) {
         let reply_to = match to {
             RefKind::Name(name) if name == MONITOR => {
-                if let Generic::Cast(cast) = Generic::from_term(front, from.as_ref()) {
+                if let GenMessage::Cast(cast) = GenMessage::from_term(front, from.as_ref()) {
                     self.on_signal(from, &cast);
                 }
                 return;
@@ -107,15 +107,15 @@ impl Node {
                 let caller = from.and_then(|from| FunctionCall::caller(&front, &from));
                 caller.map(|(reply_to, _)| reply_to)
             }
-            RefKind::Name(_) => match Generic::from_term(front, from.as_ref()) {
-                Generic::Call { caller, tag, .. } => {
+            RefKind::Name(_) => match GenMessage::from_term(front, from.as_ref()) {
+                GenMessage::Call { caller, tag, .. } => {
                     Some(ReplyTo { caller, form: Form::Call(tag) })
                 }
                 _ => None,
             },
             RefKind::Pid(_) | RefKind::Reference(_) => {
-                if let Some(number) = self.number_of(to) {
-                    self.on_unreadable_answer(number, from, &front, error);
+                if let Some(number) = self.local_id_of(to) {
+                    self.on_unreadable_reply(number, from, &front, error);
                 }
                 return;
             }
@@ -131,8 +131,8 @@ fn shortened(name: &str) -> String {
     name.chars().take(MAX_ATOM).collect()
 }
 
-/// A message without its content, as `{'$gen_cast',{tag,_,_}}`.
-fn form(message: &Term) -> String {
+/// Renders the shape of a message without its content, such as `{'$gen_cast',{tag,_,_}}`.
+fn shape(message: &Term) -> String {
     match message.as_tuple() {
         Some([tag, .., inner]) if matches!(tag.as_atom(), Some("$gen_cast" | "$gen_call")) => {
             format!("{{{tag},{}}}", outline(inner))

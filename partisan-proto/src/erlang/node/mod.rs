@@ -1,4 +1,12 @@
 //! One node of an Erlang cluster as a state machine: events in, actions out.
+//!
+//! Each peer has one outbound connection, which carries this node's messages, and inbound
+//! connections for the peer's messages. A member is *up* while it has both. The membership manager
+//! decides which peers to dial.
+//!
+//! The node has no real Erlang processes. The application registers names, and each outgoing
+//! request gets a synthetic pid that lives until the request completes. The node itself emulates
+//! Partisan's built-in processes for membership, monitors, RPC and broadcast.
 
 mod authenticating;
 mod broadcasts;
@@ -29,7 +37,7 @@ use rand_core::Rng;
 
 use super::config::{Config, Manager};
 use super::interface::{Action, Answer, Command, CommandError, Event, Outbox};
-use super::message::{Incoming, gen_cast, unwrapped};
+use super::message::{Incoming, gen_cast, unwrap_envelopes};
 use super::notification::{Counters, Notification};
 use super::reference::{RefKind, RemoteRef};
 use super::spec::NodeSpec;
@@ -41,15 +49,15 @@ use dialing::Join;
 use membership::{FullMesh, HyParView, Membership};
 use monitors::Owner;
 use peers::Peer;
-use processes::Seen;
+use processes::DedupCache;
 use requests::PendingRequest;
 use timers::{Timer, Timers};
 use watchers::Watchers;
 
-/// A member of an Erlang cluster, or a node that is alone.
+/// The sans-IO state machine of one member of an Erlang cluster.
 ///
-/// It works as the native [`Node`](crate::Node): the driver passes events to [`Node::handle`] and
-/// performs the actions.
+/// It is driven like the native [`Node`](crate::Node): the driver passes events to [`Node::handle`]
+/// and performs the actions.
 #[derive(Debug)]
 pub struct Node {
     config: Config,
@@ -59,9 +67,9 @@ pub struct Node {
     timers: Timers,
     random: Random,
     nonces: Nonces,
-    /// Tells the references of this start of the node from those of earlier ones.
+    /// Distinguishes this run's pids and references from those of earlier runs.
     incarnation: u32,
-    last_number: u64,
+    last_id: u64,
 
     membership: Box<dyn Membership>,
     connections: OrderedMap<ConnectionId, Connection>,
@@ -72,30 +80,30 @@ pub struct Node {
     /// Messages from this node to itself.
     local: VecDeque<(RefKind, Term)>,
     requests: OrderedMap<u64, PendingRequest>,
-    /// How many of the requests are checks of watchers, and not of the application.
+    /// How many of `requests` are watcher liveness checks rather than application requests.
     checks: usize,
-    /// The monitors of this node, by the reference that the other side made.
+    /// This node's monitors, keyed by the reference that the monitored node issued.
     monitors: OrderedMap<RemoteRef, (Owner, NodeName)>,
-    /// The calls whose servers this node monitors, by the same kind of reference.
+    /// The request ID of each call whose server is monitored, keyed by the monitor's reference.
     calls: OrderedMap<RemoteRef, u64>,
-    /// Ends of processes that overtook the answers to their monitor requests.
+    /// `DOWN` messages that overtook the reply to their monitor request.
     early_downs: VecDeque<(RemoteRef, Term)>,
-    /// The monitors of other nodes on processes of this one.
+    /// Remote monitors on this node's processes.
     watchers: Watchers,
-    /// The acknowledged messages that were delivered lately.
-    seen: Seen,
-    /// The broadcasts that were delivered or sent lately.
-    broadcasts: Seen,
-    /// The requests for broadcasts that were made lately.
-    grafts: Seen,
-    /// The notifications that are not repeated.
-    told: Vec<Notification>,
+    /// Recently received messages that required an acknowledgment, for deduplication.
+    seen: DedupCache,
+    /// Recently delivered or sent broadcasts, for deduplication.
+    broadcasts: DedupCache,
+    /// Recently sent grafts, for limiting the attempts per broadcast.
+    grafts: DedupCache,
+    /// Notifications that have already been reported and must not be repeated.
+    reported: Vec<Notification>,
     counters: Counters,
     stopped: bool,
 }
 
 impl Node {
-    /// Starts a node that is alone. The seed comes from the operating system.
+    /// Starts a node as a cluster of one. `seed` should come from the operating system's RNG.
     #[must_use]
     pub fn start(
         now: Instant,
@@ -122,7 +130,7 @@ impl Node {
             timers: Timers::default(),
             random,
             nonces: Nonces::new(seed),
-            last_number: 0,
+            last_id: 0,
             connections: OrderedMap::new(),
             peers: OrderedMap::new(),
             joins: Vec::new(),
@@ -134,10 +142,10 @@ impl Node {
             calls: OrderedMap::new(),
             early_downs: VecDeque::new(),
             watchers: Watchers::default(),
-            seen: Seen::default(),
-            broadcasts: Seen::default(),
-            grafts: Seen::default(),
-            told: Vec::new(),
+            seen: DedupCache::default(),
+            broadcasts: DedupCache::default(),
+            grafts: DedupCache::default(),
+            reported: Vec::new(),
             counters: Counters::default(),
             stopped: false,
         };
@@ -146,7 +154,7 @@ impl Node {
         node
     }
 
-    /// Handles an event. `now` never goes back.
+    /// Handles an event. `now` must be monotonic.
     pub fn handle(&mut self, now: Instant, event: Event, outbox: &mut Outbox) {
         self.now = self.now.max(now);
         mem::swap(&mut self.actions, &mut outbox.actions);
@@ -166,7 +174,7 @@ impl Node {
             Event::Wake => {}
         }
         while let Some(timer) = self.timers.take_due(self.now) {
-            self.fire(timer);
+            self.on_timer(timer);
         }
         while let Some((to, message)) = self.local.pop_front() {
             let me = self.spec.name().clone();
@@ -176,39 +184,39 @@ impl Node {
         outbox.wake_at = self.timers.next();
     }
 
-    /// The description of this node.
+    /// This node's spec: its name, addresses and channels.
     #[must_use]
     pub const fn spec(&self) -> &Arc<NodeSpec> {
         &self.spec
     }
 
-    /// All members, this node included, in Erlang's order. In a HyParView cluster, these are the
-    /// neighbors.
+    /// All members, including this node, in Erlang term order. In a HyParView cluster, these are
+    /// this node and its neighbors.
     pub fn members(&self) -> impl Iterator<Item = &Arc<NodeSpec>> {
         self.membership.members().into_iter()
     }
 
-    /// The nodes to which messages can travel, and back.
+    /// The members that are connected in both directions.
     pub fn connected(&self) -> impl Iterator<Item = &NodeName> {
         self.peers.iter().filter(|(_, peer)| peer.up).map(|(name, _)| name)
     }
 
-    /// How often each event has occurred since the start of the node.
+    /// The event counters since the node started.
     #[must_use]
     pub const fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    fn fire(&mut self, timer: Timer) {
+    fn on_timer(&mut self, timer: Timer) {
         match timer {
-            Timer::Connection(connection) => self.on_silence(connection),
+            Timer::Connection(connection) => self.on_connection_timer(connection),
             Timer::Dial(name) => self.dial_member(&name),
             Timer::Join(number) => self.dial_contact(number),
-            Timer::JoinDeadline(number) => self.end_join_wait(number, CommandError::Timeout),
+            Timer::JoinDeadline(number) => self.fail_join_waiter(number, CommandError::Timeout),
             Timer::Membership => {
                 self.on_membership_interval();
                 self.check_all_watchers();
-                self.forget_told();
+                self.reset_reported_if_full();
             }
             Timer::Request(number) => self.on_request_deadline(number),
             Timer::Retransmit(number) => self.retransmit(number),
@@ -256,34 +264,34 @@ impl Node {
         self.actions.push(Action::Reply { ticket, result });
     }
 
-    /// Whether a peer is known to be a node of this library.
-    fn is_kin(&self, node: &NodeName) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.is_kin)
+    /// Whether a peer is known to run this library rather than Erlang's Partisan.
+    fn is_rust_peer(&self, node: &NodeName) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.is_rust_peer)
     }
 
     fn notify(&mut self, notification: Notification) {
         self.actions.push(Action::Notify(notification));
     }
 
-    const fn next_number(&mut self) -> u64 {
-        self.last_number += 1;
-        self.last_number
+    const fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 
-    /// The pid of the process with this number.
+    /// Returns the synthetic pid for a local ID.
     fn pid(&self, number: u64) -> RemoteRef {
         let text = format!("<{}.{number}.0>", self.incarnation);
         RemoteRef { node: self.spec.name().clone(), kind: RefKind::Pid(text) }
     }
 
-    /// The reference with this number.
+    /// Returns the synthetic Erlang reference for a local ID.
     fn reference(&self, number: u64) -> RemoteRef {
         let text = format!("<0.{}.{number}.0>", self.incarnation);
         RemoteRef { node: self.spec.name().clone(), kind: RefKind::Reference(text) }
     }
 
-    /// The number in a pid or reference that this node made since its start.
-    fn number_of(&self, kind: &RefKind) -> Option<u64> {
+    /// Extracts the local ID from a pid or reference, if this incarnation created it.
+    fn local_id_of(&self, kind: &RefKind) -> Option<u64> {
         let (text, front) = match kind {
             RefKind::Pid(text) => (text, format!("<{}.", self.incarnation)),
             RefKind::Reference(text) => (text, format!("<0.{}.", self.incarnation)),
@@ -293,7 +301,7 @@ impl Node {
     }
 
     fn on_incoming(&mut self, connection: ConnectionId, incoming: Incoming) {
-        let from = self.connections.get(&connection).and_then(|known| known.peer.clone());
+        let from = self.connections.get(&connection).and_then(|conn| conn.peer.clone());
         match incoming {
             Incoming::Greeting(name) => self.on_greeting(connection, name),
             Incoming::Hello(name, channel) => self.on_hello(connection, name, channel),
@@ -307,7 +315,7 @@ impl Node {
                     self.counters.duplicates += 1;
                     return;
                 }
-                self.on_message(from, to, unwrapped(message));
+                self.on_message(from, to, unwrap_envelopes(message));
             }
             Incoming::Membership(message) if !connection.is_dialled() => {
                 self.on_membership_message(from, &message);

@@ -1,4 +1,4 @@
-//! The monitors of this node on processes of others, and their end with a connection.
+//! This node's monitors on remote processes, and their cleanup when a connection is lost.
 
 use alloc::vec::Vec;
 
@@ -18,23 +18,24 @@ use super::watchers::Check;
 pub(super) enum Owner {
     /// The application asked for it.
     Application(MonitorId),
-    /// It watches the process that has the monitor with this number on this node.
+    /// It checks the liveness of the remote process that owns the inbound monitor with this ID.
     Watcher(u64),
 }
 
 impl Node {
-    /// A node has begun a monitor for this one.
-    pub(super) fn keep_monitor(&mut self, monitor: RemoteRef, owner: Owner, node: NodeName) {
+    /// Records a monitor that `node` has confirmed.
+    pub(super) fn add_monitor(&mut self, monitor: RemoteRef, owner: Owner, node: NodeName) {
         if let Owner::Watcher(number) = owner
             && !self.watchers.set_check(number, Check::Alive(monitor.clone()))
         {
-            return self.end_monitor(&node, &monitor);
+            // The watcher's monitor was removed while this liveness check was in flight.
+            return self.send_demonitor(&node, &monitor);
         }
         self.monitors.insert(monitor, (owner, node));
     }
 
-    /// A monitored process has ended.
-    pub(super) fn on_monitor_end(&mut self, owner: Owner, reason: Term) {
+    /// Handles the exit of a monitored process.
+    pub(super) fn on_monitor_down(&mut self, owner: Owner, reason: Term) {
         match owner {
             Owner::Application(monitor) => self.actions.push(Action::Down { monitor, reason }),
             Owner::Watcher(number) => {
@@ -53,46 +54,46 @@ impl Node {
         Ok(Answer::Done)
     }
 
-    /// Ends a monitor here and on the other node, unless it has ended.
+    /// Removes a monitor locally and on the remote node, if it still exists.
     pub(super) fn drop_monitor(&mut self, monitor: &RemoteRef) {
         if let Some((_, node)) = self.monitors.remove(monitor) {
-            self.end_monitor(&node, monitor);
+            self.send_demonitor(&node, monitor);
         }
     }
 
-    /// Tells a node that a monitor is over.
-    pub(super) fn end_monitor(&mut self, node: &NodeName, monitor: &RemoteRef) {
+    /// Asks a node to remove a monitor.
+    pub(super) fn send_demonitor(&mut self, node: &NodeName, monitor: &RemoteRef) {
         let options = Term::list([Term::atom("flush")]);
         let request = Term::tuple([Term::atom("demonitor"), monitor.to_term(), options]);
-        let number = self.next_number();
+        let number = self.next_id();
         let content = gen_call(&self.pid(number), self.demonitor_alias(number), request);
         let _ = self.send_to(node, message::name(MONITOR), content, Origin::Protocol);
     }
 
-    /// A node has no connection to this one any longer, so it forgets all monitors between the two.
-    pub(super) fn forget_monitors(&mut self, node: &NodeName) {
-        self.forget_watchers(node);
-        self.lose_monitors(node);
+    /// Drops the monitors in both directions after a node's last inbound connection has closed.
+    pub(super) fn drop_all_monitors(&mut self, node: &NodeName) {
+        self.remove_watchers(node);
+        self.drop_local_monitors(node);
     }
 
-    /// An Erlang node lost one of several connections to this one.
+    /// Handles the loss of one of several inbound connections from an Erlang node.
     ///
-    /// Partisan 6 forgets the monitors of a channel that has no connection, in both directions and
-    /// without a word. This node cannot know whether there was such a moment, or whether the end of a
-    /// process was lost. So it ends these monitors, and says so, for a node that has kept them.
+    /// When a channel has no connection, Partisan 6 silently drops its monitors in both directions.
+    /// This node cannot tell whether that happened, or whether a `DOWN` was lost. It therefore
+    /// removes the affected monitors, and notifies the peer in case the peer has kept them.
     pub(super) fn on_channel_lost(&mut self, node: &NodeName, channel: &str) {
         self.end_watchers_on(node, channel);
-        // All monitors of this node and the answers to its requests use that channel.
+        // All of this node's monitors and the replies to its requests use the default channel.
         if channel == DEFAULT_CHANNEL {
-            for monitor in self.lose_monitors(node) {
-                self.end_monitor(node, &monitor);
+            for monitor in self.drop_local_monitors(node) {
+                self.send_demonitor(node, &monitor);
             }
             self.fail_requests(node);
         }
     }
 
-    /// Ends the monitors on processes of a node, here only. Returns their references.
-    fn lose_monitors(&mut self, node: &NodeName) -> Vec<RemoteRef> {
+    /// Drops this node's monitors on `node` without notifying it. Returns their references.
+    fn drop_local_monitors(&mut self, node: &NodeName) -> Vec<RemoteRef> {
         let on_node = self.monitors.iter().filter(|(_, (_, of))| of == node);
         let lost: Vec<RemoteRef> = on_node.map(|(monitor, _)| monitor.clone()).collect();
         for monitor in &lost {
@@ -100,7 +101,7 @@ impl Node {
                 Some((Owner::Watcher(number), _)) => {
                     self.watchers.set_check(number, Check::Due);
                 }
-                Some((owner, _)) => self.on_monitor_end(owner, Term::atom("noconnection")),
+                Some((owner, _)) => self.on_monitor_down(owner, Term::atom("noconnection")),
                 None => {}
             }
         }

@@ -1,4 +1,4 @@
-//! Peers: the connections in both directions, and the frames that wait for one.
+//! Per-peer state: the inbound and outbound connections, and the frames queued during a dial.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,23 +16,25 @@ use crate::types::ordered::OrderedMap;
 use crate::types::{ConnectionId, Instant, NodeName};
 
 use super::Node;
+use super::connections::Flush;
 use super::membership::Change;
 
-/// How a peer writes its keep-alives.
+/// The ping format that a peer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PingForm {
-    /// Without the time: 5.0.0 to 5.0.2.
+    /// Without a timestamp: Partisan 5.0.0 to 5.0.2.
     Plain,
-    /// With the time: 5.0.3, and nodes of this library.
+    /// With a timestamp: Partisan 5.0.3, and Rust peers.
     Timed,
 }
 
-/// The connection that carries the messages of this node.
+/// The state of the outbound connection, which carries this node's messages to the peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Outgoing {
-    /// There is none. The node dials at that moment, if at all.
+    /// There is no connection, and no dial is scheduled.
     #[default]
     None,
+    /// A redial is scheduled for this time.
     DialAt(Instant),
     Dialing(ConnectionId),
     Ready(ConnectionId),
@@ -44,9 +46,9 @@ pub(super) struct Peer {
     /// Where the node listens. Empty if it is not a member.
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) outgoing: Outgoing,
-    /// The connections that the node dialed, with the names of their channels.
+    /// The inbound connections from this peer, with their channel names.
     pub(super) incoming: OrderedMap<ConnectionId, String>,
-    /// Whether messages can travel in both directions. The application was told.
+    /// Whether the peer is connected in both directions, as last reported to the application.
     pub(super) up: bool,
     /// Failed dials in a row.
     pub(super) failures: u32,
@@ -54,28 +56,28 @@ pub(super) struct Peer {
     /// Frames for a connection that is being dialed.
     pub(super) waiting: Vec<Bytes>,
     pub(super) pings: Option<PingForm>,
-    /// Whether it is a node of this library.
-    pub(super) is_kin: bool,
+    /// Whether the peer runs this library rather than Erlang's Partisan.
+    pub(super) is_rust_peer: bool,
 }
 
 impl Peer {
     /// Whether a frame can be sent, now or once the connection is open.
-    pub(super) const fn takes_frames(&self) -> bool {
+    pub(super) const fn can_send(&self) -> bool {
         matches!(self.outgoing, Outgoing::Ready(_) | Outgoing::Dialing(_))
     }
 }
 
-/// Whose message it is.
+/// The source of an outgoing message, which decides whether backpressure applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// A request of the application. It fails when the peer reads too slowly.
+    /// Application traffic. Sending fails with `Busy` while the connection is congested.
     Application,
-    /// The node itself, or an answer that somebody waits for.
+    /// Protocol traffic or a reply, which is sent even if the connection is congested.
     Protocol,
 }
 
 impl Node {
-    /// A peer dialed this node and said its name.
+    /// Registers an inbound connection that has completed its handshake.
     pub(super) fn on_peer_connected(
         &mut self,
         connection: ConnectionId,
@@ -85,23 +87,23 @@ impl Node {
         let peer = self.peers.entry(name.clone()).or_default();
         peer.incoming.insert(connection, channel);
         if !matches!(peer.outgoing, Outgoing::Ready(_) | Outgoing::Dialing(_)) {
-            // It lives, so there is no reason to wait for the next attempt.
+            // The peer is evidently alive, so skip the rest of the redial backoff.
             self.dial_member(&name);
         }
         self.update_up(&name);
     }
 
-    /// A connection to a node is ready. The changes follow from what that node told.
+    /// Handles a completed outbound handshake. `changes` resulted from the peer's membership state.
     pub(super) fn on_dialed(
         &mut self,
         connection: ConnectionId,
         name: &NodeName,
-        is_kin: bool,
+        is_rust_peer: bool,
         changes: Vec<Change>,
     ) {
         let peer = self.peers.entry(name.clone()).or_default();
-        peer.is_kin = is_kin;
-        if is_kin {
+        peer.is_rust_peer = is_rust_peer;
+        if is_rust_peer {
             peer.pings = Some(PingForm::Timed);
         }
         peer.failures = 0;
@@ -113,14 +115,14 @@ impl Node {
         if let Outgoing::Ready(previous) | Outgoing::Dialing(previous) = previous
             && previous != connection
         {
-            self.close(previous, crate::types::CloseReason::Surplus, true);
+            self.close(previous, crate::types::CloseReason::Surplus, Flush::Yes);
         }
-        self.on_contact_answered(connection, name);
-        self.make(changes);
+        self.on_contact_connected(connection, name);
+        self.apply_changes(changes);
         self.update_up(name);
         if self.peers.get(name).is_some_and(|peer| peer.addresses.is_empty()) {
-            // It was opened for the frames that waited.
-            self.close(connection, crate::types::CloseReason::NotWanted, true);
+            // The connection was opened only to send the queued frames.
+            self.close(connection, crate::types::CloseReason::NotWanted, Flush::Yes);
         }
     }
 
@@ -138,19 +140,22 @@ impl Node {
         let channel = peer.incoming.remove(&connection);
         let was_last = peer.incoming.is_empty();
         if was_last {
-            self.forget_monitors(&name);
-        } else if let Some(channel) = channel.filter(|_| !peer.is_kin) {
-            // A node of this library has a second connection only until it sees that it is needless.
+            self.drop_all_monitors(&name);
+        } else if let Some(channel) = channel.filter(|_| !peer.is_rust_peer) {
+            // Rust peers are exempt: their second connection is only a short-lived duplicate.
             self.on_channel_lost(&name, &channel);
         }
         self.update_up(&name);
         if was_last {
-            self.consult(|membership, cx| membership.on_connection_lost(cx, &name, false));
+            let is_dialed = false;
+            self.with_membership(|membership, cx| {
+                membership.on_connection_lost(cx, &name, is_dialed)
+            });
         }
-        self.forget_stranger(&name);
+        self.remove_peer_if_unused(&name);
     }
 
-    /// Tells the application when messages can travel, and when they cannot any longer.
+    /// Recomputes whether a peer is up, and emits `NodeUp` or `NodeDown` if that has changed.
     pub(super) fn update_up(&mut self, name: &NodeName) {
         let Some(peer) = self.peers.get_mut(name) else {
             return;
@@ -170,20 +175,20 @@ impl Node {
         }
     }
 
-    /// Forgets a node that is neither a member nor connected.
-    pub(super) fn forget_stranger(&mut self, name: &NodeName) {
-        let forgotten = self.peers.get(name).is_some_and(|peer| {
+    /// Removes the state of a peer that is neither a member nor connected.
+    pub(super) fn remove_peer_if_unused(&mut self, name: &NodeName) {
+        let is_unused = self.peers.get(name).is_some_and(|peer| {
             let dialed = matches!(peer.outgoing, Outgoing::Ready(_) | Outgoing::Dialing(_));
             peer.addresses.is_empty() && peer.incoming.is_empty() && !dialed
         });
-        if forgotten {
+        if is_unused {
             self.peers.remove(name);
         }
     }
 
     pub(super) fn on_congestion(&mut self, connection: ConnectionId, congested: bool) {
-        let carries = |peer: &&mut _| matches!(peer, Peer { outgoing, .. } if *outgoing == Outgoing::Ready(connection));
-        if let Some(peer) = self.peers.values_mut().find(carries) {
+        let uses_connection = |peer: &&mut _| matches!(peer, Peer { outgoing, .. } if *outgoing == Outgoing::Ready(connection));
+        if let Some(peer) = self.peers.values_mut().find(uses_connection) {
             peer.congested = congested;
         }
     }
@@ -204,7 +209,7 @@ impl Node {
         self.transmit(node, frame, origin)
     }
 
-    /// Sends a frame, or keeps it while the connection is being dialed.
+    /// Sends a frame, or queues it while the peer is being dialed.
     pub(super) fn transmit(
         &mut self,
         node: &NodeName,

@@ -1,4 +1,4 @@
-//! Messages that arrive, the names for which they are, and the answers to them.
+//! Name registration, the dispatch of incoming messages, and replies to them.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 use crate::erlang::interface::{
     Action, Answer, BROADCAST_NAME, CommandError, Delivery, Message, RPC_NAME, ReplyTo,
 };
-use crate::erlang::message::{self, Generic, MANAGER, MONITOR, RESERVED, alias_in};
+use crate::erlang::message::{self, GenMessage, MANAGER, MONITOR, RESERVED, alias_in};
 use crate::erlang::reference::{RefKind, RemoteRef};
 use crate::erlang::rpc::{Form, FunctionCall};
 use crate::erlang::term::Term;
@@ -20,19 +20,19 @@ use super::Node;
 use super::broadcasts::is_plumtree;
 use super::peers::Origin;
 
-/// How many messages the node remembers, to drop those that come again. Erlang nodes repeat an
-/// acknowledged one every second, and pass on a broadcast at once.
+/// The capacity of a deduplication cache. It only needs to cover a short time, because Erlang nodes
+/// retransmit unacknowledged messages every second and forward broadcasts immediately.
 const MAX_SEEN: usize = 16_384;
 
-/// Messages that were delivered lately, as hashes.
+/// A bounded FIFO cache of the hashes of recent message IDs.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct DedupCache {
     hashes: OrderedSet<[u8; 16]>,
     order: VecDeque<[u8; 16]>,
 }
 
-impl Seen {
-    /// Returns whether the message is new. It is known by its source and an identifier.
+impl DedupCache {
+    /// Records the message with this source and ID. Returns whether it is new.
     pub(super) fn insert(&mut self, source: &str, id: &Term) -> bool {
         let hash = Self::hash(source, id);
         if !self.hashes.insert(hash) {
@@ -53,7 +53,7 @@ impl Seen {
 
     fn hash(source: &str, id: &Term) -> [u8; 16] {
         let mut bytes = Vec::new();
-        // What was decoded can be encoded.
+        // Encoding cannot fail for a term that was decoded.
         let _ = id.encode(&mut bytes);
         let digest = Sha256::new().chain_update(source).chain_update([0]);
         let digest = digest.chain_update(bytes).finalize();
@@ -68,18 +68,18 @@ impl Node {
     pub(super) fn acknowledge(&mut self, sender: &NodeName, clock: Term) -> bool {
         let is_new = self.seen.insert(sender.as_str(), &clock);
         let ack = Term::tuple([Term::atom("ack"), clock]);
-        // If there is no connection, the message comes again and is acknowledged then.
+        // If the acknowledgment cannot be sent, the sender retransmits and gets one then.
         let _ = self.send_to(sender, message::name(MANAGER), ack, Origin::Protocol);
         is_new
     }
 
-    /// A message arrived for a process of this node.
+    /// Dispatches a message to a local name or pid.
     pub(super) fn on_message(&mut self, from: Option<NodeName>, to: RefKind, message: Term) {
         let name = match to {
             RefKind::Name(name) => name,
             RefKind::Pid(_) => {
-                return match self.number_of(&to) {
-                    Some(number) => self.on_answer(number, from, message),
+                return match self.local_id_of(&to) {
+                    Some(number) => self.on_reply(number, from, message),
                     None => self.counters.undeliverable += 1,
                 };
             }
@@ -94,10 +94,10 @@ impl Node {
             BROADCAST_NAME => self.on_plumtree_message(from, &name, message),
             RPC_NAME => self.on_function_call(from, message),
             _ if self.names.contains(&name) => {
-                let message = match Generic::from_term(message, from.as_ref()) {
-                    Generic::Info(message) => Message::Info(message),
-                    Generic::Cast(message) => Message::Cast(message),
-                    Generic::Call { caller, tag, request } => Message::Call {
+                let message = match GenMessage::from_term(message, from.as_ref()) {
+                    GenMessage::Info(message) => Message::Info(message),
+                    GenMessage::Cast(message) => Message::Cast(message),
+                    GenMessage::Call { caller, tag, request } => Message::Call {
                         request,
                         reply_to: ReplyTo { caller, form: Form::Call(tag) },
                     },
@@ -116,7 +116,7 @@ impl Node {
                 self.on_membership_message(from, message);
             }
             Some([tag, clock]) if tag.as_atom() == Some("ack") => self.on_acknowledged(clock),
-            // Measurements of distances need no answer.
+            // Partisan's distance (latency) probes need no reply.
             Some([tag, _, _, _]) if tag.as_atom() == Some("ping") => self.counters.ignored += 1,
             _ => self.on_unknown(from, MANAGER, message),
         }
@@ -124,7 +124,7 @@ impl Node {
 
     fn decline(&mut self, from: Option<&NodeName>, message: Term) {
         self.counters.declined += 1;
-        if let Generic::Call { caller, tag, .. } = Generic::from_term(message, from) {
+        if let GenMessage::Call { caller, tag, .. } = GenMessage::from_term(message, from) {
             let declined = Term::tuple([Term::atom("error"), Term::atom("declined")]);
             self.answer(ReplyTo { caller, form: Form::Call(tag) }, declined);
         }
@@ -133,12 +133,12 @@ impl Node {
     pub(super) fn is_alive(&self, process: &RefKind) -> bool {
         match process {
             RefKind::Name(name) => {
-                // Partisan 6 monitors the name for function calls before each of them.
+                // `RPC_NAME` must count as alive, because Partisan 6 monitors it before every RPC.
                 let is_own = matches!(name.as_str(), MANAGER | MONITOR | BROADCAST_NAME | RPC_NAME);
                 is_own || self.names.contains(name) || self.config.is_declined(name)
             }
             RefKind::Pid(_) => {
-                self.number_of(process).is_some_and(|number| self.requests.contains_key(&number))
+                self.local_id_of(process).is_some_and(|number| self.requests.contains_key(&number))
             }
             RefKind::Reference(_) => false,
         }
@@ -169,7 +169,7 @@ impl Node {
         }
     }
 
-    /// Sends the answer to a request. A caller that is gone does not need it.
+    /// Sends a reply, and ignores errors because a disconnected caller does not need it.
     pub(super) fn answer(&mut self, to: ReplyTo, reply: Term) {
         let _ = self.respond(to, Ok(reply));
     }
@@ -185,16 +185,16 @@ impl Node {
         Ok(Answer::Done)
     }
 
-    /// Refuses a request: the monitor with which it began ends.
+    /// Rejects a request. For a call, this fires the monitor that the caller set up for it.
     pub(super) fn reject(&mut self, to: ReplyTo, reason: Term) -> Result<Answer, CommandError> {
         let Form::Call(tag) = &to.form else {
             return self.respond(to, Err(reason));
         };
         let me = self.spec.name();
         let monitor = alias_in(tag).filter(|monitor| monitor.node == *me && to.node() != me);
-        let ended = match monitor.and_then(|monitor| self.number_of(&monitor.kind)) {
+        let ended = match monitor.and_then(|monitor| self.local_id_of(&monitor.kind)) {
             Some(number) => self.watchers.is_from(number, to.node()).then_some(number),
-            // Nodes of this library use a pid of its own for each call.
+            // Rust peers use a fresh pid for each call, so the pid identifies the monitor.
             None => self.watchers.newest(&to.caller),
         };
         if let Some(number) = ended {
@@ -222,7 +222,7 @@ impl Node {
         if !self.names.remove(&name) {
             return Err(CommandError::UnknownName(name));
         }
-        self.on_process_end(&RefKind::Name(name), reason);
+        self.on_process_exit(&RefKind::Name(name), reason);
         Ok(Answer::Done)
     }
 }

@@ -1,5 +1,5 @@
-//! Messages to nodes that are not connected: the neighbors pass them on. They may be lost, and arrive
-//! more than once.
+//! Relays messages through neighbors to nodes that are not directly connected. Relayed messages may
+//! be lost or duplicated.
 
 use alloc::vec::Vec;
 
@@ -11,11 +11,11 @@ use crate::types::NodeName;
 use super::Node;
 use super::peers::Origin;
 
-/// How many nodes may pass on a message (`relay_ttl`, less the hop to the first one).
+/// The maximum number of relay hops: Partisan's `relay_ttl`, minus the first hop.
 const MAX_HOPS: i64 = 4;
 
 impl Node {
-    /// Gives a frame for another node to all neighbors. One of them may be connected to that node.
+    /// Sends a frame for `node` to all neighbors. Succeeds if at least one send succeeds.
     pub(super) fn relay(&mut self, node: &NodeName, frame: Term) -> Result<(), CommandError> {
         let relayed = Relayed { node: node.clone(), frame, hops: MAX_HOPS };
         let frame = message::frame(&relayed.to_term(), self.config.max_frame)?;
@@ -28,16 +28,16 @@ impl Node {
         result
     }
 
-    /// A neighbor asks this node to pass on a message. Erlang nodes give it to many others; one is
-    /// enough here, or copies of copies would fill the network.
+    /// Delivers or forwards a relayed message. Erlang nodes forward it to many neighbors. This node
+    /// picks only one, because otherwise the copies would multiply and flood the network.
     pub(super) fn on_relayed(&mut self, from: Option<NodeName>, relayed: Relayed) {
         let frame = Incoming::from_term(relayed.frame.clone());
         let Ok(Incoming::Forward { to, acknowledge: None, message }) = frame else {
             return self.on_unknown(from, "the relay", &relayed.frame);
         };
         if relayed.node == *self.spec.name() {
-            // The neighbor has relayed the message, and the name of its sender is lost.
-            return self.on_message(None, to, message::unwrapped(message));
+            // `from` is only the last hop. The frame does not name the original sender.
+            return self.on_message(None, to, message::unwrap_envelopes(message));
         }
         let limit = self.config.max_frame;
         if self.peers.get(&relayed.node).is_some_and(|peer| peer.up) {

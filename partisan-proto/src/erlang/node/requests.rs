@@ -1,4 +1,8 @@
-//! Requests of the application that wait for an answer, and the monitors that come with calls.
+//! Outgoing requests: calls, RPCs, monitor requests and acknowledged messages.
+//!
+//! Each request has a local ID, from which the node derives the caller's pid and the reply tag. A
+//! request completes on its reply or its timeout. Except for acknowledged messages, it also fails
+//! when the peer goes down. A call usually monitors its server, to fail fast if the server exits.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -17,15 +21,15 @@ use super::peers::{Origin, Outgoing};
 use super::watchers::Check;
 use super::{Node, Timer};
 
-/// How many ends of processes are kept until the answers to their monitor requests arrive.
+/// The maximum number of buffered `DOWN` messages that overtook their monitor reply.
 const MAX_EARLY_DOWNS: usize = 256;
-/// How long the check of a watcher waits for its answer. The next one may follow then.
+/// The timeout of a watcher liveness check. After it expires, the check can be retried.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request that waits for its answer. Its number is that of the pid that calls.
+/// A request that awaits its reply. Its ID is also the ID of the calling pid.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
-    /// `None` for the check of a watcher.
+    /// `None` for a watcher liveness check.
     ticket: Option<Ticket>,
     node: NodeName,
     deadline: Instant,
@@ -38,7 +42,7 @@ enum Kind {
     Call(RemoteRef, Option<RemoteRef>),
     Rpc,
     Monitor(Owner),
-    /// The message, and when it is sent again.
+    /// The encoded frame, and the time of its next retransmission.
     Acknowledged(Bytes, Instant),
 }
 
@@ -49,7 +53,7 @@ impl Node {
         }
         let is_relayed = self.membership.is_partial()
             && to.node != *self.spec.name()
-            && self.peers.get(&to.node).is_none_or(|peer| !peer.takes_frames());
+            && self.peers.get(&to.node).is_none_or(|peer| !peer.can_send());
         if !is_relayed {
             self.send_to(&to.node, to.kind.clone(), message, Origin::Application)?;
         } else {
@@ -58,38 +62,38 @@ impl Node {
         Ok(Answer::Done)
     }
 
-    /// Starts a request. After an error, there is none.
+    /// Starts a request. On error, no request is left pending.
     pub(super) fn request(&mut self, ticket: Ticket, command: Command) -> Result<(), CommandError> {
         if self.requests.len() - self.checks >= self.config.max_requests {
             return Err(CommandError::TooMany);
         }
-        let number = self.next_number();
+        let number = self.next_id();
         match command {
             Command::Call { to, request, timeout } => {
-                self.check_answerable(&to)?;
-                if self.config.monitor_calls && self.has_monitors(&to.node) {
-                    // Its answer comes later, so this takes no time.
+                self.ensure_can_reply(&to)?;
+                if self.config.monitor_calls && self.supports_monitors(&to.node) {
+                    // Pipeline the monitor request with the call, to avoid an extra round trip.
                     let (monitor, request) = self.monitor_request(number, &to);
                     self.send_to(&monitor.node, monitor.kind, request, Origin::Application)?;
                 }
                 let content = gen_call(&self.pid(number), self.alias(number), request);
                 let kind = Kind::Call(to.clone(), None);
-                self.ask(ticket, number, to, content, kind, timeout)
+                self.send_request(ticket, number, to, content, kind, timeout)
             }
             Command::Monitor { target, timeout } => {
-                self.check_answerable(&target)?;
-                if !self.has_monitors(&target.node) {
+                self.ensure_can_reply(&target)?;
+                if !self.supports_monitors(&target.node) {
                     return Err(CommandError::NotInHyParView("monitor processes of Erlang nodes"));
                 }
                 let (to, request) = self.monitor_request(number, &target);
                 let kind = Kind::Monitor(Owner::Application(MonitorId(number)));
-                self.ask(ticket, number, to, request, kind, timeout)
+                self.send_request(ticket, number, to, request, kind, timeout)
             }
             Command::Rpc { node, module, function, arguments, timeout } => {
                 let call = FunctionCall { module, function, arguments };
                 let milliseconds = i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX);
                 let content = call.into_request(&self.pid(number), milliseconds)?;
-                self.ask(
+                self.send_request(
                     ticket,
                     number,
                     RemoteRef::name(node, RPC_NAME),
@@ -101,40 +105,40 @@ impl Node {
             Command::SendAcknowledged { to, message, timeout } => {
                 self.send_acknowledged(ticket, number, to, message, timeout)
             }
-            // All other commands were carried out before.
+            // Unreachable: `on_command` handles all other commands.
             _ => Err(CommandError::Left),
         }
     }
 
-    /// Asks for a monitor on the process that has the monitor with this number.
+    /// Starts a liveness check: monitors `caller`, which owns the inbound monitor `watcher`.
     pub(super) fn monitor_watcher(&mut self, watcher: u64, caller: &RemoteRef) {
-        let number = self.next_number();
+        let number = self.next_id();
         let (to, request) = self.monitor_request(number, caller);
-        // A request that cannot be sent ends as one that is lost.
+        // If the send fails, the request times out as if it had been lost.
         let _ = self.send_to(&to.node, to.kind, request, Origin::Protocol);
         let deadline = self.now + CHECK_TIMEOUT;
         let kind = Kind::Monitor(Owner::Watcher(watcher));
         self.checks += 1;
-        self.wait(number, PendingRequest { ticket: None, node: to.node, deadline, kind });
+        self.add_pending(number, PendingRequest { ticket: None, node: to.node, deadline, kind });
     }
 
-    /// What the answer to a call must contain.
+    /// The tag that the reply to a call must carry.
     fn alias(&self, number: u64) -> Term {
         Term::improper([Term::atom("alias")], self.reference(number).to_term())
     }
 
-    /// Whether a node tells others when its processes end. With the manager of HyParView, Erlang nodes
-    /// answer every request about monitors with the same reference, and tell nothing.
-    fn has_monitors(&self, node: &NodeName) -> bool {
-        !self.membership.is_partial() || node == self.spec.name() || self.is_kin(node)
+    /// Whether monitors work on a node. Erlang nodes that run HyParView reply to every monitor
+    /// request with the same reference, and never send `DOWN`.
+    fn supports_monitors(&self, node: &NodeName) -> bool {
+        !self.membership.is_partial() || node == self.spec.name() || self.is_rust_peer(node)
     }
 
-    /// What the answer to a monitor request must contain. The same pid may have made a call.
+    /// The reply tag of a monitor request. It differs from that of a call by the same pid.
     pub(super) fn monitor_alias(&self, number: u64) -> Term {
         self.numbered_alias(number, 1)
     }
 
-    /// What the answer to the end of a monitor contains. Nothing waits for it.
+    /// The reply tag of a demonitor request. The reply is ignored.
     pub(super) fn demonitor_alias(&self, number: u64) -> Term {
         self.numbered_alias(number, 2)
     }
@@ -152,9 +156,9 @@ impl Node {
         (RemoteRef { node: target.node.clone(), kind: message::name(MONITOR) }, request)
     }
 
-    /// An answer needs a connection from there. Erlang's process for function calls even crashes
-    /// when it cannot answer.
-    fn check_answerable(&self, to: &RemoteRef) -> Result<(), CommandError> {
+    /// Fails unless the target can reply, which requires an inbound connection from its node.
+    /// Erlang's RPC server even crashes if it cannot send its reply.
+    fn ensure_can_reply(&self, to: &RemoteRef) -> Result<(), CommandError> {
         let is_up = self.peers.get(&to.node).is_some_and(|peer| peer.up);
         if !is_up && to.node != *self.spec.name() {
             return Err(CommandError::NotConnected(to.node.clone()));
@@ -165,7 +169,7 @@ impl Node {
         Ok(())
     }
 
-    fn ask(
+    fn send_request(
         &mut self,
         ticket: Ticket,
         number: u64,
@@ -174,9 +178,9 @@ impl Node {
         kind: Kind,
         timeout: Duration,
     ) -> Result<(), CommandError> {
-        self.check_answerable(&to)?;
+        self.ensure_can_reply(&to)?;
         self.send_to(&to.node, to.kind, content, Origin::Application)?;
-        self.wait(
+        self.add_pending(
             number,
             PendingRequest {
                 ticket: Some(ticket),
@@ -188,7 +192,7 @@ impl Node {
         Ok(())
     }
 
-    fn wait(&mut self, number: u64, request: PendingRequest) {
+    fn add_pending(&mut self, number: u64, request: PendingRequest) {
         self.timers.set(request.deadline, Timer::Request(number));
         self.requests.insert(number, request);
     }
@@ -214,11 +218,11 @@ impl Node {
         let me = self.spec.name();
         let frame = forward_acknowledged(me, self.clock(number), &to.kind, content)?;
         let frame = message::frame(&frame, self.config.max_frame)?;
-        let again = self.now + self.config.retransmit_interval;
-        let kind = Kind::Acknowledged(frame.clone(), again);
-        self.timers.set(again, Timer::Retransmit(number));
+        let retransmit_at = self.now + self.config.retransmit_interval;
+        let kind = Kind::Acknowledged(frame.clone(), retransmit_at);
+        self.timers.set(retransmit_at, Timer::Retransmit(number));
         self.send_if_ready(&to.node, frame);
-        self.wait(
+        self.add_pending(
             number,
             PendingRequest {
                 ticket: Some(ticket),
@@ -230,7 +234,7 @@ impl Node {
         Ok(())
     }
 
-    /// Identifies an acknowledged message, also after a restart.
+    /// Returns the ID of an acknowledged message, which is unique across restarts.
     fn clock(&self, number: u64) -> Term {
         Term::tuple([Term::from(u64::from(self.incarnation)), Term::from(number)])
     }
@@ -239,17 +243,17 @@ impl Node {
         let Some(request) = self.requests.get_mut(&number) else {
             return;
         };
-        if let Kind::Acknowledged(frame, again) = &mut request.kind {
-            *again = self.now + self.config.retransmit_interval;
-            self.timers.set(*again, Timer::Retransmit(number));
+        if let Kind::Acknowledged(frame, retransmit_at) = &mut request.kind {
+            *retransmit_at = self.now + self.config.retransmit_interval;
+            self.timers.set(*retransmit_at, Timer::Retransmit(number));
             let node = request.node.clone();
             let frame = frame.clone();
             self.send_if_ready(&node, frame);
         }
     }
 
-    /// Sends an acknowledged message, unless it would have to wait: it is sent again anyway, and
-    /// Erlang nodes deliver each copy.
+    /// Sends an acknowledged message only if the connection is ready. Queuing it would cause
+    /// duplicates, because it is retransmitted anyway and Erlang nodes deliver every copy.
     fn send_if_ready(&mut self, node: &NodeName, frame: Bytes) {
         if self.peers.get(node).is_some_and(|peer| matches!(peer.outgoing, Outgoing::Ready(_))) {
             let _ = self.transmit(node, frame, Origin::Application);
@@ -261,8 +265,8 @@ impl Node {
             Some([_, Term::Integer(number)]) => u64::try_from(*number).unwrap_or_default(),
             _ => 0,
         };
-        let waits = |request: &PendingRequest| matches!(request.kind, Kind::Acknowledged(..));
-        if *clock == self.clock(number) && self.requests.get(&number).is_some_and(waits) {
+        let is_pending = |request: &PendingRequest| matches!(request.kind, Kind::Acknowledged(..));
+        if *clock == self.clock(number) && self.requests.get(&number).is_some_and(is_pending) {
             self.finish(number, Ok(Answer::Done));
         } else {
             self.counters.ignored += 1;
@@ -274,8 +278,8 @@ impl Node {
             return;
         };
         self.timers.cancel(request.deadline, Timer::Request(number));
-        if let Kind::Acknowledged(_, again) = request.kind {
-            self.timers.cancel(again, Timer::Retransmit(number));
+        if let Kind::Acknowledged(_, retransmit_at) = request.kind {
+            self.timers.cancel(retransmit_at, Timer::Retransmit(number));
         }
         if let Kind::Monitor(Owner::Watcher(watcher)) = request.kind {
             self.checks -= 1;
@@ -288,65 +292,67 @@ impl Node {
         }
         if let Kind::Call(_, Some(monitor)) = request.kind {
             self.calls.remove(&monitor);
-            self.end_monitor(&request.node, &monitor);
+            self.send_demonitor(&request.node, &monitor);
         }
-        // Servers may monitor their callers.
+        // The request's pid exits now, and the server may be monitoring it.
         let pid = self.pid(number).kind;
-        self.on_process_end(&pid, &Term::atom("normal"));
+        self.on_process_exit(&pid, &Term::atom("normal"));
     }
 
     pub(super) fn on_request_deadline(&mut self, number: u64) {
         self.finish(number, Err(CommandError::Timeout));
     }
 
-    /// A message arrived for the pid of a request.
-    pub(super) fn on_answer(&mut self, number: u64, from: Option<NodeName>, answer: Term) {
-        if !matches!(answer.as_tuple(), Some([_, _])) {
-            // Partisan 6 sends the end of a process to the pid that asked for the monitor.
-            if !self.on_signal(from.clone(), &answer) {
-                self.on_unknown(from, "the pid of a request", &answer);
+    /// Handles a message addressed to the pid of a request.
+    pub(super) fn on_reply(&mut self, number: u64, from: Option<NodeName>, response: Term) {
+        if !matches!(response.as_tuple(), Some([_, _])) {
+            // Partisan 6 sends `DOWN` directly to the pid that requested the monitor.
+            if !self.on_signal(from.clone(), &response) {
+                self.on_unknown(from, "the pid of a request", &response);
             }
             return;
         }
-        let Some([tag, value]) = elements(answer) else {
+        let Some([tag, value]) = elements(response) else {
             return;
         };
         let is_monitor = tag == self.monitor_alias(number);
         let Some(request) = self.requests.get(&number) else {
             return match monitor_in(&value) {
-                // The request ended before its monitor began.
+                // The request completed before the monitor reply arrived, so remove the monitor.
                 Some(monitor) if is_monitor => {
-                    self.end_monitor(from.as_ref().unwrap_or(&monitor.node), &monitor);
+                    self.send_demonitor(from.as_ref().unwrap_or(&monitor.node), &monitor);
                 }
                 _ if is_monitor || tag == self.demonitor_alias(number) => {}
                 _ => self.counters.ignored += 1,
             };
         };
         let node = request.node.clone();
-        let fits = from.is_none_or(|from| from == node);
+        let is_expected_sender = from.is_none_or(|from| from == node);
         match request.kind {
-            Kind::Monitor(owner) if fits && is_monitor => {
-                self.on_monitor_answer(number, owner, node, value);
+            Kind::Monitor(owner) if is_expected_sender && is_monitor => {
+                self.on_monitor_reply(number, owner, node, value);
             }
-            Kind::Call(_, None) if fits && is_monitor => self.on_call_monitored(number, &value),
-            _ if fits && self.is_result(number, &tag) => {
+            Kind::Call(_, None) if is_expected_sender && is_monitor => {
+                self.on_call_monitored(number, &value)
+            }
+            _ if is_expected_sender && self.is_result(number, &tag) => {
                 self.finish(number, Ok(Answer::Value(value)));
             }
             _ => self.counters.ignored += 1,
         }
     }
 
-    /// A message for the pid of a request cannot be read beyond its front.
-    pub(super) fn on_unreadable_answer(
+    /// Handles a message to a request's pid of which only the prefix `front` could be decoded.
+    pub(super) fn on_unreadable_reply(
         &mut self,
         number: u64,
         from: Option<NodeName>,
         front: &Term,
         error: TermError,
     ) {
-        let asked = self.requests.get(&number).map(|request| &request.node);
+        let callee = self.requests.get(&number).map(|request| &request.node);
         match front.as_tuple() {
-            Some([tag, _]) if asked == from.as_ref() && self.is_result(number, tag) => {
+            Some([tag, _]) if callee == from.as_ref() && self.is_result(number, tag) => {
                 self.finish(number, Err(CommandError::Unreadable(error)));
             }
             _ => {
@@ -355,7 +361,7 @@ impl Node {
         }
     }
 
-    /// Whether an answer with this tag has the result of a call or function call.
+    /// Whether a reply with this tag carries the result of the call or RPC.
     fn is_result(&self, number: u64, tag: &Term) -> bool {
         match self.requests.get(&number).map(|request| &request.kind) {
             Some(Kind::Call(..)) => *tag == self.alias(number),
@@ -364,26 +370,26 @@ impl Node {
         }
     }
 
-    fn on_monitor_answer(&mut self, number: u64, owner: Owner, node: NodeName, answer: Term) {
-        let monitor = monitor_in(&answer);
-        // Erlang nodes refuse to monitor a name that they have never heard.
-        let is_unknown = answer == Term::tuple([Term::atom("error"), Term::atom("badarg")]);
+    fn on_monitor_reply(&mut self, number: u64, owner: Owner, node: NodeName, response: Term) {
+        let monitor = monitor_in(&response);
+        // Erlang nodes reply `badarg` to a monitor request for a name that they have never seen.
+        let is_unknown = response == Term::tuple([Term::atom("error"), Term::atom("badarg")]);
         if monitor.is_none() && !is_unknown {
-            return self.finish(number, Err(CommandError::Refused(answer)));
+            return self.finish(number, Err(CommandError::Refused(response)));
         }
         self.finish(number, Ok(Answer::Monitoring(MonitorId(number))));
         match monitor.map(|monitor| (self.take_early_down(&monitor), monitor)) {
-            Some((None, monitor)) => self.keep_monitor(monitor, owner, node.clone()),
-            Some((Some(reason), _)) => self.on_monitor_end(owner, reason),
-            None => self.on_monitor_end(owner, Term::atom("noproc")),
+            Some((None, monitor)) => self.add_monitor(monitor, owner, node.clone()),
+            Some((Some(reason), _)) => self.on_monitor_down(owner, reason),
+            None => self.on_monitor_down(owner, Term::atom("noproc")),
         }
         self.check_watchers(&node);
     }
 
-    /// The node of a server answers the monitor request that came with a call.
-    fn on_call_monitored(&mut self, number: u64, answer: &Term) {
-        let Some(monitor) = monitor_in(answer) else {
-            // Erlang nodes refuse to monitor a name that they have never heard.
+    /// Handles the reply to the monitor request that accompanied a call.
+    fn on_call_monitored(&mut self, number: u64, response: &Term) {
+        let Some(monitor) = monitor_in(response) else {
+            // Erlang nodes refuse to monitor a name that they have never seen.
             return self.end_call(number, Term::atom("noproc"));
         };
         if let Some(reason) = self.take_early_down(&monitor) {
@@ -397,14 +403,14 @@ impl Node {
         }
     }
 
-    /// The server of a call has ended. Its monitor has ended, too.
+    /// Handles a `DOWN` for the server of a call. The monitor has fired, so needs no demonitor.
     fn end_call(&mut self, number: u64, reason: Term) {
         let Some(request) = self.requests.get_mut(&number) else {
             return;
         };
         if let Kind::Call(server, monitor) = &mut request.kind {
             *monitor = None;
-            // The server may answer all the same: its node only has too many monitors.
+            // `system_limit` means the monitor was evicted, so the server may still reply.
             if reason.as_atom() != Some("system_limit") {
                 let server = server.clone();
                 self.finish(number, Err(CommandError::Ended { server, reason }));
@@ -413,8 +419,8 @@ impl Node {
     }
 
     fn take_early_down(&mut self, monitor: &RemoteRef) -> Option<Term> {
-        let place = self.early_downs.iter().position(|(ended, _)| ended == monitor)?;
-        self.early_downs.remove(place).map(|(_, reason)| reason)
+        let index = self.early_downs.iter().position(|(ended, _)| ended == monitor)?;
+        self.early_downs.remove(index).map(|(_, reason)| reason)
     }
 
     /// Handles the message `{'DOWN', Ref, process, Target, Reason}`. Returns false for any other.
@@ -428,7 +434,7 @@ impl Node {
         down.map(|(monitor, reason)| self.on_down(from, monitor, reason.clone())).is_some()
     }
 
-    /// A monitored process ended. The news may overtake the answer to the monitor request.
+    /// Handles a `DOWN`. Buffers it if it may have overtaken the reply to its monitor request.
     fn on_down(&mut self, from: Option<NodeName>, monitor: RemoteRef, reason: Term) {
         let is_from = |node: &NodeName| from.as_ref().is_none_or(|from| from == node);
         if let Some(number) = self.calls.get(&monitor).copied()
@@ -440,7 +446,7 @@ impl Node {
         match self.monitors.get(&monitor) {
             Some(&(owner, ref node)) if is_from(node) => {
                 self.monitors.remove(&monitor);
-                self.on_monitor_end(owner, reason);
+                self.on_monitor_down(owner, reason);
             }
             None if self.requests.values().any(|request| {
                 let awaits = matches!(request.kind, Kind::Monitor(_) | Kind::Call(_, None));
@@ -456,13 +462,13 @@ impl Node {
         }
     }
 
-    /// Ends the requests to a node that went down. Acknowledged messages are sent again later.
+    /// Fails the requests to a node that went down. Acknowledged messages keep retransmitting.
     pub(super) fn fail_requests(&mut self, node: &NodeName) {
-        let waits = |(number, request): (&u64, &PendingRequest)| {
+        let is_pending = |(number, request): (&u64, &PendingRequest)| {
             let lost = request.node == *node && !matches!(request.kind, Kind::Acknowledged(..));
             lost.then_some(*number)
         };
-        let lost: Vec<u64> = self.requests.iter().filter_map(waits).collect();
+        let lost: Vec<u64> = self.requests.iter().filter_map(is_pending).collect();
         for number in lost {
             self.finish(number, Err(CommandError::ConnectionLost(node.clone())));
         }
@@ -476,9 +482,9 @@ impl Node {
     }
 }
 
-/// The reference in the answer `{ok, Ref}` to a monitor request.
-fn monitor_in(answer: &Term) -> Option<RemoteRef> {
-    match answer.as_tuple()? {
+/// Extracts the reference from the reply `{ok, Ref}` to a monitor request.
+fn monitor_in(response: &Term) -> Option<RemoteRef> {
+    match response.as_tuple()? {
         [tag, monitor] if tag.as_atom() == Some("ok") => RemoteRef::from_term(monitor),
         _ => None,
     }

@@ -1,4 +1,4 @@
-//! Conversations with Erlang nodes, as they were recorded.
+//! Tests that replay frames recorded from real Erlang nodes.
 
 mod authentication;
 mod broadcasts;
@@ -22,7 +22,7 @@ use crate::erlang::message;
 use crate::erlang::testing::{self, frame};
 use crate::types::{CloseReason, Duration};
 
-/// The node numbers its joins and connections together.
+/// The ID is 2 because joins and outbound connections share a counter, and the join takes 1.
 const TO_ALICE: ConnectionId = ConnectionId::dialled(2);
 const FROM_ALICE: ConnectionId = ConnectionId::accepted(1);
 
@@ -51,7 +51,7 @@ impl Bob {
         self.outbox.actions.drain(..).collect()
     }
 
-    fn pass(&mut self, time: Duration) -> Vec<Action> {
+    fn advance(&mut self, time: Duration) -> Vec<Action> {
         self.now += time;
         self.handle(Event::Wake)
     }
@@ -60,17 +60,17 @@ impl Bob {
         self.handle(Event::Command { ticket: Ticket(1), command })
     }
 
-    /// Passes on a recorded frame.
-    fn hear(&mut self, connection: ConnectionId, name: &str) -> Vec<Action> {
-        self.hear_bytes(connection, &frame(name).bytes)
+    /// Feeds the recorded frame with this name to the node.
+    fn receive(&mut self, connection: ConnectionId, name: &str) -> Vec<Action> {
+        self.receive_bytes(connection, &frame(name).bytes)
     }
 
-    fn hear_bytes(&mut self, connection: ConnectionId, bytes: &[u8]) -> Vec<Action> {
+    fn receive_bytes(&mut self, connection: ConnectionId, bytes: &[u8]) -> Vec<Action> {
         self.handle(Event::Received { connection, frame: bytes[4..].to_vec().into() })
     }
 
-    fn hear_term(&mut self, connection: ConnectionId, term: &Term) -> Vec<Action> {
-        self.hear_bytes(connection, &message::frame(term, 1 << 20).unwrap())
+    fn receive_term(&mut self, connection: ConnectionId, term: &Term) -> Vec<Action> {
+        self.receive_bytes(connection, &message::frame(term, 1 << 20).unwrap())
     }
 
     fn connected() -> Self {
@@ -90,9 +90,9 @@ impl Bob {
         let is_open = matches!(opened[0], Action::Open { connection: TO_ALICE, .. });
         assert!(is_open, "{opened:?}");
         assert!(self.handle(Event::Opened { connection }).is_empty());
-        let hello = sent(&self.hear(connection, "hello_acceptor"));
+        let hello = sent(&self.receive(connection, "hello_acceptor"));
         assert_eq!(hello, [frame("hello_default").text]);
-        let joined = self.hear(connection, "state_one");
+        let joined = self.receive(connection, "state_one");
         let gossip = sent(&joined);
         assert!(gossip.iter().all(|text| text.contains("membership_strategy")), "{gossip:?}");
         let greeting = sent(&self.handle(Event::Accepted { connection: FROM_ALICE }));
@@ -102,7 +102,7 @@ impl Bob {
             Term::atom("alice@127.0.0.1"),
             Term::atom("undefined"),
         ]);
-        let up = self.hear_term(FROM_ALICE, &hello);
+        let up = self.receive_term(FROM_ALICE, &hello);
         let is_up = |action: &Action| matches!(action, Action::Notify(Notification::NodeUp(_)));
         assert!(up.iter().any(is_up), "{up:?}");
         assert_eq!(self.node.members().count(), 2);
@@ -135,33 +135,33 @@ fn delivered(actions: &[Action]) -> Delivery {
 }
 
 #[test]
-fn a_recorded_join_makes_a_member() {
+fn recorded_join_adds_a_member() {
     let mut bob = Bob::connected();
-    // Alice is told the membership at each interval.
-    let gossip = sent(&bob.pass(Duration::from_secs(10)));
+    // Bob gossips the membership to alice at every interval.
+    let gossip = sent(&bob.advance(Duration::from_secs(10)));
     assert_eq!(gossip.len(), 1);
     assert!(gossip[0].contains("alice") && gossip[0].contains("bob"));
 }
 
 #[test]
-fn pings_are_answered_in_the_form_in_which_they_come() {
+fn pong_uses_the_format_of_the_ping() {
     let mut bob = Bob::connected();
     for connection in [FROM_ALICE, TO_ALICE] {
-        assert_eq!(sent(&bob.hear(connection, "ping")), [frame("pong").text]);
-        let old = sent(&bob.hear(connection, "ping_old"));
-        assert_eq!(old, [frame("pong_old").text], "the name comes back");
+        assert_eq!(sent(&bob.receive(connection, "ping")), [frame("pong").text]);
+        let old = sent(&bob.receive(connection, "ping_old"));
+        assert_eq!(old, [frame("pong_old").text], "the old format echoes the name");
     }
 }
 
 #[test]
 fn recorded_messages_are_delivered() {
     let mut bob = Bob::connected();
-    assert!(notified(&bob.hear(FROM_ALICE, "to_name"))[0].contains("nothing is registered"));
+    assert!(notified(&bob.receive(FROM_ALICE, "to_name"))[0].contains("nothing is registered"));
     bob.command(Command::Register("sink".into()));
     for (name, expected) in
         [("to_name", "{hello_from,alice,42}"), ("causal", "{c,2}"), ("padded", "{p,1}")]
     {
-        let delivery = delivered(&bob.hear(FROM_ALICE, name));
+        let delivery = delivered(&bob.receive(FROM_ALICE, name));
         assert_eq!(delivery.to, "sink");
         assert_eq!(delivery.from.unwrap().as_str(), "alice@127.0.0.1");
         match delivery.message {
@@ -169,10 +169,10 @@ fn recorded_messages_are_delivered() {
             other => panic!("{other:?}"),
         }
     }
-    let first = bob.hear(FROM_ALICE, "acked");
+    let first = bob.receive(FROM_ALICE, "acked");
     assert_eq!(sent(&first), [frame("ack").text]);
     assert_eq!(first.len(), 2);
-    let again = bob.hear(FROM_ALICE, "acked");
+    let again = bob.receive(FROM_ALICE, "acked");
     assert_eq!(sent(&again), [frame("ack").text], "it is acknowledged, but not delivered twice");
     assert_eq!(again.len(), 1);
 }
@@ -182,7 +182,7 @@ fn a_recorded_call_is_served() {
     let mut bob = Bob::connected();
     bob.command(Command::Register("calc".into()));
     for name in ["gen_call", "call_uri"] {
-        let Message::Call { request, reply_to } = delivered(&bob.hear(FROM_ALICE, name)).message
+        let Message::Call { request, reply_to } = delivered(&bob.receive(FROM_ALICE, name)).message
         else {
             panic!("no call");
         };
@@ -192,17 +192,17 @@ fn a_recorded_call_is_served() {
             assert_eq!(sent(&answer), [frame("gen_reply").text]);
         }
     }
-    let cast = delivered(&bob.hear(FROM_ALICE, "gen_cast")).message;
+    let cast = delivered(&bob.receive(FROM_ALICE, "gen_cast")).message;
     assert_eq!(cast, Message::Cast(Term::atom("note")));
-    let answer = sent(&bob.hear(FROM_ALICE, "rpc_call"));
+    let answer = sent(&bob.receive(FROM_ALICE, "rpc_call"));
     assert_eq!(answer, [frame("rpc_error").text.replace("badarg", "undef")]);
 }
 
 #[test]
-fn a_recorded_monitor_learns_of_the_end() {
+fn recorded_monitor_receives_down() {
     let mut bob = Bob::connected();
     bob.command(Command::Register("sink".into()));
-    let answer = sent(&bob.hear(FROM_ALICE, "monitor"));
+    let answer = sent(&bob.receive(FROM_ALICE, "monitor"));
     let text = &answer[0];
     let monitor = &text[text.find("{ok,").unwrap() + 4..text.len() - 3];
     let recorded = frame("monitor_ok").text;
@@ -210,12 +210,12 @@ fn a_recorded_monitor_learns_of_the_end() {
     let down = bob.command(Command::Unregister { name: "sink".into(), reason: Term::atom("boom") });
     let old = "['bob@127.0.0.1'|<<\"#Ref<0.2171967245.3180593153.89008>\">>]";
     assert_eq!(sent(&down), [frame("down").text.replace(old, monitor)]);
-    let unknown = sent(&bob.hear(FROM_ALICE, "monitor"));
+    let unknown = sent(&bob.receive(FROM_ALICE, "monitor"));
     assert!(unknown[1].contains("noproc"), "{unknown:?}");
-    assert_eq!(sent(&bob.hear(FROM_ALICE, "demonitor")), [frame("demonitor_ok").text]);
+    assert_eq!(sent(&bob.receive(FROM_ALICE, "demonitor")), [frame("demonitor_ok").text]);
 }
 
-/// The requests that are sent: the pid and the tag of each caller.
+/// Returns the caller pid and the reply tag of each sent request.
 fn requests(actions: &[Action]) -> Vec<(RefKind, Term)> {
     let request = |action: &Action| {
         let Action::Send { frame, .. } = action else {
@@ -246,19 +246,19 @@ fn result(actions: &[Action]) -> &Result<Answer, CommandError> {
 }
 
 #[test]
-fn a_call_gets_its_own_answer_or_none() {
+fn call_accepts_only_the_reply_with_its_tag() {
     let mut bob = Bob::connected();
     let timeout = Duration::from_secs(5);
     let request = Term::atom("get");
     let command = Command::Call { to: alice("calc"), request, timeout };
     let (pid, tag) = call(&mut bob, command.clone());
     let answer = |tag: Term| message::forward(&pid, Term::tuple([tag, Term::Integer(7)])).unwrap();
-    assert!(bob.hear_term(FROM_ALICE, &answer(Term::atom("other"))).is_empty());
-    let answered = bob.hear_term(FROM_ALICE, &answer(tag.clone()));
+    assert!(bob.receive_term(FROM_ALICE, &answer(Term::atom("other"))).is_empty());
+    let answered = bob.receive_term(FROM_ALICE, &answer(tag.clone()));
     assert_eq!(result(&answered), &Ok(Answer::Value(Term::Integer(7))));
-    assert!(bob.hear_term(FROM_ALICE, &answer(tag)).is_empty(), "late answers are dropped");
+    assert!(bob.receive_term(FROM_ALICE, &answer(tag)).is_empty(), "late answers are dropped");
     call(&mut bob, command.clone());
-    assert_eq!(result(&bob.pass(timeout)), &Err(CommandError::Timeout));
+    assert_eq!(result(&bob.advance(timeout)), &Err(CommandError::Timeout));
     call(&mut bob, command);
     let reason = CloseReason::ClosedByPeer;
     let lost = bob.handle(Event::Closed { connection: FROM_ALICE, reason });
@@ -267,7 +267,7 @@ fn a_call_gets_its_own_answer_or_none() {
 }
 
 #[test]
-fn an_end_that_overtakes_the_answer_to_its_monitor_is_told() {
+fn down_that_overtakes_the_monitor_reply_is_delivered() {
     let mut bob = Bob::connected();
     let timeout = Duration::from_secs(5);
     let (pid, tag) = call(&mut bob, Command::Monitor { target: alice("calc"), timeout });
@@ -281,28 +281,28 @@ fn an_end_that_overtakes_the_answer_to_its_monitor_is_told() {
     ];
     let down = message::forward(&message::name("partisan_monitor"), gen_cast(Term::tuple(down)));
     let down = down.unwrap();
-    assert!(bob.hear_term(FROM_ALICE, &down).is_empty());
+    assert!(bob.receive_term(FROM_ALICE, &down).is_empty());
     let answer = Term::tuple([tag, Term::tuple([Term::atom("ok"), monitor])]);
-    let told = bob.hear_term(FROM_ALICE, &message::forward(&pid, answer).unwrap());
-    assert!(matches!(result(&told), Ok(Answer::Monitoring(_))));
-    assert!(matches!(&told[1], Action::Down { reason, .. } if *reason == Term::atom("boom")));
-    assert!(bob.hear_term(FROM_ALICE, &down).is_empty());
+    let actions = bob.receive_term(FROM_ALICE, &message::forward(&pid, answer).unwrap());
+    assert!(matches!(result(&actions), Ok(Answer::Monitoring(_))));
+    assert!(matches!(&actions[1], Action::Down { reason, .. } if *reason == Term::atom("boom")));
+    assert!(bob.receive_term(FROM_ALICE, &down).is_empty());
 }
 
 #[test]
-fn a_monitor_on_a_name_that_erlang_has_never_heard_ends_at_once() {
+fn monitor_on_an_unknown_name_fires_immediately() {
     let mut bob = Bob::connected();
     let timeout = Duration::from_secs(5);
     let (pid, tag) = call(&mut bob, Command::Monitor { target: alice("nobody"), timeout });
     let refusal = Term::tuple([Term::atom("error"), Term::atom("badarg")]);
     let answer = message::forward(&pid, Term::tuple([tag, refusal])).unwrap();
-    let told = bob.hear_term(FROM_ALICE, &answer);
-    assert!(matches!(result(&told), Ok(Answer::Monitoring(_))));
-    assert!(matches!(&told[1], Action::Down { reason, .. } if *reason == Term::atom("noproc")));
+    let actions = bob.receive_term(FROM_ALICE, &answer);
+    assert!(matches!(result(&actions), Ok(Answer::Monitoring(_))));
+    assert!(matches!(&actions[1], Action::Down { reason, .. } if *reason == Term::atom("noproc")));
 }
 
 #[test]
-fn a_leave_is_told_and_closes_every_connection() {
+fn leave_is_gossiped_and_closes_every_connection() {
     let mut bob = Bob::connected();
     let left = bob.command(Command::Leave);
     let farewell = &sent(&left)[0];
@@ -312,11 +312,11 @@ fn a_leave_is_told_and_closes_every_connection() {
     let closed = left.iter().filter(|action| matches!(action, Action::Close { .. })).count();
     assert_eq!(closed, 2);
     assert_eq!(bob.node.members().count(), 1);
-    // Alice has not heard of it and dials again.
+    // Alice has missed the leave and dials again.
     bob.handle(Event::Accepted { connection: FROM_ALICE });
-    let state = sent(&bob.hear(FROM_ALICE, "hello_bulk"));
+    let state = sent(&bob.receive(FROM_ALICE, "hello_bulk"));
     assert!(state[0].contains("false"), "{state:?}");
-    assert!(bob.hear(FROM_ALICE, "gossip_two").is_empty());
+    assert!(bob.receive(FROM_ALICE, "gossip_two").is_empty());
     assert_eq!(bob.node.members().count(), 1);
 }
 
@@ -324,46 +324,46 @@ fn a_leave_is_told_and_closes_every_connection() {
 fn a_peer_whose_join_was_lost_can_try_again() {
     let mut bob = Bob::start();
     bob.handle(Event::Accepted { connection: FROM_ALICE });
-    bob.hear(FROM_ALICE, "hello_bulk");
+    bob.receive(FROM_ALICE, "hello_bulk");
     let is_closed = |action: &Action| matches!(action, Action::Close { .. });
-    assert!(!bob.pass(Duration::from_secs(9)).iter().any(is_closed));
-    assert!(bob.pass(Duration::from_secs(11)).iter().any(is_closed));
+    assert!(!bob.advance(Duration::from_secs(9)).iter().any(is_closed));
+    assert!(bob.advance(Duration::from_secs(11)).iter().any(is_closed));
 }
 
 #[test]
-fn a_peer_that_never_agrees_causes_no_storm() {
+fn peer_that_never_converges_causes_no_gossip_storm() {
     let mut bob = Bob::connected();
     let state = Term::decode(&frame("state_one").bytes[4..], 1 << 20).unwrap();
     let content = [Term::atom("alice"), state.as_tuple().unwrap()[2].clone()];
     let gossip = [Term::atom("membership_strategy"), Term::tuple(content)];
     let gossip = message::forward(&message::name(message::MANAGER), Term::tuple(gossip)).unwrap();
     for _ in 0..2 {
-        let answers = (0..100).flat_map(|_| bob.hear_term(FROM_ALICE, &gossip));
+        let answers = (0..100).flat_map(|_| bob.receive_term(FROM_ALICE, &gossip));
         let answers = Vec::from_iter(answers);
         assert_eq!(sent(&answers).len(), 3);
         let noticed =
             |action: &&Action| matches!(action, Action::Notify(Notification::GossipStorm(_)));
         assert_eq!(answers.iter().filter(noticed).count(), 1);
-        bob.pass(Duration::from_secs(10));
+        bob.advance(Duration::from_secs(10));
     }
 }
 
 #[test]
-fn whatever_arrives_does_no_harm() {
+fn unexpected_and_truncated_frames_cause_no_panic() {
     let frames = testing::frames();
     let mut bob = Bob::connected();
     for frame in &frames {
         for connection in [FROM_ALICE, TO_ALICE] {
-            bob.hear_bytes(connection, &frame.bytes);
+            bob.receive_bytes(connection, &frame.bytes);
             let half = frame.bytes.len() / 2;
-            bob.hear_bytes(connection, &frame.bytes[..half.max(4)]);
+            bob.receive_bytes(connection, &frame.bytes[..half.max(4)]);
         }
     }
     let mut stranger = Bob::start();
     for (number, frame) in frames.iter().enumerate() {
         let connection = ConnectionId::accepted(number as u64);
         stranger.handle(Event::Accepted { connection });
-        stranger.hear_bytes(connection, &frame.bytes);
-        stranger.hear_bytes(connection, b"....GET / HTTP/1.1");
+        stranger.receive_bytes(connection, &frame.bytes);
+        stranger.receive_bytes(connection, b"....GET / HTTP/1.1");
     }
 }

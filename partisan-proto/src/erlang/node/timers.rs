@@ -8,17 +8,17 @@ use crate::types::{ConnectionId, Instant, NodeName};
 pub(super) enum Timer {
     /// Ping a silent connection, or close it.
     Connection(ConnectionId),
-    /// Dial a member.
+    /// Redial a member.
     Dial(NodeName),
     /// Dial the contact of a join.
     Join(u64),
-    /// End a wait for a join.
+    /// Time out a `SyncJoin` command.
     JoinDeadline(u64),
-    /// Do what the membership does at intervals.
+    /// Run the membership manager's periodic maintenance.
     Membership,
-    /// End a request whose answer takes too long.
+    /// Time out a pending request.
     Request(u64),
-    /// Send a message again that was not acknowledged.
+    /// Retransmit an unacknowledged message.
     Retransmit(u64),
 }
 

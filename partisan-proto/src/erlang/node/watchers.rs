@@ -1,7 +1,8 @@
-//! The table of the monitors that other nodes have on processes of this one.
+//! The table of remote monitors on this node's processes.
 //!
-//! The node monitors its watchers, since an Erlang process that ends sends no demonitor. When the
-//! table is full, the oldest monitor of the largest group goes.
+//! The remote process that owns a monitor is its *watcher*. This node monitors watchers in return,
+//! because an exiting Erlang process sends no demonitor. Monitors are grouped by node and by the
+//! state of that liveness check. A full table evicts the oldest monitor of the largest group.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,32 +12,32 @@ use crate::erlang::term::Term;
 use crate::types::ordered::{OrderedMap, OrderedSet};
 use crate::types::{Instant, NodeName};
 
-/// A monitor of another node.
+/// A remote monitor on a local process.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    /// The process that asked for it.
+    /// The remote process that requested the monitor.
     pub(super) caller: RemoteRef,
     pub(super) process: RefKind,
-    /// The process as the other node wrote it.
+    /// The monitored process as the peer encoded it, to be echoed in the `DOWN`.
     pub(super) target: Term,
-    /// The channel with which the monitor ends.
+    /// The monitor is removed when this channel loses a connection.
     pub(super) channel: String,
     pub(super) since: Instant,
     pub(super) check: Check,
 }
 
-/// What this node knows of the process that asked for a monitor.
+/// The state of the liveness check on a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Check {
-    /// Nothing.
+    /// The watcher has not been checked yet.
     Due,
-    /// It has asked for a monitor on that process.
+    /// A monitor request for the watcher is in flight.
     Asked,
-    /// It has this monitor on it.
+    /// This node monitors the watcher under this reference.
     Alive(RemoteRef),
 }
 
-/// The monitors of one node whose checks are equally far.
+/// Identifies the monitors that share a node and a [`Check`] state.
 type Group = (NodeName, u8);
 
 impl Check {
@@ -50,7 +51,7 @@ impl Check {
     }
 }
 
-/// All monitors, by the number in the reference that this node made. Older ones have smaller numbers.
+/// All remote monitors, keyed by the local ID in their reference. Older ones have smaller IDs.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     by_number: OrderedMap<u64, Watcher>,
@@ -114,7 +115,7 @@ impl Watchers {
         numbers.filter_map(|number| Some((*number, self.by_number.get(number)?)))
     }
 
-    /// How many monitors of a node are this far.
+    /// Counts a node's monitors that are in the given check state.
     pub(super) fn count(&self, node: &NodeName, check: &Check) -> usize {
         self.groups.get(&check.group(node)).map_or(0, OrderedSet::len)
     }
@@ -125,10 +126,10 @@ impl Watchers {
         Some((number, self.by_number.get(&number)?))
     }
 
-    /// The monitor that makes room for a new one: the oldest of the largest group. So a node that
-    /// fills the table loses only its own monitors, and a flood of unchecked ones ends neither those
-    /// that are known to be alive nor those of the calls that are under way.
-    pub(super) fn surplus(&self) -> Option<(NodeName, u64)> {
+    /// Returns the monitor to evict: the oldest of the largest group. A node that fills the table
+    /// therefore loses only its own monitors. A flood of unchecked monitors evicts neither those
+    /// with live watchers nor the recent ones of calls in flight.
+    pub(super) fn eviction_candidate(&self) -> Option<(NodeName, u64)> {
         let ((node, _), numbers) = self.groups.iter().max_by_key(|(_, numbers)| numbers.len())?;
         Some((node.clone(), *numbers.first()?))
     }

@@ -6,7 +6,7 @@ use core::fmt;
 
 use super::TermError;
 
-/// The greatest length of an atom, in characters. Erlang has the same limit.
+/// The maximum length of an atom, in characters. Erlang has the same limit.
 pub const MAX_ATOM: usize = 255;
 
 /// An Erlang atom: a name of up to [`MAX_ATOM`] characters. Cloning it is cheap.
@@ -25,7 +25,7 @@ impl Atom {
         Ok(Self(text.into()))
     }
 
-    /// Creates an atom from a text that the program itself contains, and that is short enough.
+    /// Creates an atom from a string literal that is known to be short enough.
     pub(crate) fn of(text: &'static str) -> Self {
         debug_assert!(text.len() <= MAX_ATOM);
         Self(text.into())

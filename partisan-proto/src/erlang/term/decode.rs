@@ -3,29 +3,29 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Atom, MAX_DEPTH, MAX_INTEGER, Opaque, OpaqueKind, Term, TermError, Terms};
+use super::{Atom, MAX_DEPTH, MAX_INTEGER, Opaque, OpaqueKind, Term, TermError, Terms, tags};
 
-/// How many parts a term may have, all levels together. Each takes 32 bytes of memory, and an
-/// attacker can write one in a byte.
+/// The maximum total number of subterms in a term. This bounds memory amplification, because one
+/// input byte can decode to a subterm of 32 bytes.
 pub const MAX_TERMS: usize = 1 << 20;
 
-/// The first byte of each term.
+/// The version byte that begins every encoded term.
 pub(in crate::erlang) const FORMAT: u8 = 131;
 const COMPRESSED: u8 = 80;
 /// The tag of a native record, which OTP 29 has.
 pub(super) const RECORD: u8 = 67;
 
-/// How many bytes of an unreadable term [`Term::decode_front`] looks at.
-pub(in crate::erlang) const FRONT: usize = 16 << 10;
-/// How many levels of tuples it reads in part: enough for a call within its wrappers.
-const FRONT_DEPTH: usize = 4;
-/// The atom that stands for what it cannot read.
+/// How many bytes of an undecodable term [`Term::decode_prefix`] examines.
+pub(in crate::erlang) const MAX_PREFIX: usize = 16 << 10;
+/// How many levels of tuples are partially decoded: enough for a call inside its envelopes.
+const MAX_PREFIX_DEPTH: usize = 4;
+/// The placeholder atom for the elements that could not be decoded.
 pub(in crate::erlang) const UNREAD: &str = "$unread";
 
 impl Term {
     /// Reads one term, which may be compressed. `limit` bounds its uncompressed size, in bytes.
     ///
-    /// No more memory is taken than the bytes justify, whatever lengths they claim.
+    /// Allocation is proportional to the actual input, regardless of what its length fields claim.
     ///
     /// # Errors
     /// [`TermError`].
@@ -42,39 +42,40 @@ impl Term {
                 if body.len() != size {
                     return Err(TermError::BadCompression);
                 }
-                whole(&body)
+                decode_exact(&body)
             }
-            [FORMAT, body @ ..] if body.len() <= limit => whole(body),
+            [FORMAT, body @ ..] if body.len() <= limit => decode_exact(body),
             [FORMAT, ..] => Err(TermError::TooLong { limit }),
             [] => Err(TermError::Truncated),
             _ => Err(TermError::NoTerm),
         }
     }
 
-    /// Reads the beginning of a term that is cut off or does not decode. In the outer tuples,
-    /// [`UNREAD`] stands for the first element that fails, and for all behind it.
-    pub(in crate::erlang) fn decode_front(bytes: &[u8]) -> Option<Self> {
+    /// Decodes the prefix of a truncated or invalid term. In the outer tuples, [`UNREAD`] replaces
+    /// the first element that fails to decode and all later ones.
+    pub(in crate::erlang) fn decode_prefix(bytes: &[u8]) -> Option<Self> {
         let inflated;
-        let rest = match &bytes[..bytes.len().min(FRONT)] {
+        let rest = match &bytes[..bytes.len().min(MAX_PREFIX)] {
             [FORMAT, COMPRESSED, _, _, _, _, body @ ..] => {
-                let result = miniz_oxide::inflate::decompress_to_vec_zlib_with_limit(body, FRONT);
+                let result =
+                    miniz_oxide::inflate::decompress_to_vec_zlib_with_limit(body, MAX_PREFIX);
                 inflated = result.unwrap_or_else(|error| error.output);
                 &inflated[..]
             }
             [FORMAT, body @ ..] => body,
             _ => return None,
         };
-        Some(Reader { rest, terms_left: MAX_TERMS }.front(FRONT_DEPTH))
+        Some(Reader { rest, terms_left: MAX_TERMS }.prefix(MAX_PREFIX_DEPTH))
     }
 }
 
-/// The atoms that begin at this place of an opaque term.
+/// Iterates over the consecutive atoms at the start of `rest`, which is part of an opaque term.
 pub(super) fn atoms(rest: &[u8]) -> impl Iterator<Item = Atom> {
     let mut reader = Reader { rest, terms_left: 0 };
     core::iter::from_fn(move || reader.tagged_atom().ok())
 }
 
-fn whole(body: &[u8]) -> Result<Term, TermError> {
+fn decode_exact(body: &[u8]) -> Result<Term, TermError> {
     let mut reader = Reader { rest: body, terms_left: MAX_TERMS };
     let term = reader.term(MAX_DEPTH)?;
     match reader.rest.len() {
@@ -113,31 +114,38 @@ impl<'a> Reader<'a> {
         self.array().map(|bytes| u32::from_be_bytes(bytes) as usize)
     }
 
-    fn spend(&mut self, terms: usize) -> Result<(), TermError> {
+    fn charge_budget(&mut self, terms: usize) -> Result<(), TermError> {
         self.terms_left = self.terms_left.checked_sub(terms).ok_or(TermError::TooManyTerms)?;
         Ok(())
     }
 
     fn term(&mut self, depth: usize) -> Result<Term, TermError> {
-        self.spend(1)?;
+        self.charge_budget(1)?;
         let start = self.rest;
         let [tag] = self.array()?;
         Ok(match tag {
-            97 => Term::Integer(self.u8()? as i64),
-            98 => Term::Integer(i64::from(i32::from_be_bytes(self.array()?))),
-            110 | 111 => self.big_integer(tag)?,
-            70 | 99 => Term::Float(self.float(tag)?),
-            100 | 115 | 118 | 119 => Term::Atom(self.atom(tag)?),
-            104 => self.u8().and_then(|count| self.terms(count, depth)).map(Term::Tuple)?,
-            105 => self.u32().and_then(|count| self.terms(count, depth)).map(Term::Tuple)?,
-            106 => Term::List(Terms::default()),
-            107 | 108 => self.list(tag, depth)?,
-            109 => {
+            tags::SMALL_INTEGER_EXT => Term::Integer(self.u8()? as i64),
+            tags::INTEGER_EXT => Term::Integer(i64::from(i32::from_be_bytes(self.array()?))),
+            tags::SMALL_BIG_EXT | tags::LARGE_BIG_EXT => self.big_integer(tag)?,
+            tags::NEW_FLOAT_EXT | tags::FLOAT_EXT => Term::Float(self.float(tag)?),
+            tags::ATOM_EXT
+            | tags::SMALL_ATOM_EXT
+            | tags::ATOM_UTF8_EXT
+            | tags::SMALL_ATOM_UTF8_EXT => Term::Atom(self.atom(tag)?),
+            tags::SMALL_TUPLE_EXT => {
+                self.u8().and_then(|count| self.terms(count, depth)).map(Term::Tuple)?
+            }
+            tags::LARGE_TUPLE_EXT => {
+                self.u32().and_then(|count| self.terms(count, depth)).map(Term::Tuple)?
+            }
+            tags::NIL_EXT => Term::List(Terms::default()),
+            tags::STRING_EXT | tags::LIST_EXT => self.list(tag, depth)?,
+            tags::BINARY_EXT => {
                 let length = self.u32()?;
                 Term::Binary(self.take(length)?.to_vec())
             }
-            77 => self.bit_string()?,
-            116 => self.map(depth)?,
+            tags::BIT_BINARY_EXT => self.bit_string()?,
+            tags::MAP_EXT => self.map(depth)?,
             _ => {
                 let kind = self.opaque(tag, depth)?;
                 let length = start.len() - self.rest.len();
@@ -146,10 +154,12 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn front(&mut self, depth: usize) -> Term {
-        if let ([104, count, rest @ ..], Some(depth)) = (self.rest, depth.checked_sub(1)) {
+    fn prefix(&mut self, depth: usize) -> Term {
+        if let ([tags::SMALL_TUPLE_EXT, count, rest @ ..], Some(depth)) =
+            (self.rest, depth.checked_sub(1))
+        {
             self.rest = rest;
-            return Term::Tuple((0..*count).map(|_| self.front(depth)).collect());
+            return Term::Tuple((0..*count).map(|_| self.prefix(depth)).collect());
         }
         self.term(MAX_DEPTH).unwrap_or_else(|_| {
             self.rest = &[];
@@ -158,7 +168,7 @@ impl<'a> Reader<'a> {
     }
 
     fn big_integer(&mut self, tag: u8) -> Result<Term, TermError> {
-        let length = if tag == 110 { self.u8()? } else { self.u32()? };
+        let length = if tag == tags::SMALL_BIG_EXT { self.u8()? } else { self.u32()? };
         let [sign] = self.array()?;
         if length > MAX_INTEGER {
             return Err(TermError::LongInteger);
@@ -167,10 +177,10 @@ impl<'a> Reader<'a> {
     }
 
     fn float(&mut self, tag: u8) -> Result<f64, TermError> {
-        let float = if tag == 70 {
+        let float = if tag == tags::NEW_FLOAT_EXT {
             f64::from_be_bytes(self.array()?)
         } else {
-            // The old form is a text of 31 characters, with zeros behind it.
+            // The legacy `FLOAT_EXT` is a zero-padded string of 31 bytes.
             let text = core::str::from_utf8(self.take(31)?).map_err(|_| TermError::BadValue)?;
             text.trim_end_matches('\0').parse().map_err(|_| TermError::BadValue)?
         };
@@ -178,9 +188,13 @@ impl<'a> Reader<'a> {
     }
 
     fn atom(&mut self, tag: u8) -> Result<Atom, TermError> {
-        let length = if matches!(tag, 100 | 118) { self.u16()? } else { self.u8()? };
+        let length = if matches!(tag, tags::ATOM_EXT | tags::ATOM_UTF8_EXT) {
+            self.u16()?
+        } else {
+            self.u8()?
+        };
         let bytes = self.take(length)?;
-        if matches!(tag, 118 | 119) || bytes.is_ascii() {
+        if matches!(tag, tags::ATOM_UTF8_EXT | tags::SMALL_ATOM_UTF8_EXT) || bytes.is_ascii() {
             return Atom::new(core::str::from_utf8(bytes).map_err(|_| TermError::BadValue)?);
         }
         // The old tags are Latin-1, in which each byte is the code of a character.
@@ -190,7 +204,12 @@ impl<'a> Reader<'a> {
     /// An atom with its tag.
     fn tagged_atom(&mut self) -> Result<Atom, TermError> {
         match self.array()? {
-            [tag @ (100 | 115 | 118 | 119)] => self.atom(tag),
+            [
+                tag @ (tags::ATOM_EXT
+                | tags::SMALL_ATOM_EXT
+                | tags::ATOM_UTF8_EXT
+                | tags::SMALL_ATOM_UTF8_EXT),
+            ] => self.atom(tag),
             _ => Err(TermError::BadValue),
         }
     }
@@ -210,7 +229,7 @@ impl<'a> Reader<'a> {
         if count > self.terms_left {
             return Err(TermError::TooManyTerms);
         }
-        // The count is only a claim, so memory grows with what is there.
+        // The count is untrusted, so cap the preallocation.
         to.reserve(count.min(64));
         for _ in 0..count {
             to.push(self.term(depth)?);
@@ -218,15 +237,15 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A list. Its tail may be another list, and that one's tail too: all of them are one list.
+    /// Decodes a list. A tail that is itself a list is flattened iteratively.
     fn list(&mut self, mut tag: u8, depth: usize) -> Result<Term, TermError> {
         let mut elements = Vec::new();
         loop {
             match tag {
-                106 => return Ok(Term::list(elements)),
-                107 => {
+                tags::NIL_EXT => return Ok(Term::list(elements)),
+                tags::STRING_EXT => {
                     let length = self.u16()?;
-                    self.spend(length)?;
+                    self.charge_budget(length)?;
                     let bytes = self.take(length)?.iter();
                     elements.extend(bytes.map(|byte| Term::Integer(i64::from(*byte))));
                     return Ok(Term::list(elements));
@@ -237,7 +256,7 @@ impl<'a> Reader<'a> {
                 }
             }
             tag = *self.rest.first().ok_or(TermError::Truncated)?;
-            if !(106..=108).contains(&tag) {
+            if !(tags::NIL_EXT..=tags::LIST_EXT).contains(&tag) {
                 let tail = self.term(depth.saturating_sub(1))?;
                 return Ok(Term::improper(elements, tail));
             }
@@ -267,20 +286,23 @@ impl<'a> Reader<'a> {
         Ok(Term::Map(pairs.collect()))
     }
 
-    /// Passes over a term that is kept as bytes.
+    /// Skips over a term that is stored as raw bytes, and returns its kind.
     fn opaque(&mut self, tag: u8, depth: usize) -> Result<OpaqueKind, TermError> {
         let (kind, length) = match tag {
-            90 | 114 => {
+            tags::NEWER_REFERENCE_EXT | tags::NEW_REFERENCE_EXT => {
                 let words = self.u16()?;
-                (OpaqueKind::Reference, words * 4 + if tag == 90 { 4 } else { 1 })
+                (
+                    OpaqueKind::Reference,
+                    words * 4 + if tag == tags::NEWER_REFERENCE_EXT { 4 } else { 1 },
+                )
             }
-            101 => (OpaqueKind::Reference, 5),
-            89 => (OpaqueKind::Port, 8),
-            102 => (OpaqueKind::Port, 5),
-            120 => (OpaqueKind::Port, 12),
-            88 => (OpaqueKind::Pid, 12),
-            103 => (OpaqueKind::Pid, 9),
-            112 | 113 => return self.function(tag, depth),
+            tags::REFERENCE_EXT => (OpaqueKind::Reference, 5),
+            tags::NEW_PORT_EXT => (OpaqueKind::Port, 8),
+            tags::PORT_EXT => (OpaqueKind::Port, 5),
+            tags::V4_PORT_EXT => (OpaqueKind::Port, 12),
+            tags::NEW_PID_EXT => (OpaqueKind::Pid, 12),
+            tags::PID_EXT => (OpaqueKind::Pid, 9),
+            tags::NEW_FUN_EXT | tags::EXPORT_EXT => return self.function(tag, depth),
             RECORD => return self.record(depth),
             _ => return Err(TermError::UnknownTag(tag)),
         };
@@ -289,13 +311,13 @@ impl<'a> Reader<'a> {
         Ok(kind)
     }
 
-    /// The number of fields, a byte of flags, the module, the name, the names of the fields, and their
-    /// values.
+    /// Skips over a native record: the field count, a flags byte, the module, the record name, the
+    /// field names and the field values.
     fn record(&mut self, depth: usize) -> Result<OpaqueKind, TermError> {
         let fields = self.u32()?;
         self.take(1)?;
         for _ in 0..fields.saturating_add(2) {
-            self.spend(1)?;
+            self.charge_budget(1)?;
             self.tagged_atom()?;
         }
         self.terms(fields, depth)?;
@@ -304,7 +326,7 @@ impl<'a> Reader<'a> {
 
     fn function(&mut self, tag: u8, depth: usize) -> Result<OpaqueKind, TermError> {
         let depth = depth.checked_sub(1).ok_or(TermError::TooDeep)?;
-        if tag == 113 {
+        if tag == tags::EXPORT_EXT {
             self.tagged_atom()?;
             self.tagged_atom()?;
             self.term(depth)?;

@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter, Write};
 
 use super::{Atom, Term};
 
-/// Words that are atoms only within quotes.
+/// Erlang's reserved words, which must be quoted as atoms.
 const RESERVED: [&str; 28] = [
     "after", "and", "andalso", "band", "begin", "bnot", "bor", "bsl", "bsr", "bxor", "case",
     "catch", "cond", "div", "end", "fun", "if", "let", "not", "of", "or", "orelse", "receive",
@@ -85,7 +85,7 @@ fn separated(f: &mut Formatter<'_>, terms: &[Term]) -> fmt::Result {
     Ok(())
 }
 
-/// The character of a code, if a list that contains it may still be a text.
+/// Returns the character for a printable code. A list of only such codes is shown as a string.
 fn printable(term: &Term) -> Option<char> {
     match term {
         Term::Integer(code) => printable_byte(u8::try_from(*code).ok()?),
@@ -134,7 +134,7 @@ fn binary(f: &mut Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     f.write_str(">>")
 }
 
-/// The shortest digits that give the same float, always with a point.
+/// Writes the shortest representation that round-trips, always with a decimal point.
 fn float(f: &mut Formatter<'_>, value: f64) -> fmt::Result {
     let magnitude = value.abs();
     if magnitude == 0.0 || (1e-3..1e15).contains(&magnitude) || !value.is_finite() {

@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 
 use super::decode::FORMAT;
-use super::{Atom, MAX_DEPTH, Term, TermError};
+use super::{Atom, MAX_DEPTH, Term, TermError, tags};
 
-/// Which of several forms of the same term is written. Erlang nodes read all of them.
+/// Selects among equivalent encodings of a term. Erlang nodes accept all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// Atoms in UTF-8, as OTP 26 and later write them, and one header for each list.
@@ -16,7 +16,7 @@ pub(super) enum Form {
 }
 
 impl Term {
-    /// Appends the term to `bytes`. After an error, a part of it may be there.
+    /// Appends the encoded term to `bytes`. On error, `bytes` may contain partial output.
     ///
     /// # Errors
     /// [`TermError`] if the term is nested too deep or contains a value that Erlang does not have.
@@ -36,7 +36,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// A tag, and a length of 32 bits.
+    /// Writes a tag followed by a 32-bit length.
     fn header(&mut self, tag: u8, length: usize) -> Result<(), TermError> {
         let length = u32::try_from(length);
         let length = length.map_err(|_| TermError::TooLong { limit: u32::MAX as usize })?;
@@ -53,21 +53,21 @@ impl Writer<'_> {
             }
             Term::Float(value) if !value.is_finite() => return Err(TermError::NotFinite),
             Term::Float(value) => {
-                self.bytes.push(70);
+                self.bytes.push(tags::NEW_FLOAT_EXT);
                 self.bytes.extend_from_slice(&value.to_be_bytes());
             }
             Term::Atom(atom) => self.atom(atom),
             Term::Opaque(opaque) => self.bytes.extend_from_slice(opaque.as_bytes()),
             Term::Tuple(elements) => {
                 match u8::try_from(elements.len()) {
-                    Ok(length) => self.bytes.extend_from_slice(&[104, length]),
-                    Err(_) => self.header(105, elements.len())?,
+                    Ok(length) => self.bytes.extend_from_slice(&[tags::SMALL_TUPLE_EXT, length]),
+                    Err(_) => self.header(tags::LARGE_TUPLE_EXT, elements.len())?,
                 }
                 return self.terms(elements, depth);
             }
             Term::Map(map) => {
                 let depth = depth.checked_sub(1).ok_or(TermError::TooDeep)?;
-                self.header(116, map.len())?;
+                self.header(tags::MAP_EXT, map.len())?;
                 for (key, value) in map.iter() {
                     self.term(key, depth)?;
                     self.term(value, depth)?;
@@ -76,14 +76,14 @@ impl Writer<'_> {
             Term::List(elements) => return self.list(elements, depth),
             Term::ImproperList(elements) => return self.improper_list(elements, depth),
             Term::Binary(bytes) => {
-                self.header(109, bytes.len())?;
+                self.header(tags::BINARY_EXT, bytes.len())?;
                 self.bytes.extend_from_slice(bytes);
             }
             Term::BitString(bytes, used) => {
                 if bytes.is_empty() || !(1..=7).contains(used) {
                     return Err(TermError::BadValue);
                 }
-                self.header(77, bytes.len())?;
+                self.header(tags::BIT_BINARY_EXT, bytes.len())?;
                 self.bytes.push(*used);
                 self.bytes.extend_from_slice(bytes);
             }
@@ -98,22 +98,22 @@ impl Writer<'_> {
 
     fn integer(&mut self, value: i64) {
         if let Ok(value) = u8::try_from(value) {
-            self.bytes.extend_from_slice(&[97, value]);
+            self.bytes.extend_from_slice(&[tags::SMALL_INTEGER_EXT, value]);
         } else if let Ok(value) = i32::try_from(value) {
-            self.bytes.push(98);
+            self.bytes.push(tags::INTEGER_EXT);
             self.bytes.extend_from_slice(&value.to_be_bytes());
         } else {
             let magnitude = value.unsigned_abs().to_le_bytes();
             let length = 8 - value.unsigned_abs().leading_zeros() as usize / 8;
-            self.bytes.extend_from_slice(&[110, length as u8, u8::from(value < 0)]);
+            self.bytes.extend_from_slice(&[tags::SMALL_BIG_EXT, length as u8, u8::from(value < 0)]);
             self.bytes.extend_from_slice(&magnitude[..length]);
         }
     }
 
     fn magnitude(&mut self, negative: bool, magnitude: &[u8]) -> Result<(), TermError> {
         match u8::try_from(magnitude.len()) {
-            Ok(length) => self.bytes.extend_from_slice(&[110, length]),
-            Err(_) => self.header(111, magnitude.len())?,
+            Ok(length) => self.bytes.extend_from_slice(&[tags::SMALL_BIG_EXT, length]),
+            Err(_) => self.header(tags::LARGE_BIG_EXT, magnitude.len())?,
         }
         self.bytes.push(u8::from(negative));
         self.bytes.extend_from_slice(magnitude);
@@ -125,14 +125,14 @@ impl Writer<'_> {
         #[cfg(test)]
         if self.form == Form::Partisan {
             let latin1 = text.chars().map(|c| u8::try_from(c).expect("a Latin-1 character"));
-            self.bytes.extend_from_slice(&[100, 0, text.chars().count() as u8]);
+            self.bytes.extend_from_slice(&[tags::ATOM_EXT, 0, text.chars().count() as u8]);
             return self.bytes.extend(latin1);
         }
         match u8::try_from(text.len()) {
-            Ok(length) => self.bytes.extend_from_slice(&[119, length]),
+            Ok(length) => self.bytes.extend_from_slice(&[tags::SMALL_ATOM_UTF8_EXT, length]),
             Err(_) => {
                 // 255 characters have at most 1020 bytes.
-                self.bytes.push(118);
+                self.bytes.push(tags::ATOM_UTF8_EXT);
                 self.bytes.extend_from_slice(&(text.len() as u16).to_be_bytes());
             }
         }
@@ -146,21 +146,21 @@ impl Writer<'_> {
             _ => None,
         };
         if elements.is_empty() {
-            self.bytes.push(106);
+            self.bytes.push(tags::NIL_EXT);
             return Ok(());
         }
         let length = u16::try_from(elements.len());
         if let Ok(length) = length
             && elements.iter().all(|element| byte(element).is_some())
         {
-            self.bytes.push(107);
+            self.bytes.push(tags::STRING_EXT);
             self.bytes.extend_from_slice(&length.to_be_bytes());
             self.bytes.extend(elements.iter().filter_map(byte));
             return Ok(());
         }
-        self.header(108, elements.len())?;
+        self.header(tags::LIST_EXT, elements.len())?;
         self.terms(elements, depth)?;
-        self.bytes.push(106);
+        self.bytes.push(tags::NIL_EXT);
         Ok(())
     }
 
@@ -173,7 +173,7 @@ impl Writer<'_> {
             Form::Partisan => 1,
         };
         for elements in elements.chunks(each) {
-            self.header(108, elements.len())?;
+            self.header(tags::LIST_EXT, elements.len())?;
             elements.iter().try_for_each(|element| self.term(element, depth))?;
         }
         self.term(tail, depth)

@@ -7,7 +7,7 @@ use core::fmt;
 
 use super::{Term, TermError};
 
-/// The greatest size of an integer, in bytes. Larger ones are neither read nor written.
+/// The maximum size of an integer, in bytes. Larger ones are neither decoded nor encoded.
 pub const MAX_INTEGER: usize = 8 * 1024;
 
 /// An integer below `i64::MIN` or above `i64::MAX`. [`Term::from_magnitude`] creates it.
@@ -155,7 +155,7 @@ macro_rules! from_wide {
                 }
                 #[allow(unused_comparisons)]
                 let negative = value < 0;
-                // The absolute value of the smallest integer fits after all.
+                // `i128::MIN` wraps to itself, and its bytes are still the correct magnitude.
                 let value = if negative { value.wrapping_neg() } else { value };
                 let mut magnitude = value.to_le_bytes().to_vec();
                 trim(&mut magnitude);

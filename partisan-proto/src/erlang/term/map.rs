@@ -6,7 +6,7 @@ use core::fmt;
 use super::Term;
 use super::order::cmp_exact;
 
-/// An Erlang map. Its keys are in Erlang's order, each of them once.
+/// An Erlang map. Its keys are unique and sorted in Erlang's order.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Map(Vec<(Term, Term)>);
 
@@ -36,7 +36,7 @@ impl Map {
     /// The value of a key.
     #[must_use]
     pub fn get(&self, key: &Term) -> Option<&Term> {
-        self.find(key).ok().map(|place| &self.0[place].1)
+        self.find(key).ok().map(|index| &self.0[index].1)
     }
 
     /// The value of a key that is an atom.
@@ -49,9 +49,9 @@ impl Map {
     /// Sets the value of a key. Returns the previous value.
     pub fn insert(&mut self, key: Term, value: Term) -> Option<Term> {
         match self.find(&key) {
-            Ok(place) => Some(core::mem::replace(&mut self.0[place].1, value)),
-            Err(place) => {
-                self.0.insert(place, (key, value));
+            Ok(index) => Some(core::mem::replace(&mut self.0[index].1, value)),
+            Err(index) => {
+                self.0.insert(index, (key, value));
                 None
             }
         }
@@ -80,10 +80,10 @@ impl fmt::Debug for Map {
 }
 
 impl FromIterator<(Term, Term)> for Map {
-    /// Of several entries with the same key the last one stays.
+    /// If several entries have the same key, the last one wins.
     fn from_iter<I: IntoIterator<Item = (Term, Term)>>(entries: I) -> Self {
         let mut entries: Vec<_> = entries.into_iter().collect();
-        // The order of equal keys stays, so the last one of them is the newest.
+        // The sort is stable and `dedup_by` keeps the first duplicate, so reverse to keep the last.
         entries.sort_by(|a, b| cmp_exact(&a.0, &b.0));
         entries.reverse();
         entries.dedup_by(|a, b| cmp_exact(&a.0, &b.0).is_eq());
@@ -97,7 +97,7 @@ impl Drop for Map {
         if self.0.iter().any(|(key, value)| key.is_nested() || value.is_nested()) {
             let mut terms = Vec::new();
             self.take_terms(&mut terms);
-            super::drop_flat(terms);
+            super::drop_iteratively(terms);
         }
     }
 }

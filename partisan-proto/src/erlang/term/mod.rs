@@ -12,6 +12,7 @@ mod map;
 mod opaque;
 mod order;
 mod serde;
+mod tags;
 #[cfg(test)]
 mod tests;
 
@@ -22,13 +23,13 @@ use core::ops::Deref;
 
 pub use atom::{Atom, MAX_ATOM};
 pub use decode::MAX_TERMS;
-pub(super) use decode::{FORMAT, FRONT, UNREAD};
+pub(super) use decode::{FORMAT, MAX_PREFIX, UNREAD};
 pub use integer::{BigInteger, MAX_INTEGER};
 pub use map::Map;
 pub use opaque::{Opaque, OpaqueKind};
 pub use serde::{ConvertError, from_term, to_term};
 
-/// How deep terms may be nested. Deeper ones are neither read nor written.
+/// The maximum nesting depth of a term. Deeper terms are neither decoded nor encoded.
 pub const MAX_DEPTH: usize = 256;
 
 /// An Erlang term.
@@ -54,17 +55,17 @@ pub enum Term {
     Map(Map),
     /// A list that ends with the empty list, as usual.
     List(Terms),
-    /// A list that ends with another term, which comes last here. There are at least two terms, and
-    /// the last one is not a list. [`Term::improper`] takes care of that.
+    /// An improper list, with its tail stored as the last element. It has at least two elements,
+    /// and the last is not a list. [`Term::improper`] maintains this invariant.
     ImproperList(Terms),
     /// A binary.
     Binary(Vec<u8>),
-    /// A bit string whose last byte is used in part: its first 1 to 7 bits.
+    /// A bit string: its bytes, and how many leading bits (1 to 7) of the last byte are used.
     BitString(Vec<u8>, u8),
 }
 
 impl Term {
-    /// An atom that the program itself contains.
+    /// Creates an atom from a string literal.
     ///
     /// # Panics
     /// If the text is longer than [`MAX_ATOM`] characters. For other texts use [`Atom::new`].
@@ -206,8 +207,8 @@ impl From<Map> for Term {
     }
 }
 
-/// The elements of a tuple or list. It works as a slice, and however deep it is nested, dropping it
-/// needs little stack.
+/// The elements of a tuple or list. Dereferences to a slice. Dropping it does not recurse, so deep
+/// nesting cannot overflow the stack.
 #[derive(Clone, Default)]
 pub struct Terms(Vec<Term>);
 
@@ -249,13 +250,13 @@ impl fmt::Debug for Terms {
 impl Drop for Terms {
     fn drop(&mut self) {
         if self.0.iter().any(Term::is_nested) {
-            drop_flat(core::mem::take(&mut self.0));
+            drop_iteratively(core::mem::take(&mut self.0));
         }
     }
 }
 
-/// Drops terms one after another instead of one within another.
-fn drop_flat(mut waiting: Vec<Term>) {
+/// Drops nested terms with a work list instead of recursion, to avoid a stack overflow.
+fn drop_iteratively(mut waiting: Vec<Term>) {
     while let Some(mut term) = waiting.pop() {
         match &mut term {
             Term::Tuple(terms) | Term::List(terms) | Term::ImproperList(terms) => {
@@ -267,7 +268,7 @@ fn drop_flat(mut waiting: Vec<Term>) {
     }
 }
 
-/// Why bytes are not a term, or a term cannot be written.
+/// Why a term could not be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TermError {
@@ -277,10 +278,10 @@ pub enum TermError {
     /// Bytes follow the term.
     #[error("{0} bytes follow the term")]
     Trailing(usize),
-    /// The bytes do not begin with the number of the format, 131.
-    #[error("the bytes are no Erlang term: the first one is not 131")]
+    /// The input does not begin with the version byte 131.
+    #[error("the bytes are not an Erlang term: the first one is not 131")]
     NoTerm,
-    /// The tag is none of the External Term Format, or an outdated one.
+    /// The tag is obsolete or not part of the External Term Format.
     #[error("there is no type with the tag {0}")]
     UnknownTag(u8),
     /// The term is nested too deep.
@@ -292,7 +293,7 @@ pub enum TermError {
     /// The term has too many bytes.
     #[error("the term has more than {limit} bytes; send several smaller ones")]
     TooLong {
-        /// The greatest size.
+        /// The maximum size, in bytes.
         limit: usize,
     },
     /// An atom is too long.

@@ -4,8 +4,8 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 
-use super::Atom;
 use super::decode::{RECORD, atoms};
+use super::{Atom, tags};
 
 /// The type of an [`Opaque`] term, in Erlang's order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,7 +44,7 @@ impl Opaque {
         self.kind
     }
 
-    /// The term in the External Term Format, without the number of the format.
+    /// The term in the External Term Format, without the version byte.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
@@ -56,16 +56,16 @@ impl Opaque {
         self.bytes.first() == Some(&RECORD)
     }
 
-    /// The node of a pid, and its text on that node.
+    /// If this is a pid, returns its node and its node-local string form.
     pub(in crate::erlang) fn as_pid(&self) -> Option<(Atom, String)> {
         let body = self.bytes.get(1..).filter(|_| self.kind == OpaqueKind::Pid)?;
         Some((atoms(body).next()?, self.to_string()))
     }
 
-    /// The last `N` numbers of 32 bits before the last `behind` bytes.
-    fn numbers<const N: usize>(&self, behind: usize) -> [u32; N] {
+    /// Reads the last `N` big-endian 32-bit words, ignoring `skip` trailing bytes.
+    fn numbers<const N: usize>(&self, skip: usize) -> [u32; N] {
         let mut numbers = [0; N];
-        let words = self.bytes[..self.bytes.len().saturating_sub(behind)].rchunks_exact(4).take(N);
+        let words = self.bytes[..self.bytes.len().saturating_sub(skip)].rchunks_exact(4).take(N);
         for (number, word) in numbers.iter_mut().rev().zip(words) {
             *number = word.iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
         }
@@ -79,7 +79,7 @@ impl fmt::Display for Opaque {
             OpaqueKind::Pid => {
                 // The creation comes last, with one byte in the old form.
                 let [id, serial] =
-                    self.numbers(if self.bytes.first() == Some(&103) { 1 } else { 4 });
+                    self.numbers(if self.bytes.first() == Some(&tags::PID_EXT) { 1 } else { 4 });
                 write!(f, "<0.{id}.{serial}>")
             }
             OpaqueKind::Reference => {

@@ -1,7 +1,7 @@
 //! Erlang's order of terms.
 //!
-//! All nodes of a cluster must sort their members alike: lists in another order are never equal,
-//! and the nodes would gossip without end.
+//! All nodes must sort the member list identically. Erlang nodes compare the lists as they are, so
+//! a different order would make them gossip forever.
 
 use core::cmp::Ordering;
 
@@ -17,8 +17,8 @@ enum Numbers {
 }
 
 impl Ord for Term {
-    /// Erlang's order (`<`). Terms that are equal in it, such as `1` and `1.0`, are ordered by type,
-    /// the integer first.
+    /// Erlang's term order (`<`). Ties, such as between `1` and `1.0`, are broken by type, with the
+    /// integer first.
     fn cmp(&self, other: &Self) -> Ordering {
         compare(self, other, Numbers::ByValue).then_with(|| cmp_exact(self, other))
     }
@@ -165,7 +165,7 @@ fn cmp_with_float(integer: i64, float: f64) -> Ordering {
     if float.is_nan() || float.abs() > LIMIT || float == LIMIT {
         return if float.is_sign_negative() { Ordering::Greater } else { Ordering::Less };
     }
-    // The cast cuts the fraction off. What is cut off decides between equal whole parts.
+    // The cast truncates. If the integer parts are equal, the fraction decides.
     let whole = float as i64;
     integer.cmp(&whole).then_with(|| (whole as f64).partial_cmp(&float).unwrap_or(Ordering::Equal))
 }

@@ -34,14 +34,15 @@ fn recorded_frames_decode_to_their_terms_and_encode_to_their_bytes() {
         );
         let term = decode(body).unwrap();
         if name != "raw_pid" {
-            // The printed term names the two opaque ones by their bytes.
+            // `raw_pid` is exempt, because its recorded text gives two opaque terms as raw bytes.
             assert_eq!(term.to_string(), text, "{name}");
         }
-        // From OTP 26 on, atoms are short.
+        // OTP 26 and later encode atoms as `SMALL_ATOM_UTF8_EXT` (119).
         let form = if body[3] == 119 { Form::Short } else { Form::Partisan };
         let mut encoded = Vec::new();
         term.encode_as(form, &mut encoded).unwrap();
-        // No form has both short atoms and the nested lists of Partisan's aliases.
+        // Compressed frames cannot be reproduced byte for byte. Nor can plum_db's, because no
+        // `Form` combines short atoms with Partisan's nested alias lists.
         if body[1] == 80 || name.starts_with("plum_db") {
             assert_eq!(decode(&encoded).unwrap(), term, "{name}");
         } else {
@@ -51,7 +52,7 @@ fn recorded_frames_decode_to_their_terms_and_encode_to_their_bytes() {
 }
 
 #[test]
-fn a_frame_that_was_cut_anywhere_is_an_error() {
+fn truncated_frame_is_an_error() {
     for Frame { name, bytes, .. } in testing::frames() {
         for end in 4..bytes.len() {
             assert!(decode(&bytes[4..end]).is_err(), "{name} up to {end}");
@@ -60,7 +61,7 @@ fn a_frame_that_was_cut_anywhere_is_an_error() {
 }
 
 #[test]
-fn lengths_are_not_believed() {
+fn length_fields_are_not_trusted() {
     for tag in [105, 107, 108, 109, 111, 116, 77, 112] {
         let claim = [131, tag, 255, 255, 255, 255, 0, 0];
         assert!(decode(&claim).is_err(), "{tag}");
@@ -246,7 +247,7 @@ fn types_convert_to_terms_and_back() {
 }
 
 #[test]
-fn a_native_record_of_otp_29_passes_as_it_is() {
+fn otp_29_native_record_round_trips() {
     let bytes = testing::from_hex("834300000002007705745f7265637705706f696e7477017877017961016102");
     let record = Term::decode(&bytes, 100).unwrap();
     assert_eq!(record.to_string(), "#t_rec:point{...}");

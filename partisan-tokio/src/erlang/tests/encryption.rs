@@ -18,7 +18,7 @@ fn authority(file: &Path) -> Authority {
     authority
 }
 
-/// The files of a node with a certificate of this authority. It has no name of the node.
+/// Writes a key and a certificate signed by this CA. The certificate does not name the node.
 fn files(folder: &Path, authority: &Authority) -> TlsFiles {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::default().signed_by(&key, authority).unwrap();
@@ -51,20 +51,20 @@ async fn members_with_certificates_of_one_authority_form_a_cluster() {
     let settings = Settings::new("c@127.0.0.1").tls(files);
     let c = Node::start_beside(&native, settings).await.unwrap();
     b.sync_join(c.address(), DEADLINE).await.unwrap();
-    form(&[&a, &b, &c]).await;
+    wait_for_full_mesh(&[&a, &b, &c]).await;
 }
 
 #[tokio::test]
-async fn a_stranger_is_refused_and_learns_why() {
+async fn untrusted_certificate_is_rejected_with_a_reason() {
     let folder = TempDir::new().unwrap();
     let foreign = TempDir::new().unwrap();
     let trusted = folder.path().join("authority.pem");
     let own = files(folder.path(), &authority(&trusted)).authority(&trusted);
     let a = start_with("a", own).await;
     let other = files(foreign.path(), &authority(&foreign.path().join("authority.pem")));
-    let stranger = start_with("stranger", other).await;
-    let mut events = stranger.events();
-    stranger.join(a.address()).await.unwrap();
+    let untrusted = start_with("stranger", other).await;
+    let mut events = untrusted.events();
+    untrusted.join(a.address()).await.unwrap();
     let event = events.next().await.unwrap();
     let NodeEvent::Notification(Notification::DialFailed { reason, .. }) = event else {
         panic!("{event:?}");
@@ -74,16 +74,16 @@ async fn a_stranger_is_refused_and_learns_why() {
 }
 
 #[tokio::test]
-async fn connections_end_when_their_authority_is_dropped() {
+async fn connections_close_when_their_ca_is_no_longer_trusted() {
     let folder = TempDir::new().unwrap();
     let trusted = folder.path().join("authority.pem");
     let old = files(folder.path(), &authority(&trusted));
     let a = start_with("a", old.clone().authority(&trusted)).await;
     let b = start_with("b", old).await;
     b.sync_join(a.address(), DEADLINE).await.unwrap();
-    form(&[&a, &b]).await;
+    wait_for_full_mesh(&[&a, &b]).await;
     files(folder.path(), &authority(&trusted));
-    // The node reads its files again at this interval.
+    // Advance past the certificate reload interval.
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(5)).await;
     tokio::time::resume();
@@ -94,7 +94,7 @@ async fn connections_end_when_their_authority_is_dropped() {
 }
 
 #[tokio::test]
-async fn a_file_that_cannot_be_used_is_named() {
+async fn error_names_the_unusable_tls_file() {
     let folder = TempDir::new().unwrap();
     let missing = TlsFiles::new(folder.path().join("missing.pem"), folder.path().join("node.key"));
     let error = Node::start(Settings::new("a@127.0.0.1").tls(missing)).await.unwrap_err();
@@ -102,7 +102,7 @@ async fn a_file_that_cannot_be_used_is_named() {
 }
 
 #[tokio::test]
-async fn members_prove_their_key_with_and_without_tls() {
+async fn shared_key_authentication_works_with_and_without_tls() {
     let folder = TempDir::new().unwrap();
     let files = files(folder.path(), &authority(&folder.path().join("authority.pem")));
     for tls in [None, Some(files)] {

@@ -29,7 +29,7 @@ async fn eight_nodes_keep_few_neighbors_and_reach_each_other() {
         assert!(matches!(received.content, Content::Broadcast { .. }), "{received:?}");
     }
 
-    // A neighbor answers calls. Others get messages through neighbors.
+    // Calls work between neighbors. Plain messages from other nodes are relayed.
     let calc = nodes[0].register("calc").await.unwrap();
     tokio::spawn(serve(calc));
     let neighbor = nodes[0].view().connected[0].clone();
@@ -59,7 +59,7 @@ async fn eight_nodes_keep_few_neighbors_and_reach_each_other() {
 }
 
 #[tokio::test]
-async fn a_node_with_another_manager_is_told_what_to_set() {
+async fn manager_mismatch_error_names_the_setting() {
     let mesh = super::start("a").await;
     let partial = start("b").await;
     for (node, contact, advice) in [(&mesh, &partial, "hyparview"), (&partial, &mesh, "pluggable")]

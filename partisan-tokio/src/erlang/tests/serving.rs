@@ -11,13 +11,13 @@ struct Adder(i64);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Ask {
+enum AdderCall {
     Plus(i64),
     Stop,
 }
 
 impl Protocol for Adder {
-    type Call = Ask;
+    type Call = AdderCall;
     type Reply = i64;
     type Cast = i64;
 }
@@ -27,13 +27,13 @@ impl GenServer for Adder {
 
     fn handle_call(
         &mut self,
-        call: Ask,
+        call: AdderCall,
         _: Caller<i64>,
         _: &mut ActorContext<'_>,
     ) -> CallResult<Self> {
         match call {
-            Ask::Plus(more) => CallResult::reply(self.0 + more),
-            Ask::Stop => CallResult::Reply(self.0, Next::stop()),
+            AdderCall::Plus(more) => CallResult::reply(self.0 + more),
+            AdderCall::Stop => CallResult::Reply(self.0, Next::stop()),
         }
     }
 
@@ -62,14 +62,14 @@ async fn a_server_of_a_native_node_serves_an_erlang_cluster() {
     member.serve("the same", &adder).await.unwrap();
 
     let server = RemoteRef::name(member.name().clone(), "adder");
-    let ask = async |request: Ask| other.call::<i64>(&server, &request, DEADLINE).await;
-    assert_eq!(ask(Ask::Plus(5)).await, Ok(5));
+    let ask = async |request: AdderCall| other.call::<i64>(&server, &request, DEADLINE).await;
+    assert_eq!(ask(AdderCall::Plus(5)).await, Ok(5));
     other.cast(&server, &20).await.unwrap();
     other.send(&server, &21).await.unwrap();
     let same = RemoteRef::name(member.name().clone(), "the same");
     other.send(&same, &1).await.unwrap();
     // Several tasks serve the Erlang node, so a call may overtake a message.
-    let all_arrive = async { while ask(Ask::Plus(0)).await != Ok(42) {} };
+    let all_arrive = async { while ask(AdderCall::Plus(0)).await != Ok(42) {} };
     tokio::time::timeout(DEADLINE, all_arrive).await.unwrap();
 
     let error = other.call::<i64>(&server, "nonsense", DEADLINE).await.unwrap_err();
@@ -77,13 +77,13 @@ async fn a_server_of_a_native_node_serves_an_erlang_cluster() {
         panic!("{error:?}");
     };
     assert_eq!(reason.as_tuple().unwrap()[0], Term::atom("badarg"));
-    assert_eq!(ask(Ask::Plus(0)).await, Ok(42), "the server goes on");
+    assert_eq!(ask(AdderCall::Plus(0)).await, Ok(42), "the server goes on");
 
     let monitor = other.monitor(&server, DEADLINE).await.unwrap();
-    assert_eq!(ask(Ask::Stop).await, Ok(42));
+    assert_eq!(ask(AdderCall::Stop).await, Ok(42));
     assert_eq!(monitor.ended().await.unwrap(), Term::atom("normal"));
     let reason = Term::atom("noproc");
     let error = CommandError::Ended { server: server.clone(), reason };
-    assert_eq!(ask(Ask::Plus(0)).await, Err(error.into()));
+    assert_eq!(ask(AdderCall::Plus(0)).await, Err(error.into()));
     native.shutdown().await;
 }

@@ -34,7 +34,7 @@ async fn one_port_serves_native_and_erlang_peers() {
     assert!(matches!(stopped, StartError::NativeStopped));
 }
 
-/// Erlang nodes may send before they are greeted. The bytes may come one by one.
+/// Erlang nodes may send before the acceptor's hello, and their bytes may arrive one at a time.
 async fn greets_a_peer_that_speaks_first(member: &Node) {
     let mut stream = TcpStream::connect(member.address()).await.unwrap();
     stream.set_nodelay(true).unwrap();

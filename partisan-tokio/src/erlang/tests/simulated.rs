@@ -16,7 +16,7 @@ async fn add(from: &Node, to: &Node) -> Result<i64, NodeError> {
     from.call(&RemoteRef::name(to.name().clone(), "calc"), &Request::Add(2, 3), DEADLINE).await
 }
 
-/// A cluster survives a cut, a kill and a restart. Returns the fingerprint of its traffic.
+/// Runs a cluster through a partition, a crash and a restart. Returns its traffic fingerprint.
 async fn run(seed: u64) -> u64 {
     let network = SimulatedNetwork::new(seed);
     let a = start_in(&network, "a@one", 0).await;
@@ -30,7 +30,7 @@ async fn run(seed: u64) -> u64 {
     assert!(add(&a, &b).await.is_err());
     assert!(cut_at.elapsed() >= Duration::from_secs(1), "a cut is silent");
     network.heal();
-    form(&[&a, &b]).await;
+    wait_for_full_mesh(&[&a, &b]).await;
     assert_eq!(add(&a, &b).await, Ok(5));
 
     network.kill(b.name().id());
@@ -39,13 +39,13 @@ async fn run(seed: u64) -> u64 {
     let b = start_in(&network, "b@two", 9000).await;
     tokio::spawn(serve(b.register("calc").await.unwrap()));
     b.sync_join(a.address(), HOUR).await.unwrap();
-    form(&[&a, &b]).await;
+    wait_for_full_mesh(&[&a, &b]).await;
     assert_eq!(add(&a, &b).await, Ok(5));
     network.fingerprint()
 }
 
 #[test]
-fn a_cluster_survives_faults_and_each_seed_repeats() {
+fn cluster_survives_faults_and_each_seed_is_deterministic() {
     let run = |seed| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap().block_on(run(seed))

@@ -1,5 +1,12 @@
 //! The full mesh: every node is connected to every other, and all agree on a set of members
 //! (`partisan_pluggable_peer_service_manager` with `partisan_full_membership_strategy`).
+//!
+//! Each node holds a replica of the [`MemberSet`] CRDT and dials every member in it. A node gossips
+//! its whole set to all members periodically and after each change, and the receivers merge it. To
+//! leave, a node removes itself from the set, gossips the result and starts over with a new token.
+//!
+//! Unlike an Erlang node, this node rate-limits the gossip that incoming gossip triggers
+//! ([`MAX_ROUNDS`], [`MAX_CORRECTIONS`]), so a peer that never converges causes no gossip storm.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,58 +26,58 @@ use crate::types::{CloseReason, Duration, Instant, NodeName, Random};
 use super::{Change, Context, Membership};
 use crate::erlang::node::peers::Outgoing;
 
-/// The channel that every Erlang node has beside the default one.
+/// The channel that every Erlang node has in addition to the default channel.
 const MEMBERSHIP_CHANNEL: &str = "partisan_membership";
-/// How often in an interval the node tells all members of changes at once. Further changes wait for
-/// the next interval.
+/// The maximum number of immediate gossip rounds per interval. Further changes spread with the next
+/// periodic gossip.
 const MAX_ROUNDS: u32 = 64;
-/// How often in an interval the node tells a peer what it lacks.
+/// How often per interval the node sends its state to a peer whose state is stale.
 const MAX_CORRECTIONS: u32 = 3;
-/// How long the first dial of a former member that has not heard that this node left is answered with
-/// that news. Members dial every second.
-const FAREWELL: Duration = Duration::from_secs(30);
-/// The same for a former member that was told. It may have dialed before it read the news, and Erlang
-/// nodes take in whatever they learn from a node that they dial. Any later dial is a new join.
-const TOLD_FAREWELL: Duration = Duration::from_secs(3);
+/// How long after leaving the node answers the first dial of each former member with a leave
+/// notice, if that member could not be notified directly. Erlang members redial every second.
+const LEAVE_NOTICE_PERIOD: Duration = Duration::from_secs(30);
+/// The same period for a member that was notified. Its dial may race with the notification, and
+/// Erlang nodes merge the state of any node that they dial. A later dial counts as a new join.
+const NOTIFIED_LEAVE_NOTICE_PERIOD: Duration = Duration::from_secs(3);
 
-/// The set of members, and how it spreads.
+/// The full-mesh membership manager.
 #[derive(Debug)]
 pub(in crate::erlang::node) struct FullMesh {
     me: Arc<NodeSpec>,
     members: MemberSet,
-    /// The frame that tells the present membership, once it was needed.
+    /// The cached gossip frame for the current membership, encoded on first use.
     gossip: Option<Bytes>,
-    /// What the node tells its former cluster for a while after it left.
-    farewell: Option<Farewell>,
-    /// How often the node may still tell all members of a change before the next interval.
+    /// Set for a while after this node has left a cluster.
+    leave_notice: Option<LeaveNotice>,
+    /// The number of immediate gossip rounds left in this interval.
     rounds_left: u32,
-    /// How often each node was told the membership in this interval because it lacked something.
+    /// How many stale states each peer has sent in this interval.
     corrections: OrderedMap<NodeName, u32>,
 }
 
-/// What a node that left its cluster still has to say to the former members.
+/// Informs former members that still dial this node that it has left.
 #[derive(Debug)]
-struct Farewell {
+struct LeaveNotice {
     /// The former membership, without this node.
     members: MemberSet,
-    /// Until when the first dial of each former member is answered with it.
+    /// For each former member, the deadline until which its first dial receives `members`.
     until: OrderedMap<NodeName, Instant>,
 }
 
 impl FullMesh {
-    /// A node that is alone.
+    /// Creates a membership that contains only this node.
     pub(in crate::erlang::node) fn new(me: Arc<NodeSpec>, random: &mut Random) -> Self {
         Self {
-            members: MemberSet::alone(Arc::clone(&me), new_token(random)),
+            members: MemberSet::singleton(Arc::clone(&me), new_token(random)),
             me,
             gossip: None,
-            farewell: None,
+            leave_notice: None,
             rounds_left: 0,
             corrections: OrderedMap::new(),
         }
     }
 
-    /// The message that tells the present membership.
+    /// Returns the gossip frame for the current membership.
     fn gossip(&mut self, cx: &Context<'_>) -> Option<Bytes> {
         if self.gossip.is_none() {
             let content = Term::tuple([self.me.term().clone(), self.members.to_term()]);
@@ -81,54 +88,55 @@ impl FullMesh {
         self.gossip.clone()
     }
 
-    /// Tells the membership to all members that are connected. The others learn it when they are.
-    fn tell_all(&mut self, cx: &mut Context<'_>) {
+    /// Gossips to all connected members. The others get the state in their next handshake.
+    fn gossip_to_all(&mut self, cx: &mut Context<'_>) {
         if let Some(gossip) = self.gossip(cx) {
-            cx.change(Change::TellAll(gossip));
+            cx.change(Change::SendToAll(gossip));
         }
     }
 
     /// Whether a node may still believe that this one is in its cluster.
-    fn is_former(&self, now: Instant, name: &NodeName) -> bool {
-        let until = self.farewell.as_ref().and_then(|farewell| farewell.until.get(name));
+    fn is_former_member(&self, now: Instant, name: &NodeName) -> bool {
+        let until =
+            self.leave_notice.as_ref().and_then(|leave_notice| leave_notice.until.get(name));
         until.is_some_and(|until| *until > now)
     }
 
-    /// Merges what a peer knows. All members learn of a change at once. A peer that lacks something
-    /// is told too, but not for ever: a peer that writes the set in another order is never
-    /// satisfied.
+    /// Merges a peer's state, and gossips any change to all members immediately. A peer with a
+    /// stale state gets a correction. Corrections are limited, because a peer that sorts the set
+    /// differently would never converge.
     fn merge(
         &mut self,
         cx: &mut Context<'_>,
         sender: &NodeName,
         theirs: &MemberSet,
     ) -> Result<(), MembershipError> {
-        if self.members == *theirs || self.is_former(cx.now, sender) {
+        if self.members == *theirs || self.is_former_member(cx.now, sender) {
             return Ok(());
         }
         let changed = self.members.merge(theirs)?;
-        // An earlier start of this node had other addresses, and nobody else would remove it.
+        // Remove the spec of an earlier incarnation at another address, as no other node will.
         let me = Arc::clone(&self.me);
-        let was_elsewhere = self.members.remove(|spec| spec.name() == me.name() && *spec != *me);
+        let had_stale_spec = self.members.remove(|spec| spec.name() == me.name() && *spec != *me);
         if !self.members.is_member(&me) {
             if let Some(advice) = self.other_channels(sender) {
                 cx.notify(advice);
             }
             cx.notify(Notification::Removed);
             self.depart(cx, CloseReason::Removed);
-        } else if changed || was_elsewhere {
+        } else if changed || had_stale_spec {
             self.on_members_changed(cx);
             if self.rounds_left > 0 {
                 self.rounds_left -= 1;
-                self.tell_all(cx);
+                self.gossip_to_all(cx);
             }
         } else if cx.peers.contains_key(sender) {
-            self.correct(cx, sender);
+            self.send_correction(cx, sender);
         }
         Ok(())
     }
 
-    /// The channels of the Erlang nodes, if this node has others. Those of the sender count first.
+    /// Builds advice if the Erlang nodes' channels differ from ours. Prefers the sender's channels.
     fn other_channels(&self, sender: &NodeName) -> Option<Notification> {
         let members = self.members.members().map(|spec| (spec.name().clone(), spec.channels()));
         let erlang = members.filter(|(_, all)| all.iter().any(|it| it.name == MEMBERSHIP_CHANNEL));
@@ -136,17 +144,17 @@ impl FullMesh {
         (channels != self.me.channels()).then_some(Notification::OtherChannels { node, channels })
     }
 
-    /// Tells a peer what it lacks.
-    fn correct(&mut self, cx: &mut Context<'_>, sender: &NodeName) {
+    /// Sends the current state to a peer whose state is stale, subject to [`MAX_CORRECTIONS`].
+    fn send_correction(&mut self, cx: &mut Context<'_>, sender: &NodeName) {
         let corrections = self.corrections.entry(sender.clone()).or_default();
         *corrections += 1;
         match *corrections {
             ..=MAX_CORRECTIONS => {
                 if let Some(gossip) = self.gossip(cx) {
-                    cx.change(Change::Tell(sender.clone(), gossip));
+                    cx.change(Change::Send(sender.clone(), gossip));
                 }
             }
-            // The first one too many is reported, the others are just ignored.
+            // Report only the first stale state beyond the limit.
             corrections if corrections == MAX_CORRECTIONS + 1 => {
                 cx.notify(Notification::GossipStorm(sender.clone()));
             }
@@ -154,21 +162,21 @@ impl FullMesh {
         }
     }
 
-    /// Dials new members, closes the connections to former ones, and tells the application.
+    /// Dials new members, disconnects former ones, and notifies the application.
     fn on_members_changed(&mut self, cx: &mut Context<'_>) {
         self.gossip = None;
         let mut present: OrderedMap<NodeName, Vec<Arc<NodeSpec>>> = OrderedMap::new();
         for spec in self.members.members().filter(|spec| spec.name() != self.me.name()) {
             present.entry(spec.name().clone()).or_default().push(Arc::clone(spec));
         }
-        let is_gone = |name: &&NodeName| cx.is_kept(name) && !present.contains_key(*name);
+        let is_gone = |name: &&NodeName| cx.is_wanted_peer(name) && !present.contains_key(*name);
         let gone: Vec<NodeName> = cx.peers.keys().filter(is_gone).cloned().collect();
         for name in gone {
             cx.notify(Notification::MemberLeft(name.clone()));
             cx.change(Change::Disconnect(name, CloseReason::Left));
         }
         for (name, specs) in present {
-            if let Some(spec) = specs.first().filter(|_| !cx.is_kept(&name)) {
+            if let Some(spec) = specs.first().filter(|_| !cx.is_wanted_peer(&name)) {
                 cx.notify(Notification::MemberJoined(Arc::clone(spec)));
             }
             let addresses = specs.iter().flat_map(|spec| spec.addresses()).copied().collect();
@@ -176,18 +184,18 @@ impl FullMesh {
         }
     }
 
-    /// Closes all connections and goes on alone. Peers never close theirs to a member that left.
+    /// Continues alone. Closes all connections, because peers keep theirs open after a leave.
     fn depart(&mut self, cx: &mut Context<'_>, reason: CloseReason) {
-        let alone = MemberSet::alone(Arc::clone(&self.me), new_token(cx.random));
-        let members = core::mem::replace(&mut self.members, alone);
+        let singleton = MemberSet::singleton(Arc::clone(&self.me), new_token(cx.random));
+        let members = core::mem::replace(&mut self.members, singleton);
         let until = |name: &NodeName| {
             let peer = cx.peers.get(name);
-            let is_told = peer.is_some_and(|peer| matches!(peer.outgoing, Outgoing::Ready(_)));
-            cx.now + if is_told { TOLD_FAREWELL } else { FAREWELL }
+            let is_notified = peer.is_some_and(|peer| matches!(peer.outgoing, Outgoing::Ready(_)));
+            cx.now + if is_notified { NOTIFIED_LEAVE_NOTICE_PERIOD } else { LEAVE_NOTICE_PERIOD }
         };
         let until = members.members().map(|spec| (spec.name().clone(), until(spec.name())));
         let until = until.collect();
-        self.farewell = Some(Farewell { members, until });
+        self.leave_notice = Some(LeaveNotice { members, until });
         self.on_members_changed(cx);
         cx.change(Change::DisconnectAll(reason));
     }
@@ -206,14 +214,14 @@ impl Membership for FullMesh {
         false
     }
 
-    /// A former member that may not have heard that this node left is told so, once. While an Erlang
-    /// node has a connection to another one, it cannot join that one.
+    /// Sends the leave notice once to a former member, and then has the connection closed, because
+    /// an Erlang node cannot join a node to which it is still connected.
     fn state_for(&mut self, cx: &mut Context<'_>, name: &NodeName) -> (Term, bool) {
-        let is_former = self.is_former(cx.now, name);
-        match &mut self.farewell {
-            Some(farewell) if is_former => {
-                farewell.until.remove(name);
-                (farewell.members.to_term(), true)
+        let is_former_member = self.is_former_member(cx.now, name);
+        match &mut self.leave_notice {
+            Some(leave_notice) if is_former_member => {
+                leave_notice.until.remove(name);
+                (leave_notice.members.to_term(), true)
             }
             _ => (self.members.to_term(), false),
         }
@@ -226,14 +234,14 @@ impl Membership for FullMesh {
         state: &Term,
         _: bool,
     ) -> Result<bool, MembershipError> {
-        let (theirs, is_kin) = MemberSet::from_term(state)?;
+        let (theirs, is_rust_peer) = MemberSet::from_term(state)?;
         if let Err(error) = self.merge(cx, name, &theirs) {
             cx.notify(Notification::MembershipRefused { node: Some(name.clone()), error });
         }
-        Ok(is_kin)
+        Ok(is_rust_peer)
     }
 
-    /// A peer tells its membership: `{membership_strategy, {Spec, State}}`.
+    /// Handles a peer's gossip: `{membership_strategy, {Spec, State}}`.
     fn on_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -258,28 +266,28 @@ impl Membership for FullMesh {
         }
     }
 
-    /// Members are dialed again until they leave or are removed.
+    /// Does nothing, because members are redialed until they leave or are removed.
     fn on_connection_lost(&mut self, _: &mut Context<'_>, _: &NodeName, _: bool) {}
 
     fn on_interval(&mut self, cx: &mut Context<'_>) -> Duration {
         self.rounds_left = MAX_ROUNDS;
         self.corrections.clear();
-        self.farewell.take_if(|last| last.until.values().all(|until| *until <= cx.now));
-        cx.change(Change::DisconnectStrangers);
-        self.tell_all(cx);
+        self.leave_notice.take_if(|last| last.until.values().all(|until| *until <= cx.now));
+        cx.change(Change::DisconnectIdleNonMembers);
+        self.gossip_to_all(cx);
         cx.config.gossip_interval
     }
 
-    /// The node wants to be a member again, so it has nothing more to say to its former cluster.
+    /// Discards the leave notice, because the node is joining a cluster again.
     fn on_join_command(&mut self) {
-        self.farewell = None;
+        self.leave_notice = None;
     }
 
     fn leave(&mut self, cx: &mut Context<'_>) {
         let me = Arc::clone(&self.me);
         self.members.remove(|spec| spec.name() == me.name());
         self.gossip = None;
-        self.tell_all(cx);
+        self.gossip_to_all(cx);
         self.depart(cx, CloseReason::Left);
     }
 
@@ -288,14 +296,14 @@ impl Membership for FullMesh {
             return Err(CommandError::NotAMember(name.clone()));
         }
         self.gossip = None;
-        // The removed node is told too, or it would go on believing in the cluster.
-        self.tell_all(cx);
+        // Gossip before disconnecting, so that the removed node learns of its removal.
+        self.gossip_to_all(cx);
         self.on_members_changed(cx);
         Ok(())
     }
 }
 
-/// The number that a node makes when it adds itself to a cluster.
+/// Generates the unique OR-Set token with which this node adds itself.
 fn new_token(random: &mut Random) -> Token {
     let mut token = alloc::vec![0; 20];
     random.fill_bytes(&mut token);

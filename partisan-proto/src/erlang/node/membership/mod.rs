@@ -1,7 +1,8 @@
-//! The members of the cluster: what a node asks its membership, and what follows from the answers.
+//! The interface between a node and its membership manager.
 //!
-//! Each manager of Partisan is another [`Membership`]. It has no connections. It sees those of the
-//! node in its [`Context`], and leaves [`Change`]s there, which the node makes.
+//! Each of Partisan's managers is an implementation of [`Membership`]. A manager owns no
+//! connections. It reads the node's peers from a [`Context`] and queues [`Change`]s there, which
+//! the node then applies.
 
 mod full_mesh;
 mod hyparview;
@@ -24,27 +25,28 @@ use crate::erlang::term::Term;
 use crate::types::ordered::OrderedMap;
 use crate::types::{CloseReason, ConnectionId, Duration, Instant, NodeName, Random};
 
+use super::connections::Flush;
 use super::peers::{Origin, Outgoing};
 use super::{Node, Peer, Timer};
 pub(super) use full_mesh::FullMesh;
 pub(super) use hyparview::HyParView;
 
-/// The questions of a node. All nodes of a cluster need the same kind of membership.
+/// A membership manager. All nodes of a cluster must use the same kind.
 pub(super) trait Membership: Debug + Send + Sync {
-    /// The members, this node included, in Erlang's order.
+    /// The members, including this node, in Erlang term order.
     fn members(&self) -> Vec<&Arc<NodeSpec>>;
 
     fn is_member(&self, name: &NodeName) -> bool;
 
-    /// Whether a node is connected to some members only, so that these pass on messages for it.
+    /// Whether the node has a partial view, so that neighbors must relay its messages.
     fn is_partial(&self) -> bool;
 
-    /// What to tell a node that dialed this one, and whether that is all that it needs. Then the
-    /// connection is closed.
+    /// Returns the handshake state for an inbound connection from `name`, and whether to close the
+    /// connection after sending it.
     fn state_for(&mut self, cx: &mut Context<'_>, name: &NodeName) -> (Term, bool);
 
-    /// A node that this one dialed tells its state. A contact was dialed to join its cluster.
-    /// Returns whether it is a node of this library.
+    /// Handles the handshake state on an outbound connection. `is_contact` is true if the peer was
+    /// dialed for a join. Returns whether the peer is a Rust node.
     fn on_state(
         &mut self,
         cx: &mut Context<'_>,
@@ -53,7 +55,7 @@ pub(super) trait Membership: Debug + Send + Sync {
         is_contact: bool,
     ) -> Result<bool, MembershipError>;
 
-    /// A message about the membership arrived. Its sender may not have said its name yet.
+    /// Handles a membership message. `from` is `None` if the sender's hello has not arrived yet.
     fn on_message(
         &mut self,
         cx: &mut Context<'_>,
@@ -61,11 +63,11 @@ pub(super) trait Membership: Debug + Send + Sync {
         message: &Term,
     ) -> Result<(), MembershipError>;
 
-    /// The connection to a node was lost or could not be opened, or its last connection to this one
-    /// was lost. If it is still to be kept after the changes, it is dialed again.
+    /// Handles the failure of the outbound connection to a node (`is_dialed`), or the loss of its
+    /// last inbound connection. The node is redialed unless the manager releases or disconnects it.
     fn on_connection_lost(&mut self, cx: &mut Context<'_>, name: &NodeName, is_dialed: bool);
 
-    /// Does what is due. Returns the time until the next time.
+    /// Runs periodic maintenance. Returns the delay until the next run.
     fn on_interval(&mut self, cx: &mut Context<'_>) -> Duration;
 
     /// The application wants the node to join a cluster.
@@ -77,7 +79,7 @@ pub(super) trait Membership: Debug + Send + Sync {
     fn remove(&mut self, cx: &mut Context<'_>, name: &NodeName) -> Result<(), CommandError>;
 }
 
-/// What a membership sees of its node.
+/// The node state that a manager can access, and the changes that it has queued.
 pub(super) struct Context<'a> {
     pub(super) now: Instant,
     pub(super) config: &'a Config,
@@ -86,25 +88,25 @@ pub(super) struct Context<'a> {
     changes: Vec<Change>,
 }
 
-/// What a membership wants of its node.
+/// An action that a manager requests from its node.
 #[derive(Debug)]
 pub(super) enum Change {
     /// Keep a connection to the node at these addresses.
     Connect(NodeName, Vec<SocketAddr>),
-    /// Close the connection to a node, once it has carried what waits for it.
+    /// Close the outbound connection to a node after flushing its queued frames.
     Release(NodeName),
     /// Close all connections to a node and from it.
     Disconnect(NodeName, CloseReason),
     /// Close all connections.
     DisconnectAll(CloseReason),
-    /// Close the connections of nodes that are not members and have been silent for long.
-    DisconnectStrangers,
+    /// Close the idle inbound connections of nodes that are not members.
+    DisconnectIdleNonMembers,
     /// Send a frame to a node if it is connected or being dialed.
-    Tell(NodeName, Bytes),
+    Send(NodeName, Bytes),
     /// Send a frame to all members that are connected.
-    TellAll(Bytes),
+    SendToAll(Bytes),
     Notify(Notification),
-    /// Drop a message of this node that makes no sense.
+    /// Drop and report an unrecognized message from the given node.
     Unknown(Option<NodeName>, Term),
 }
 
@@ -117,22 +119,22 @@ impl Context<'_> {
         self.change(Change::Notify(notification));
     }
 
-    /// Whether the node keeps a connection to this one for the membership.
-    pub(super) fn is_kept(&self, name: &NodeName) -> bool {
+    /// Whether the manager has asked the node to stay connected to this peer.
+    pub(super) fn is_wanted_peer(&self, name: &NodeName) -> bool {
         self.peers.get(name).is_some_and(|peer| !peer.addresses.is_empty())
     }
 
-    /// Writes a frame. A membership that is too long for one is too long for the others, too.
+    /// Encodes a frame. Returns `None` if it is oversized, since peers would reject it as well.
     pub(super) fn frame(&self, term: &Term) -> Option<Bytes> {
         message::frame(term, self.config.max_frame).ok()
     }
 }
 
 impl Node {
-    /// Asks the membership. The caller makes the changes.
-    pub(super) fn consider<T>(
+    /// Runs an operation on the manager, and returns its changes for the caller to apply.
+    pub(super) fn query_membership<T>(
         &mut self,
-        question: impl FnOnce(&mut dyn Membership, &mut Context<'_>) -> T,
+        operation: impl FnOnce(&mut dyn Membership, &mut Context<'_>) -> T,
     ) -> (T, Vec<Change>) {
         let mut cx = Context {
             now: self.now,
@@ -141,21 +143,21 @@ impl Node {
             random: &mut self.random,
             changes: Vec::new(),
         };
-        let answer = question(&mut *self.membership, &mut cx);
-        (answer, cx.changes)
+        let result = operation(&mut *self.membership, &mut cx);
+        (result, cx.changes)
     }
 
-    /// Asks the membership, and makes the changes that follow.
-    pub(super) fn consult<T>(
+    /// Runs an operation on the manager, and applies its changes.
+    pub(super) fn with_membership<T>(
         &mut self,
-        question: impl FnOnce(&mut dyn Membership, &mut Context<'_>) -> T,
+        operation: impl FnOnce(&mut dyn Membership, &mut Context<'_>) -> T,
     ) -> T {
-        let (answer, changes) = self.consider(question);
-        self.make(changes);
-        answer
+        let (result, changes) = self.query_membership(operation);
+        self.apply_changes(changes);
+        result
     }
 
-    pub(super) fn make(&mut self, changes: Vec<Change>) {
+    pub(super) fn apply_changes(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
                 Change::Connect(name, addresses) => {
@@ -168,28 +170,28 @@ impl Node {
                 Change::Release(name) => self.release(&name),
                 Change::Disconnect(name, reason) => self.disconnect(&name, reason),
                 Change::DisconnectAll(reason) => self.disconnect_all(reason),
-                Change::DisconnectStrangers => self.disconnect_strangers(),
-                Change::Tell(name, frame) => self.tell(&name, frame),
-                Change::TellAll(frame) => self.tell_all(&frame),
+                Change::DisconnectIdleNonMembers => self.disconnect_idle_non_members(),
+                Change::Send(name, frame) => self.send_membership_frame(&name, frame),
+                Change::SendToAll(frame) => self.send_to_all_members(&frame),
                 Change::Notify(notification) => self.notify(notification),
                 Change::Unknown(node, message) => self.on_unknown(node, "the membership", &message),
             }
         }
     }
 
-    fn tell(&mut self, name: &NodeName, frame: Bytes) {
+    fn send_membership_frame(&mut self, name: &NodeName, frame: Bytes) {
         if self.transmit(name, frame, Origin::Protocol).is_ok() {
             self.counters.gossip_sent += 1;
         }
     }
 
-    fn tell_all(&mut self, frame: &Bytes) {
+    fn send_to_all_members(&mut self, frame: &Bytes) {
         let ready = |(name, peer): (&NodeName, &Peer)| {
             let ready = matches!(peer.outgoing, Outgoing::Ready(_)) && !peer.addresses.is_empty();
             ready.then(|| name.clone())
         };
         let names: Vec<NodeName> = self.peers.iter().filter_map(ready).collect();
-        names.iter().for_each(|name| self.tell(name, frame.clone()));
+        names.iter().for_each(|name| self.send_membership_frame(name, frame.clone()));
     }
 
     fn release(&mut self, name: &NodeName) {
@@ -198,10 +200,12 @@ impl Node {
         };
         peer.addresses.clear();
         match peer.outgoing {
-            Outgoing::Ready(connection) => self.close(connection, CloseReason::NotWanted, true),
-            // It is closed when it has been opened and used.
+            Outgoing::Ready(connection) => {
+                self.close(connection, CloseReason::NotWanted, Flush::Yes)
+            }
+            // `on_dialed` closes the connection after it has sent the queued frames.
             Outgoing::Dialing(_) => {}
-            Outgoing::DialAt(_) | Outgoing::None => self.forget_stranger(name),
+            Outgoing::DialAt(_) | Outgoing::None => self.remove_peer_if_unused(name),
         }
     }
 
@@ -209,58 +213,58 @@ impl Node {
         if let Some(peer) = self.peers.get_mut(name) {
             peer.addresses.clear();
         }
-        let of_node = |(id, known): (&ConnectionId, &super::Connection)| {
-            let target = known.target.as_ref().and_then(|target| target.name.as_ref());
-            (known.peer.as_ref().or(target) == Some(name)).then_some(*id)
+        let of_node = |(id, conn): (&ConnectionId, &super::Connection)| {
+            let target = conn.target.as_ref().and_then(|target| target.name.as_ref());
+            (conn.peer.as_ref().or(target) == Some(name)).then_some(*id)
         };
         let connections: Vec<_> = self.connections.iter().filter_map(of_node).collect();
         for connection in connections {
-            self.close(connection, reason, true);
+            self.close(connection, reason, Flush::Yes);
         }
-        self.forget_stranger(name);
+        self.remove_peer_if_unused(name);
     }
 
     fn disconnect_all(&mut self, reason: CloseReason) {
         let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
         for connection in connections {
-            self.close(connection, reason, true);
+            self.close(connection, reason, Flush::Yes);
         }
     }
 
     pub(super) fn on_membership_interval(&mut self) {
-        let interval = self.consult(|membership, cx| membership.on_interval(cx));
+        let interval = self.with_membership(|membership, cx| membership.on_interval(cx));
         if !self.stopped {
             self.timers.set(self.now + interval, Timer::Membership);
         }
     }
 
-    /// A message about the membership arrived.
+    /// Passes a received membership message to the manager.
     pub(super) fn on_membership_message(&mut self, from: Option<NodeName>, message: &Term) {
         self.counters.gossip_received += 1;
-        let result =
-            self.consult(|membership, cx| membership.on_message(cx, from.as_ref(), message));
+        let result = self
+            .with_membership(|membership, cx| membership.on_message(cx, from.as_ref(), message));
         if let Err(error) = result {
             self.notify(Notification::MembershipRefused { node: from, error });
         }
     }
 
     pub(super) fn leave(&mut self) {
-        self.end_joins();
-        self.consult(|membership, cx| membership.leave(cx));
+        self.cancel_joins();
+        self.with_membership(|membership, cx| membership.leave(cx));
     }
 
     pub(super) fn remove(&mut self, name: &NodeName) -> Result<Answer, CommandError> {
         if name == self.spec.name() {
             self.leave();
         } else {
-            self.consult(|membership, cx| membership.remove(cx, name))?;
+            self.with_membership(|membership, cx| membership.remove(cx, name))?;
         }
         Ok(Answer::Done)
     }
 
     pub(super) fn stop(&mut self) {
         self.stopped = true;
-        self.end_joins();
+        self.cancel_joins();
         self.disconnect_all(CloseReason::Stopped);
         self.fail_all_requests();
     }

@@ -5,8 +5,8 @@ use crate::erlang::authentication::{Challenge, MAX_FRAME, Party, Step};
 use crate::erlang::testing::from_hex;
 use crate::erlang::{Authentication, AuthenticationError};
 
-// An Erlang program made these by the rules in the sources of Partisan 6.4.0; they are no recording.
-// The nonces of alice and bob consist of ones and twos, and the channel binding of threes.
+// These vectors are not recordings: an Erlang program computed them by the rules in the sources of
+// Partisan 6.4.0. Alice's nonce is `[1; 32]`, bob's `[2; 32]`, and the channel binding `[3; 32]`.
 const CHALLENGE: &str = "5041555448310102000a63727970746f7369676e000b686d61635f736563726574000f616c69636540313237\
      2e302e302e310020010101010101010101010101010101010101010101010101010101010101010101";
 const RESPONSE: &str = "50415554483102000b686d61635f736563726574000d626f62403132372e302e302e31002002020202020202\
@@ -47,7 +47,7 @@ impl Bob {
         bob
     }
 
-    /// Alice dials, and responds with a proof for this binding. The session has that of threes.
+    /// Alice dials bob and sends a proof for `binding`. The actual TLS binding is `[3; 32]`.
     fn dialed(binding: Option<&[u8; 32]>, method: &str) -> (Self, Vec<Action>) {
         let mut bob = Self::with(Config { authentication: Some(key()), ..Config::default() });
         let Step::Challenge(challenge) =
@@ -57,21 +57,21 @@ impl Bob {
         };
         bob.handle(Event::Encrypted { connection: FROM_ALICE, binding: [3; 32] });
         assert_eq!(bob.node.max_frame(FROM_ALICE), MAX_FRAME);
-        let connector = Party { name: alice("").node, nonce: [1; 32], binds: true };
+        let connector = Party { name: alice("").node, nonce: [1; 32], requires_binding: true };
         let proof = key().prove(&challenge.transcript("client", method, &connector, binding));
         let proof = if method == "anonymous" { Vec::new() } else { proof };
         let response = Step::Response { method: method.into(), connector, proof };
-        let actions = bob.hear_bytes(FROM_ALICE, &response.encode());
+        let actions = bob.receive_bytes(FROM_ALICE, &response.encode());
         (bob, actions)
     }
 
-    fn hear_hex(&mut self, text: &str) -> Vec<Action> {
+    fn receive_hex(&mut self, text: &str) -> Vec<Action> {
         self.handle(Event::Received { connection: TO_ALICE, frame: from_hex(text).into() })
     }
 }
 
 #[test]
-fn frames_and_proofs_are_those_of_partisan() {
+fn frames_and_proofs_match_erlang_partisan() {
     let steps = [CHALLENGE, RESPONSE, ACCEPTED].map(|text| {
         let bytes = from_hex(text);
         assert!((0..bytes.len()).all(|length| Step::decode(&bytes[..length]).is_none()));
@@ -93,86 +93,86 @@ fn frames_and_proofs_are_those_of_partisan() {
             proof
         );
     }
-    (challenge.acceptor.binds, connector.binds) = (false, false);
+    (challenge.acceptor.requires_binding, connector.requires_binding) = (false, false);
     let plain = challenge.transcript("client", &method, &connector, None);
     assert_eq!(key().prove(&plain), from_hex(PLAIN_PROOF));
 }
 
 #[test]
-fn a_node_without_the_key_is_told_what_the_cluster_demands() {
-    let actions = Bob::dialing(None).hear_hex(CHALLENGE);
+fn error_without_a_key_names_the_required_methods() {
+    let actions = Bob::dialing(None).receive_hex(CHALLENGE);
     let error = failure(&actions);
     assert!(error.to_string().contains("by cryptosign or hmac_secret; give"), "{error}");
     assert_eq!(result(&actions), &Err(error.into()), "the join does not wait for its deadline");
 }
 
 #[test]
-fn an_acceptor_must_prove_itself_too() {
+fn acceptor_must_also_authenticate() {
     for is_honest in [true, false] {
         let mut bob = Bob::dialing(Some(key()));
-        let Step::Response { method, connector, proof } = step(&bob.hear_hex(CHALLENGE)) else {
+        let Step::Response { method, connector, proof } = step(&bob.receive_hex(CHALLENGE)) else {
             panic!("no response");
         };
         let Some(Step::Challenge(challenge)) = Step::decode(&from_hex(CHALLENGE)) else {
             panic!("no challenge");
         };
         let right = key().prove(&challenge.transcript("server", &method, &connector, None));
-        // The other one returns the proof that it got.
+        // A dishonest acceptor reflects the connector's own proof.
         let accepted = Step::Accepted { proof: if is_honest { right } else { proof } };
-        let actions = bob.hear_bytes(TO_ALICE, &accepted.encode());
+        let actions = bob.receive_bytes(TO_ALICE, &accepted.encode());
         match is_honest {
             true => assert_eq!(sent(&actions), [frame("hello_default").text]),
             false => assert_eq!(failure(&actions), AuthenticationError::Key),
         }
     }
-    let greeted = Bob::dialing(Some(key())).hear(TO_ALICE, "hello_acceptor");
+    let greeted = Bob::dialing(Some(key())).receive(TO_ALICE, "hello_acceptor");
     assert_eq!(failure(&greeted), AuthenticationError::Missing);
 }
 
 #[test]
-fn a_member_gets_no_proof_for_another_node() {
+fn no_proof_is_sent_to_an_acceptor_with_an_unexpected_name() {
     let mut bob = Bob::dialing(Some(key()));
     let target = bob.node.connections.get_mut(&TO_ALICE).and_then(|known| known.target.as_mut());
     target.unwrap().name = NodeName::new("carol@127.0.0.1").ok();
-    let actions = bob.hear_hex(CHALLENGE);
+    let actions = bob.receive_hex(CHALLENGE);
     assert!(matches!(actions[..], [Action::Close { .. }, Action::Notify(_)]), "{actions:?}");
 }
 
 #[test]
 fn anonymous_needs_no_key_where_it_is_allowed() {
-    let greeted = Bob::dialing(Some(key().or_anonymous())).hear(TO_ALICE, "hello_acceptor");
+    let greeted = Bob::dialing(Some(key().or_anonymous())).receive(TO_ALICE, "hello_acceptor");
     assert_eq!(sent(&greeted), [frame("hello_default").text]);
     let mut bob = Bob::dialing(None);
-    let acceptor = Party { name: alice("").node, nonce: [1; 32], binds: false };
+    let acceptor = Party { name: alice("").node, nonce: [1; 32], requires_binding: false };
     let methods = vec!["hmac_secret".into(), "anonymous".into()];
     let response =
-        bob.hear_bytes(TO_ALICE, &Step::Challenge(Challenge { methods, acceptor }).encode());
+        bob.receive_bytes(TO_ALICE, &Step::Challenge(Challenge { methods, acceptor }).encode());
     assert!(matches!(step(&response), Step::Response { method, .. } if method == "anonymous"));
-    let accepted = bob.hear_bytes(TO_ALICE, &Step::Accepted { proof: Vec::new() }.encode());
+    let accepted = bob.receive_bytes(TO_ALICE, &Step::Accepted { proof: Vec::new() }.encode());
     assert_eq!(sent(&accepted), [frame("hello_default").text]);
     assert_eq!(failure(&Bob::dialed(None, "anonymous").1), AuthenticationError::Missing);
 }
 
 #[test]
-fn a_connector_proves_its_session_and_then_says_the_same_name() {
+fn connector_must_bind_the_tls_session_and_keep_its_name() {
     for binding in [None, Some(&[4; 32])] {
         let (_, actions) = Bob::dialed(binding, "hmac_secret");
         assert_eq!((step(&actions), failure(&actions)), (Step::Rejected, AuthenticationError::Key));
     }
     let dialed = || Bob::dialed(Some(&[3; 32]), "hmac_secret").0;
-    assert!(sent(&dialed().hear(FROM_ALICE, "hello_bulk"))[0].starts_with("{state,"));
+    assert!(sent(&dialed().receive(FROM_ALICE, "hello_bulk"))[0].starts_with("{state,"));
     for wrong in ["foreign_hello", "to_name"] {
-        assert_eq!(failure(&dialed().hear(FROM_ALICE, wrong)), AuthenticationError::Malformed);
+        assert_eq!(failure(&dialed().receive(FROM_ALICE, wrong)), AuthenticationError::Malformed);
     }
 }
 
 #[test]
-fn no_term_counts_before_the_authentication() {
+fn terms_are_rejected_before_authentication() {
     let mut bob = Bob::with(Config { authentication: Some(key()), ..Config::default() });
     let frames = testing::frames();
     for frame in &frames {
         bob.handle(Event::Accepted { connection: FROM_ALICE });
-        assert_eq!(step(&bob.hear_bytes(FROM_ALICE, &frame.bytes)), Step::Rejected);
+        assert_eq!(step(&bob.receive_bytes(FROM_ALICE, &frame.bytes)), Step::Rejected);
     }
     assert_eq!(bob.node.counters().unauthenticated, frames.len() as u64);
     assert!(bob.node.connections.is_empty() && bob.node.peers.is_empty());

@@ -5,14 +5,14 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that has called `calc` on alice.
-struct Calling {
+struct PendingCall {
     bob: Bob,
     pid: RefKind,
     /// The tags of the monitor request and of the call.
     tags: [Term; 2],
 }
 
-impl Calling {
+impl PendingCall {
     fn start() -> Self {
         let mut bob = Bob::connected();
         let request = Term::atom("get");
@@ -26,7 +26,7 @@ impl Calling {
 
     fn answer(&mut self, tag: usize, value: Term) -> Vec<Action> {
         let answer = Term::tuple([self.tags[tag].clone(), value]);
-        self.bob.hear_term(FROM_ALICE, &message::forward(&self.pid, answer).unwrap())
+        self.bob.receive_term(FROM_ALICE, &message::forward(&self.pid, answer).unwrap())
     }
 
     fn monitored(&mut self) -> Vec<Action> {
@@ -39,7 +39,7 @@ impl Calling {
         let process = Term::atom("process");
         let down = Term::tuple([kind, monitor(), process, target, Term::atom(reason)]);
         let to = message::name(message::MONITOR);
-        self.bob.hear_term(FROM_ALICE, &message::forward(&to, gen_cast(down)).unwrap())
+        self.bob.receive_term(FROM_ALICE, &message::forward(&to, gen_cast(down)).unwrap())
     }
 }
 
@@ -53,44 +53,44 @@ fn ended(reason: &'static str) -> Result<Answer, CommandError> {
 
 #[test]
 fn a_call_to_a_missing_server_fails_at_once() {
-    let mut calling = Calling::start();
-    assert!(calling.monitored().is_empty());
-    assert_eq!(result(&calling.ends("noproc")), &ended("noproc"));
-    // The end may overtake the answer to the monitor request.
-    let mut calling = Calling::start();
-    assert!(calling.ends("noproc").is_empty());
-    assert_eq!(result(&calling.monitored()), &ended("noproc"));
+    let mut pending = PendingCall::start();
+    assert!(pending.monitored().is_empty());
+    assert_eq!(result(&pending.ends("noproc")), &ended("noproc"));
+    // The `DOWN` may overtake the reply to the monitor request.
+    let mut pending = PendingCall::start();
+    assert!(pending.ends("noproc").is_empty());
+    assert_eq!(result(&pending.monitored()), &ended("noproc"));
     // No process on alice has ever had the name.
-    let mut calling = Calling::start();
+    let mut pending = PendingCall::start();
     let refused = Term::tuple([Term::atom("error"), Term::atom("badarg")]);
-    assert_eq!(result(&calling.answer(0, refused)), &ended("noproc"));
+    assert_eq!(result(&pending.answer(0, refused)), &ended("noproc"));
 }
 
 #[test]
-fn the_monitor_of_a_call_ends_with_it() {
+fn completed_call_removes_its_monitor() {
     let is_demonitor = |actions: &[Action]| {
         let sent = sent(actions);
         sent.len() == 1 && sent[0].contains("{demonitor,['alice@127.0.0.1'|<<\"#Ref<0.1.2.3>\">>]")
     };
-    let mut calling = Calling::start();
-    calling.monitored();
-    let answered = calling.answer(1, Term::Integer(7));
+    let mut pending = PendingCall::start();
+    pending.monitored();
+    let answered = pending.answer(1, Term::Integer(7));
     assert_eq!(result(&answered), &Ok(Answer::Value(Term::Integer(7))));
     assert!(is_demonitor(&answered), "{answered:?}");
-    assert!(calling.ends("normal").is_empty());
+    assert!(pending.ends("normal").is_empty());
 
-    let mut calling = Calling::start();
-    let late = calling.bob.pass(TIMEOUT);
+    let mut pending = PendingCall::start();
+    let late = pending.bob.advance(TIMEOUT);
     assert_eq!(result(&late), &Err(CommandError::Timeout));
-    assert!(is_demonitor(&calling.monitored()));
+    assert!(is_demonitor(&pending.monitored()));
 }
 
 #[test]
-fn a_node_that_cannot_monitor_may_answer_all_the_same() {
-    let mut calling = Calling::start();
-    calling.monitored();
-    assert!(calling.ends("system_limit").is_empty());
-    let answered = calling.answer(1, Term::Integer(7));
+fn call_survives_the_eviction_of_its_monitor() {
+    let mut pending = PendingCall::start();
+    pending.monitored();
+    assert!(pending.ends("system_limit").is_empty());
+    let answered = pending.answer(1, Term::Integer(7));
     assert_eq!(result(&answered), &Ok(Answer::Value(Term::Integer(7))));
 }
 
@@ -100,9 +100,9 @@ fn a_refused_caller_learns_the_reason_from_its_monitor() {
     for name in ["sink", "calc"] {
         bob.command(Command::Register(name.into()));
     }
-    let answer = &sent(&bob.hear(FROM_ALICE, "monitor"))[0];
+    let answer = &sent(&bob.receive(FROM_ALICE, "monitor"))[0];
     let monitor = &answer[answer.find("{ok,").unwrap() + 4..answer.len() - 3];
-    let Message::Call { reply_to, .. } = delivered(&bob.hear(FROM_ALICE, "gen_call")).message
+    let Message::Call { reply_to, .. } = delivered(&bob.receive(FROM_ALICE, "gen_call")).message
     else {
         panic!("no call");
     };
@@ -110,5 +110,5 @@ fn a_refused_caller_learns_the_reason_from_its_monitor() {
     let down = sent(&bob.command(command.clone()));
     let old = "['bob@127.0.0.1'|<<\"#Ref<0.2171967245.3180593153.89008>\">>]";
     assert_eq!(down, [frame("down").text.replace(old, monitor)]);
-    assert!(sent(&bob.command(command)).is_empty(), "the monitor is over");
+    assert!(sent(&bob.command(command)).is_empty(), "the monitor has already fired");
 }

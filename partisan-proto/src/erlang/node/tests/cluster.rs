@@ -1,4 +1,4 @@
-//! Nodes of this library and models of Erlang nodes in one cluster, in virtual time.
+//! A discrete-event simulation of a mixed cluster of Rust nodes and models of Erlang nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use super::super::Node;
 use super::model::ErlangNode;
-use super::neighbor_model::NeighborNode;
+use super::neighbor_model::HyParViewNode;
 use crate::erlang::config::{Config, Manager};
 use crate::erlang::frames::FrameReader;
 use crate::erlang::interface::{Action, Command, Delivery, Event, Message, Outbox};
@@ -24,11 +24,11 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 pub(super) enum Machine {
     Rust(alloc::boxed::Box<Node>),
     Erlang(alloc::boxed::Box<ErlangNode>),
-    Neighbor(NeighborNode),
+    Neighbor(HyParViewNode),
 }
 
 /// A node and the port at which it listens.
-pub(super) struct Place {
+pub(super) struct Host {
     pub(super) machine: Machine,
     pub(super) port: u16,
     pub(super) wake_at: Option<Instant>,
@@ -38,23 +38,23 @@ type End = (usize, ConnectionId);
 
 pub(super) struct World {
     pub(super) now: Instant,
-    pub(super) places: Vec<Place>,
-    /// What happens next, in order.
+    pub(super) hosts: Vec<Host>,
+    /// The scheduled events, ordered by time.
     queue: BTreeMap<(Instant, u64), (usize, Event)>,
     /// The other end of each open connection.
     links: BTreeMap<End, End>,
     count: u64,
     gossip: usize,
-    /// The frames that were sent.
+    /// The number of frames sent.
     pub(super) frames: usize,
-    /// Draws how long the network takes. Without it, it takes a millisecond.
+    /// The source of random latency. If `None`, the latency is always one millisecond.
     pub(super) delays: Option<Random>,
-    /// When the last event arrives at each end of a connection. None overtakes another.
+    /// The latest scheduled arrival at each connection end, which keeps delivery FIFO.
     arrivals: BTreeMap<End, Instant>,
     /// The pairs of nodes of which the first cannot dial the second.
     pub(super) cuts: BTreeSet<(usize, usize)>,
-    /// What nodes of this library told their applications. These answer requests with themselves.
-    pub(super) told: Vec<Action>,
+    /// What the Rust nodes emitted to their applications. These applications echo every request.
+    pub(super) outputs: Vec<Action>,
 }
 
 pub(super) fn address(port: u16) -> SocketAddr {
@@ -69,7 +69,7 @@ impl World {
     pub(super) fn with(manager: Manager, rust: usize, erlang: usize) -> Self {
         let mut world = Self {
             now: Instant::from_secs(1),
-            places: Vec::new(),
+            hosts: Vec::new(),
             queue: BTreeMap::new(),
             links: BTreeMap::new(),
             count: 0,
@@ -78,7 +78,7 @@ impl World {
             delays: None,
             arrivals: BTreeMap::new(),
             cuts: BTreeSet::new(),
-            told: Vec::new(),
+            outputs: Vec::new(),
         };
         for number in 0..rust + erlang {
             let name = format!("n{number}@127.0.0.1");
@@ -91,16 +91,16 @@ impl World {
                     Machine::Erlang(ErlangNode::start(world.now, &name, port).into())
                 }
                 Manager::HyParView => {
-                    Machine::Neighbor(NeighborNode::start(world.now, &name, port))
+                    Machine::Neighbor(HyParViewNode::start(world.now, &name, port))
                 }
             };
-            world.places.push(Place { machine, port, wake_at: Some(world.now) });
+            world.hosts.push(Host { machine, port, wake_at: Some(world.now) });
         }
         world
     }
 
-    /// An event reaches an end of a connection.
-    fn later(&mut self, end: End, event: Event) {
+    /// Schedules an event for one end of a connection, after the network latency.
+    fn schedule(&mut self, end: End, event: Event) {
         let delay = self.delays.as_mut().map(|random| match random.chance(0.05) {
             true => random.up_to(Duration::from_millis(150)),
             false => random.up_to(Duration::from_millis(20)),
@@ -124,16 +124,16 @@ impl World {
 
     /// Every other node joins the first one.
     pub(super) fn join_all(&mut self) {
-        for node in 1..self.places.len() {
-            self.command(node, Command::Join(address(self.places[0].port)));
+        for node in 1..self.hosts.len() {
+            self.command(node, Command::Join(address(self.hosts[0].port)));
         }
     }
 
     pub(super) fn run(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
-            let wakes = self.places.iter().enumerate();
-            let wake = wakes.filter_map(|(node, place)| Some((place.wake_at?, node))).min();
+            let wakes = self.hosts.iter().enumerate();
+            let wake = wakes.filter_map(|(node, host)| Some((host.wake_at?, node))).min();
             let next = self.queue.first_key_value().map(|((at, _), _)| *at);
             let at = match (wake, next) {
                 (Some((wake, _)), Some(next)) => wake.min(next),
@@ -158,12 +158,12 @@ impl World {
             self.links.remove(&(node, *connection));
         }
         let mut outbox = Outbox::default();
-        match &mut self.places[node].machine {
+        match &mut self.hosts[node].machine {
             Machine::Rust(machine) => machine.handle(self.now, read(machine, event), &mut outbox),
             Machine::Erlang(machine) => machine.handle(self.now, event, &mut outbox),
             Machine::Neighbor(machine) => machine.handle(self.now, event, &mut outbox),
         }
-        self.places[node].wake_at = outbox.wake_at;
+        self.hosts[node].wake_at = outbox.wake_at;
         for action in outbox.actions {
             self.perform(node, action);
         }
@@ -173,17 +173,18 @@ impl World {
         match action {
             Action::Open { connection, address, .. } => {
                 let port = address.port();
-                let other = self.places.iter().position(|place| place.port == port);
+                let other = self.hosts.iter().position(|host| host.port == port);
                 let Some(other) = other.filter(|other| !self.cuts.contains(&(node, *other))) else {
                     let error = OpenError::Refused;
-                    return self.later((node, connection), Event::OpenFailed { connection, error });
+                    return self
+                        .schedule((node, connection), Event::OpenFailed { connection, error });
                 };
                 self.count += 1;
                 let accepted = ConnectionId::accepted(self.count);
                 self.links.insert((node, connection), (other, accepted));
                 self.links.insert((other, accepted), (node, connection));
-                self.later((node, connection), Event::Opened { connection });
-                self.later((other, accepted), Event::Accepted { connection: accepted });
+                self.schedule((node, connection), Event::Opened { connection });
+                self.schedule((other, accepted), Event::Accepted { connection: accepted });
             }
             Action::Send { connection, frame } => {
                 self.frames += 1;
@@ -191,52 +192,52 @@ impl World {
                 self.gossip += usize::from(frame.windows(name.len()).any(|part| part == name));
                 if let Some((other, connection)) = self.other_end((node, connection)) {
                     let frame = frame.slice(4..);
-                    self.later((other, connection), Event::Received { connection, frame });
+                    self.schedule((other, connection), Event::Received { connection, frame });
                 }
             }
             Action::Close { connection, .. } => {
                 self.close((node, connection), CloseReason::ClosedByPeer)
             }
-            told => {
-                let answer = match &told {
+            output => {
+                let answer = match &output {
                     Action::Deliver(Delivery { message, .. }) => echo(message),
                     _ => None,
                 };
                 answer.into_iter().for_each(|answer| self.command(node, answer));
-                self.told.push(told);
+                self.outputs.push(output);
             }
         }
     }
 
-    /// Closes an end of a connection. The other end learns of it behind all frames.
+    /// Closes one end of a connection. The other end sees the close after all frames in flight.
     fn close(&mut self, end: End, reason: CloseReason) {
         if let Some(other) = self.other_end(end) {
-            self.later(other, Event::Closed { connection: other.1, reason });
+            self.schedule(other, Event::Closed { connection: other.1, reason });
         }
         self.links.remove(&end);
     }
 
-    /// Ends a node without a word, and starts another in its place.
+    /// Crashes a node and starts `machine` in its place.
     pub(super) fn restart(&mut self, node: usize, machine: Machine, port: u16) {
         let ends = self.links.keys().filter(|(end, _)| *end == node).copied();
         for end in Vec::from_iter(ends) {
             self.close(end, CloseReason::Broken);
         }
         self.queue.retain(|_, (receiver, _)| *receiver != node);
-        self.places[node] = Place { machine, port, wake_at: Some(self.now) };
+        self.hosts[node] = Host { machine, port, wake_at: Some(self.now) };
     }
 
     /// Breaks a random connection.
     pub(super) fn break_link(&mut self, random: &mut Random) {
-        let place = random.below(self.links.len());
-        if let Some(end) = self.links.keys().nth(place).copied() {
+        let index = random.below(self.links.len());
+        if let Some(end) = self.links.keys().nth(index).copied() {
             self.break_at(end);
         }
     }
 
     fn break_at(&mut self, end: End) {
         self.close(end, CloseReason::Broken);
-        self.later(end, Event::Closed { connection: end.1, reason: CloseReason::Broken });
+        self.schedule(end, Event::Closed { connection: end.1, reason: CloseReason::Broken });
     }
 
     /// Breaks the connections that one node dialed to another, and refuses new ones.
@@ -251,7 +252,7 @@ impl World {
 
     fn members(&self, node: usize) -> Vec<String> {
         let port = |spec: &alloc::sync::Arc<NodeSpec>| spec.addresses()[0].port().to_string();
-        let mut members: Vec<String> = match &self.places[node].machine {
+        let mut members: Vec<String> = match &self.hosts[node].machine {
             Machine::Rust(node) => node.members().map(port).collect(),
             Machine::Erlang(node) => node.members().map(port).collect(),
             Machine::Neighbor(node) => node.active.iter().map(port).collect(),
@@ -262,16 +263,16 @@ impl World {
 
     pub(super) fn assert_members(&self, nodes: &[usize]) {
         let expected: Vec<_> =
-            nodes.iter().map(|node| self.places[*node].port.to_string()).collect();
+            nodes.iter().map(|node| self.hosts[*node].port.to_string()).collect();
         for node in nodes {
             assert_eq!(self.members(*node), expected, "as node {node} sees it");
-            if let Machine::Rust(machine) = &self.places[*node].machine {
+            if let Machine::Rust(machine) = &self.hosts[*node].machine {
                 assert_eq!(machine.connected().count(), nodes.len() - 1, "of node {node}");
             }
         }
     }
 
-    /// How many times the membership is told in an interval.
+    /// Measures the number of gossip messages per interval in the whole cluster.
     fn gossip_per_interval(&mut self) -> usize {
         self.gossip = 0;
         self.run(Duration::from_secs(100));
@@ -279,7 +280,7 @@ impl World {
     }
 }
 
-/// The event that a driver makes of a frame.
+/// Passes a received frame through a [`FrameReader`], as a real driver does.
 fn read(node: &Node, event: Event) -> Event {
     let Event::Received { connection, frame } = event else {
         return event;
@@ -305,7 +306,7 @@ pub(super) fn rust_node(now: Instant, name: &str, port: u16, manager: Manager) -
 }
 
 #[test]
-fn members_agree_after_losses_and_gossip_becomes_silent() {
+fn membership_converges_after_connection_losses_and_gossip_settles() {
     for (seed, rust, erlang) in [(1, 3, 2), (2, 1, 3), (3, 4, 0), (4, 2, 2)] {
         let random = &mut Random::fork(&[seed; 32], "losses");
         let mut world = World::start(rust, erlang);
@@ -318,12 +319,12 @@ fn members_agree_after_losses_and_gossip_becomes_silent() {
         world.run(Duration::from_secs(60));
         world.assert_members(&Vec::from_iter(0..count));
         let gossip = world.gossip_per_interval();
-        assert_eq!(gossip, count * (count - 1), "as among Erlang nodes alone");
+        assert_eq!(gossip, count * (count - 1), "the same rate as in an Erlang-only cluster");
     }
 }
 
 #[test]
-fn erlang_nodes_alone_gossip_as_much() {
+fn erlang_only_cluster_has_the_same_gossip_rate() {
     let mut world = World::start(0, 4);
     world.join_all();
     world.run(Duration::from_secs(30));
@@ -371,7 +372,7 @@ fn a_removed_node_learns_of_it() {
 }
 
 #[test]
-fn a_restarted_node_is_a_member_again_also_elsewhere() {
+fn restarted_node_rejoins_even_at_a_new_address() {
     let mut world = World::start(2, 2);
     world.join_all();
     world.run(Duration::from_secs(30));

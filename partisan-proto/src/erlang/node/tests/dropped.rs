@@ -1,4 +1,4 @@
-//! What a node cannot read, understand or deliver.
+//! Messages that a node cannot decode, recognize or deliver.
 
 use bytes::BytesMut;
 
@@ -8,7 +8,7 @@ use crate::erlang::term::{MAX_DEPTH, TermError};
 
 const LIMIT: usize = 20_000;
 
-/// Frames that the node cannot read, because of their last element. This function makes it last.
+/// Builds five frames whose last element is undecodable. `around` wraps that element in a frame.
 fn unreadable(around: impl Fn(Term) -> Term) -> [Vec<u8>; 5] {
     let body = |last| message::frame(&around(last), usize::MAX).unwrap()[4..].to_vec();
     let long = body(Term::Binary(vec![0; 2 * LIMIT]));
@@ -27,7 +27,7 @@ impl Bob {
         Self::connected_with(Config { max_frame: LIMIT, ..Config::default() })
     }
 
-    /// Passes on a frame as a driver does.
+    /// Feeds a frame to the node through a [`FrameReader`], as a real driver does.
     fn read(&mut self, connection: ConnectionId, body: &[u8]) -> Vec<Action> {
         let mut bytes = BytesMut::from(&[&(body.len() as u32).to_be_bytes(), body].concat()[..]);
         let event = FrameReader::new(connection).take(&mut bytes, self.node.max_frame(connection));
@@ -36,7 +36,7 @@ impl Bob {
 }
 
 #[test]
-fn an_unreadable_message_is_told_and_acknowledged_to_erlang_nodes_only() {
+fn undecodable_message_is_reported_and_acknowledged_only_to_erlang_nodes() {
     let sender = alice("").node;
     let sink = message::name("sink");
     let acknowledged =
@@ -47,13 +47,16 @@ fn an_unreadable_message_is_told_and_acknowledged_to_erlang_nodes_only() {
         assert!(notified(&actions)[0].starts_with("a message of alice@127.0.0.1 is ignored"));
         assert!(sent(&actions)[0].ends_with("{ack,7}}"), "{actions:?}");
         assert_eq!((actions.len(), bob.node.counters().refused), (2, 1));
-        bob.node.peers.get_mut(&sender).unwrap().is_kin = true;
-        assert!(sent(&bob.read(FROM_ALICE, &body)).is_empty(), "its sender would believe in it");
+        bob.node.peers.get_mut(&sender).unwrap().is_rust_peer = true;
+        assert!(
+            sent(&bob.read(FROM_ALICE, &body)).is_empty(),
+            "a Rust peer gets no acknowledgment"
+        );
     }
 }
 
 #[test]
-fn an_unreadable_answer_ends_its_call() {
+fn undecodable_reply_fails_its_call() {
     for kind in 0..5 {
         let mut bob = Bob::small();
         let request = Term::atom("get");
@@ -69,18 +72,18 @@ fn an_unreadable_answer_ends_its_call() {
 }
 
 #[test]
-fn an_unreadable_reason_ends_its_monitor_in_both_forms() {
-    for is_six in [false, true] {
+fn down_with_an_undecodable_reason_fires_the_monitor_in_both_versions() {
+    for is_v6 in [false, true] {
         let mut bob = Bob::small();
         let timeout = Duration::from_secs(5);
         let (pid, tag) = call(&mut bob, Command::Monitor { target: alice("calc"), timeout });
         let monitor = Term::improper([Term::atom("alice@127.0.0.1")], Term::text("#Ref<0.1.2.3>"));
         let answer = Term::tuple([tag, Term::tuple([Term::atom("ok"), monitor.clone()])]);
-        bob.hear_term(FROM_ALICE, &message::forward(&pid, answer).unwrap());
+        bob.receive_term(FROM_ALICE, &message::forward(&pid, answer).unwrap());
         let [long, ..] = unreadable(|reason| {
             let [kind, process, target] = ["DOWN", "process", "calc"].map(Term::atom);
             let down = Term::tuple([kind, monitor.clone(), process, target, reason]);
-            match is_six {
+            match is_v6 {
                 true => message::forward(&pid, down).unwrap(),
                 false => {
                     message::forward(&message::name(message::MONITOR), gen_cast(down)).unwrap()
@@ -95,7 +98,7 @@ fn an_unreadable_reason_ends_its_monitor_in_both_forms() {
 }
 
 #[test]
-fn another_protocol_is_not_skipped() {
+fn foreign_protocol_closes_the_connection() {
     let mut bob = Bob::small();
     let connection = ConnectionId::accepted(9);
     bob.handle(Event::Accepted { connection });
@@ -105,7 +108,7 @@ fn another_protocol_is_not_skipped() {
 }
 
 #[test]
-fn what_is_not_understood_is_counted_and_told_once() {
+fn unknown_messages_are_counted_and_reported_once() {
     let mut bob = Bob::connected();
     let new = |number: i64| Term::tuple([Term::atom("new"), number.into()]);
     let names = ["partisan_monitor", message::MANAGER, "partisan_rpc_backend", "partisan_bcast_h"];
@@ -114,11 +117,11 @@ fn what_is_not_understood_is_counted_and_told_once() {
         let inner = Term::tuple([Term::atom("new"), number.into(), number.into()]);
         let frames = to.map(|to| message::forward(&to, inner.clone()).unwrap());
         for frame in frames.chain([new(number)]).collect::<Vec<_>>() {
-            let told = notified(&bob.hear_term(FROM_ALICE, &frame));
-            assert_eq!(told.len(), usize::from(number == 0), "{frame}");
+            let notifications = notified(&bob.receive_term(FROM_ALICE, &frame));
+            assert_eq!(notifications.len(), usize::from(number == 0), "{frame}");
             assert!(
-                told.iter().all(|it| it.starts_with("alice@127.0.0.1 sends {new,_")),
-                "{told:?}"
+                notifications.iter().all(|it| it.starts_with("alice@127.0.0.1 sends {new,_")),
+                "{notifications:?}"
             );
         }
     }
@@ -126,14 +129,14 @@ fn what_is_not_understood_is_counted_and_told_once() {
 }
 
 #[test]
-fn a_flood_of_names_is_told_in_part_and_silences_nothing_for_ever() {
+fn undeliverable_notifications_are_capped_per_interval() {
     let mut bob = Bob::connected();
     let send = |bob: &mut Bob, number: u32| {
         let frame = message::forward(&RefKind::Name(number.to_string()), Term::Integer(1)).unwrap();
-        notified(&bob.hear_term(FROM_ALICE, &frame)).len()
+        notified(&bob.receive_term(FROM_ALICE, &frame)).len()
     };
     assert_eq!((0..1000).map(|number| send(&mut bob, number)).sum::<usize>(), 256);
-    bob.pass(Duration::from_secs(10));
+    bob.advance(Duration::from_secs(10));
     assert_eq!([send(&mut bob, 999), send(&mut bob, 999)], [1, 0]);
     assert_eq!(bob.node.counters().undeliverable, 1002);
 }

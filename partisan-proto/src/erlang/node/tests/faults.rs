@@ -1,4 +1,5 @@
-//! A member among models of Partisan 5 and 6, in a network with delays, breaks, cuts and restarts.
+//! Fault injection: one Rust node among models of Partisan 5 and 6, with latency, broken
+//! connections, partitions and restarts.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +13,12 @@ use crate::erlang::interface::{BROADCAST_NAME, RPC_NAME};
 use crate::erlang::{Authentication, Channel};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The first node is of this library.
+/// The indices of the Erlang nodes. Node 0 is the Rust node.
 const ERLANG: [usize; 3] = [1, 2, 3];
-/// A channel beside the default one.
+/// A channel other than the default channel.
 const OTHER: &str = "partisan_membership";
 
-/// The name of a process on the node of this library.
+/// Returns a reference to a registered name on the Rust node.
 fn rust(process: &str) -> RemoteRef {
     RemoteRef::name(NodeName::new("n0@127.0.0.1").unwrap(), process)
 }
@@ -32,7 +33,7 @@ struct Run {
 }
 
 impl Run {
-    /// Clusters of Partisan 5, of Partisan 6 and of both. In half of them the node has two channels.
+    /// Yields clusters of Partisan 5, 6 and both. In half of them, the Rust node has two channels.
     fn all(config: &Config, names: &[&'static str]) -> impl Iterator<Item = Self> {
         (0..6).map(|seed| {
             std::println!("seed {seed}");
@@ -55,7 +56,7 @@ impl Run {
         let port = 7000 + node as u16;
         if node > 0 {
             let mut erlang = ErlangNode::start(self.world.now, &name, port);
-            erlang.processes.is_six = [false, true, node != 2][usize::from(self.seed % 3)];
+            erlang.processes.is_v6 = [false, true, node != 2][usize::from(self.seed % 3)];
             return self.world.restart(node, Machine::Erlang(erlang.into()), port);
         }
         let spec = NodeSpec::new(&name, vec![address(port)]).unwrap();
@@ -65,14 +66,14 @@ impl Run {
         self.random.fill_bytes(&mut seed);
         let machine = Node::start(self.world.now, spec, &seed, config, &mut Outbox::default());
         self.world.restart(0, Machine::Rust(machine.into()), port);
-        self.world.told.clear();
+        self.world.outputs.clear();
         for name in &self.names {
             self.world.command(0, Command::Register((*name).into()));
         }
     }
 
-    /// Works on Erlang nodes while the network fails. Then the network heals.
-    fn under_faults(&mut self, mut work: impl FnMut(&mut Processes, i64)) {
+    /// Runs `work` on the Erlang nodes while injecting faults, then heals the network.
+    fn run_with_faults(&mut self, mut work: impl FnMut(&mut Processes, i64)) {
         for step in 0..60 {
             work(self.erlang(ERLANG[step % ERLANG.len()]), step as i64);
             self.world.run(self.random.up_to(SECOND / 2));
@@ -95,27 +96,27 @@ impl Run {
     }
 
     fn erlang(&mut self, node: usize) -> &mut Processes {
-        match &mut self.world.places[node].machine {
+        match &mut self.world.hosts[node].machine {
             Machine::Erlang(erlang) => &mut erlang.processes,
             _ => panic!("no Erlang node"),
         }
     }
 
     fn node(&self) -> &Node {
-        match &self.world.places[0].machine {
+        match &self.world.hosts[0].machine {
             Machine::Rust(node) => node,
             _ => panic!("no node of this library"),
         }
     }
 
     fn notifications(&self) -> impl Iterator<Item = &Notification> {
-        self.world.told.iter().filter_map(|action| match action {
+        self.world.outputs.iter().filter_map(|action| match action {
             Action::Notify(notification) => Some(notification),
             _ => None,
         })
     }
 
-    /// The result of a process on each Erlang node.
+    /// Runs `task` on each Erlang node, and asserts that each result starts with `expected`.
     fn assert_results(&mut self, task: &Task, target: &str, expected: &str) {
         let pids = ERLANG.map(|node| self.erlang(node).spawn(task.clone(), rust(target), OTHER));
         self.world.run(SECOND * 3);
@@ -127,11 +128,11 @@ impl Run {
 }
 
 #[test]
-fn no_exchange_of_plum_db_finds_its_server_missing() {
+fn plum_db_exchange_never_gets_noproc() {
     let lock = Task::Call(Term::atom("lock"));
     let server = "plum_db_partition_7_hashtree";
     for mut run in Run::all(&Config::default(), &[]) {
-        run.under_faults(|erlang, _| {
+        run.run_with_faults(|erlang, _| {
             assert!(!erlang.results.values().any(|result| result.contains("noproc")));
             erlang.spawn(lock.clone(), rust(server), OTHER);
         });
@@ -142,9 +143,9 @@ fn no_exchange_of_plum_db_finds_its_server_missing() {
 
 #[test]
 #[ignore = "long tier"]
-fn monitors_of_ended_watchers_go_and_those_of_running_ones_stay() {
+fn only_monitors_of_exited_watchers_are_removed() {
     for mut run in Run::all(&Config::default(), &["calc"]) {
-        run.under_faults(|erlang, _| {
+        run.run_with_faults(|erlang, _| {
             for channel in ["undefined", OTHER] {
                 erlang.spawn(Task::End, rust("calc"), channel);
             }
@@ -171,7 +172,7 @@ fn monitors_of_ended_watchers_go_and_those_of_running_ones_stay() {
 #[ignore = "long tier"]
 fn a_node_that_fills_the_table_of_monitors_loses_only_its_own() {
     for mut run in Run::all(&Config { max_monitors: 20, ..Config::default() }, &["calc"]) {
-        run.under_faults(|erlang, _| drop(erlang.spawn(Task::End, rust("calc"), OTHER)));
+        run.run_with_faults(|erlang, _| drop(erlang.spawn(Task::End, rust("calc"), OTHER)));
         let modest = run.erlang(2).spawn(Task::Watch, rust("calc"), OTHER);
         for _ in 0..100 {
             run.erlang(1).spawn(Task::Watch, rust("calc"), OTHER);
@@ -187,11 +188,11 @@ fn a_node_that_fills_the_table_of_monitors_loses_only_its_own() {
 
 #[test]
 #[ignore = "long tier"]
-fn long_messages_are_not_repeated_for_ever_and_break_nothing() {
+fn oversized_messages_stop_being_retransmitted_and_close_no_connection() {
     let long = Term::Binary(vec![0; 30_000]);
     for mut run in Run::all(&Config { max_frame: 20_000, ..Config::default() }, &["calc"]) {
-        run.under_faults(|erlang, _| erlang.send_acknowledged(&rust("calc"), long.clone()));
-        run.world.told.clear();
+        run.run_with_faults(|erlang, _| erlang.send_acknowledged(&rust("calc"), long.clone()));
+        run.world.outputs.clear();
         run.erlang(1).send_acknowledged(&rust("calc"), long.clone());
         run.assert_results(&Task::Call(long.clone()), "calc", "{'DOWN',{badarg,");
         run.assert_results(&Task::Call(Term::atom("hi")), "calc", "hi");
@@ -206,7 +207,7 @@ fn long_messages_are_not_repeated_for_ever_and_break_nothing() {
 #[ignore = "long tier"]
 fn each_broadcast_is_pushed_about_once_and_delivered_once() {
     for mut run in Run::all(&Config::default(), &[BROADCAST_NAME]) {
-        run.under_faults(|erlang, step| erlang.broadcast(&step.into()));
+        run.run_with_faults(|erlang, step| erlang.broadcast(&step.into()));
         let mut copies = 0;
         for id in 100..190_i64 {
             if id == 130 {
@@ -219,7 +220,7 @@ fn each_broadcast_is_pushed_about_once_and_delivered_once() {
         let copies = run.node().counters().duplicates - copies;
         assert!(copies < 15, "{copies} needless copies of 60 broadcasts");
         let mut ids = BTreeSet::new();
-        for action in &run.world.told {
+        for action in &run.world.outputs {
             if let Action::Deliver(Delivery { message: Message::Broadcast { id, .. }, .. }) = action
             {
                 assert!(ids.insert(id.clone()), "{id} came twice");
@@ -233,10 +234,10 @@ fn each_broadcast_is_pushed_about_once_and_delivered_once() {
 }
 
 #[test]
-fn functions_are_served_to_both_versions() {
+fn rpcs_are_served_to_both_versions() {
     for mut run in Run::all(&Config::default(), &[RPC_NAME]) {
         let task = Task::Rpc(Term::atom("x"));
-        run.under_faults(|erlang, _| {
+        run.run_with_faults(|erlang, _| {
             let is_right = |it: &String| it == "[x]" || it == "{'DOWN',noconnection}";
             // The node registers its names a moment after a restart.
             assert!(erlang.results.values().all(|it| is_right(it) || it.contains("undef")));
@@ -247,9 +248,9 @@ fn functions_are_served_to_both_versions() {
 }
 
 #[test]
-fn every_monitor_on_a_process_that_ends_is_told_once() {
+fn every_monitor_fires_exactly_once() {
     for mut run in Run::all(&Config::default(), &["calc"]) {
-        run.under_faults(|_, _| {});
+        run.run_with_faults(|_, _| {});
         let mut targets = Vec::new();
         for step in 0..30 {
             let node = ERLANG[step % ERLANG.len()];
@@ -257,7 +258,7 @@ fn every_monitor_on_a_process_that_ends_is_told_once() {
             run.world.command(0, Command::Monitor { target: target.clone(), timeout: SECOND * 5 });
             targets.push((node, target.kind));
             run.world.run(SECOND);
-            // The second half meets no faults.
+            // Inject faults only during the first half.
             if step < 15 {
                 run.world.break_link(&mut run.random);
             }
@@ -268,11 +269,11 @@ fn every_monitor_on_a_process_that_ends_is_told_once() {
         run.world.run(SECOND * 10);
         let mut open = BTreeSet::new();
         let mut ended = 0;
-        for action in &run.world.told {
+        for action in &run.world.outputs {
             match action {
                 Action::Reply { result: Ok(Answer::Monitoring(id)), .. } => drop(open.insert(*id)),
                 Action::Down { monitor, reason } => {
-                    assert!(open.remove(monitor), "told twice");
+                    assert!(open.remove(monitor), "the monitor fired twice");
                     ended += usize::from(*reason == Term::atom("ended"));
                 }
                 _ => {}
@@ -283,10 +284,10 @@ fn every_monitor_on_a_process_that_ends_is_told_once() {
 }
 
 #[test]
-fn the_advice_to_a_node_that_discovery_removes_keeps_it_in_the_cluster() {
+fn suggested_channels_prevent_removal_by_peer_discovery() {
     for mut run in Run::all(&Config::default(), &[]).filter(|run| run.channels.is_empty()) {
         let discover = |run: &mut Run| {
-            if let Machine::Erlang(erlang) = &mut run.world.places[1].machine {
+            if let Machine::Erlang(erlang) = &mut run.world.hosts[1].machine {
                 erlang.discovers = true;
             }
             run.world.run(SECOND * 40);
@@ -299,7 +300,7 @@ fn the_advice_to_a_node_that_discovery_removes_keeps_it_in_the_cluster() {
         run.channels = advice.expect("advice");
         run.restart(0);
         run.world.command(0, Command::Join(address(7002)));
-        run.under_faults(|_, _| {});
+        run.run_with_faults(|_, _| {});
         discover(&mut run);
         run.world.assert_members(&[0, 1, 2, 3]);
         assert!(!run.notifications().any(|it| *it == Notification::Removed));
@@ -314,8 +315,8 @@ fn only_nodes_with_a_key_of_the_cluster_become_members() {
         let mut world = World::with(Manager::Pluggable, 5, 0);
         world.delays = Some(Random::fork(&[seed; 32], "delays"));
         let keys = [keyring(&[1, 2]), keyring(&[2, 1]), keyring(&[1, 2]), keyring(&[3, 1]), None];
-        for (place, authentication) in world.places.iter_mut().zip(keys) {
-            if let Machine::Rust(node) = &mut place.machine {
+        for (host, authentication) in world.hosts.iter_mut().zip(keys) {
+            if let Machine::Rust(node) = &mut host.machine {
                 node.config.authentication = authentication;
             }
         }

@@ -1,4 +1,4 @@
-//! Nodes of this library and models of Erlang nodes in one HyParView cluster, in virtual time.
+//! Simulations of a mixed HyParView cluster of Rust nodes and models of Erlang nodes.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::cluster::{Machine, World, address, rust_node};
-use super::neighbor_model::{MAX_ACTIVE, NeighborNode};
+use super::neighbor_model::{HyParViewNode, MAX_ACTIVE};
 use crate::erlang::config::Manager;
 use crate::erlang::interface::Command;
 use crate::types::{NodeName, Random};
@@ -18,29 +18,29 @@ fn start(rust: usize, erlang: usize) -> World {
     World::with(Manager::HyParView, rust, erlang)
 }
 
-/// The neighbors of each node, by place.
+/// Returns the neighbors of each node, as node indices.
 fn neighbors(world: &World) -> Vec<BTreeSet<usize>> {
-    let place = |name: &NodeName| -> usize {
+    let index = |name: &NodeName| -> usize {
         let digits = name.as_str().split('@').next().unwrap().trim_start_matches('n');
         digits.parse().unwrap()
     };
-    let of = |(number, place_of): (usize, &super::cluster::Place)| {
-        let names: Vec<NodeName> = match &place_of.machine {
+    let of = |(number, host): (usize, &super::cluster::Host)| {
+        let names: Vec<NodeName> = match &host.machine {
             Machine::Rust(node) => node.members().map(|spec| spec.name().clone()).collect(),
             Machine::Neighbor(node) => node.active.iter().map(|spec| spec.name().clone()).collect(),
             Machine::Erlang(_) => panic!("another manager"),
         };
-        names.iter().map(place).filter(|other| *other != number).collect()
+        names.iter().map(index).filter(|other| *other != number).collect()
     };
-    world.places.iter().enumerate().map(of).collect()
+    world.hosts.iter().enumerate().map(of).collect()
 }
 
-/// Every node reaches every other over links that both ends know, and has few neighbors.
+/// Asserts that the symmetric links form a connected graph, and that active views are bounded.
 fn assert_overlay(world: &World, nodes: &[usize]) {
     let all = neighbors(world);
     for node in nodes {
         assert!(all[*node].len() <= MAX_ACTIVE, "{node}: {all:?}");
-        if let Machine::Rust(machine) = &world.places[*node].machine {
+        if let Machine::Rust(machine) = &world.hosts[*node].machine {
             let connected = machine.connected().count();
             assert!(connected >= all[*node].len(), "{node} lacks connections: {all:?}");
         }
@@ -85,7 +85,7 @@ fn a_node_that_left_stays_away_until_it_joins() {
     assert_overlay(&world, &[0, 2, 3, 4, 5, 6, 7]);
     assert!(neighbors(&world)[1].is_empty());
     for contact in [2, 6] {
-        world.command(1, Command::Join(address(world.places[contact].port)));
+        world.command(1, Command::Join(address(world.hosts[contact].port)));
         world.run(SECOND * 10);
         assert_overlay(&world, &Vec::from_iter(0..8));
         world.command(1, Command::Leave);
@@ -98,7 +98,7 @@ fn a_node_that_left_stays_away_until_it_joins() {
 }
 
 #[test]
-fn a_restarted_node_comes_back_also_elsewhere() {
+fn restarted_node_rejoins_even_at_a_new_address() {
     let mut world = start(4, 4);
     world.join_all();
     world.run(SECOND * 30);
@@ -106,7 +106,7 @@ fn a_restarted_node_comes_back_also_elsewhere() {
         let name = format!("n{node}@127.0.0.1");
         let machine = match node {
             1 => Machine::Rust(rust_node(world.now, &name, port, Manager::HyParView).into()),
-            _ => Machine::Neighbor(NeighborNode::start(world.now, &name, port)),
+            _ => Machine::Neighbor(HyParViewNode::start(world.now, &name, port)),
         };
         world.restart(node, machine, port);
         world.command(node, Command::Join(address(7006)));

@@ -1,5 +1,5 @@
-//! A small model of an Erlang node in a full mesh, for tests: what the recordings show of its
-//! membership and connections, with its [`Processes`]. It panics where a real node would crash or hang up.
+//! A small test model of an Erlang node in a full mesh, with its [`Processes`]. Membership and
+//! connections follow recorded traffic. It panics where a real node would crash or disconnect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ struct Link {
     peer: Option<NodeName>,
     channel: Option<Term>,
     ready: bool,
-    heard_at: Instant,
+    last_received_at: Instant,
     pinged_at: Option<Instant>,
 }
 
@@ -38,10 +38,10 @@ pub(super) struct ErlangNode {
     gossip_at: Instant,
     next: u64,
     contact: Option<core::net::SocketAddr>,
-    /// Nodes whose last connection ended while they were members. They are dialed until they answer,
-    /// even if they have left meanwhile, and what they answer is taken in.
+    /// Nodes whose last connection closed while they were members. They are redialed until they
+    /// answer, even if they have left in the meantime, and their state is then merged.
     pending: Vec<Arc<NodeSpec>>,
-    /// No dial begins earlier, after one that failed.
+    /// The earliest time of the next dial after a failed one.
     dial_at: Instant,
     tick_at: Instant,
     /// If true, the node removes members with other channels, as peer discovery of Partisan 5 does.
@@ -52,7 +52,7 @@ pub(super) struct ErlangNode {
 impl ErlangNode {
     pub(super) fn start(now: Instant, name: &str, port: u16) -> Self {
         let spec = erlang_spec(name, port);
-        let members = MemberSet::alone(Arc::clone(&spec), name.as_bytes().to_vec());
+        let members = MemberSet::singleton(Arc::clone(&spec), name.as_bytes().to_vec());
         Self {
             processes: Processes::new(spec.name().clone(), now.as_nanos()),
             spec,
@@ -85,15 +85,15 @@ impl ErlangNode {
                 let Some(link) = self.links.get_mut(&connection) else {
                     return;
                 };
-                link.heard_at = now;
+                link.last_received_at = now;
                 let term = Term::decode(&frame, 1 << 20).unwrap();
                 let Term::Tuple(parts) = term else {
                     panic!("no tuple");
                 };
                 let parts = Vec::from_iter(parts);
                 match connection.is_dialled() {
-                    true => self.on_frame_of_acceptor(connection, &parts, outbox),
-                    false => self.on_frame_of_connector(connection, &parts, outbox),
+                    true => self.on_frame_from_acceptor(connection, &parts, outbox),
+                    false => self.on_frame_from_connector(connection, &parts, outbox),
                 }
             }
             Event::OpenFailed { connection, .. } => {
@@ -117,7 +117,7 @@ impl ErlangNode {
             self.dial(outbox);
         }
         self.ping(outbox);
-        self.carry(outbox);
+        self.flush_frames(outbox);
         outbox.wake_at = Some(self.tick_at);
     }
 
@@ -144,8 +144,8 @@ impl ErlangNode {
         links.next().map(|(id, _)| *id)
     }
 
-    /// Sends the frames of the processes. A channel without a connection falls back on the default.
-    fn carry(&mut self, outbox: &mut Outbox) {
+    /// Sends the processes' frames. Falls back to the default channel if theirs is disconnected.
+    fn flush_frames(&mut self, outbox: &mut Outbox) {
         let others = self.members.members().filter(|member| **member != self.spec);
         self.processes.peers = others.map(|member| member.name().clone()).collect();
         for (node, channel, frame) in core::mem::take(&mut self.processes.frames) {
@@ -168,11 +168,12 @@ impl ErlangNode {
     }
 
     fn link(&mut self, connection: ConnectionId, peer: Option<NodeName>, channel: Option<Term>) {
-        let link = Link { peer, channel, ready: false, heard_at: self.now, pinged_at: None };
+        let link =
+            Link { peer, channel, ready: false, last_received_at: self.now, pinged_at: None };
         self.links.insert(connection, link);
     }
 
-    fn on_frame_of_acceptor(&mut self, id: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
+    fn on_frame_from_acceptor(&mut self, id: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
         let link = self.links.get_mut(&id).unwrap();
         match (parts[0].as_atom().unwrap(), parts.len()) {
             ("hello", 2) => {
@@ -197,7 +198,7 @@ impl ErlangNode {
         }
     }
 
-    fn on_frame_of_connector(&mut self, id: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
+    fn on_frame_from_connector(&mut self, id: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
         match (parts[0].as_atom().unwrap(), parts.len()) {
             ("hello", 3) => {
                 let state = self.state();
@@ -225,7 +226,7 @@ impl ErlangNode {
 
     fn on_gossip(&mut self, message: &Term, outbox: &mut Outbox) {
         let state = message.as_tuple().unwrap()[1].as_tuple().unwrap()[1].clone();
-        // Lists are compared as they are, so the order counts.
+        // Erlang nodes compare the lists structurally, so their order matters.
         if state.as_tuple().unwrap()[2] != self.members.to_term().as_tuple().unwrap()[2] {
             let (theirs, _) = MemberSet::from_term(&state).expect("a valid state");
             self.members.merge(&theirs).unwrap();
@@ -233,14 +234,14 @@ impl ErlangNode {
         }
     }
 
-    /// The membership, without the mark of this library.
+    /// Returns the membership state without the actor ID that marks a Rust node.
     fn state(&self) -> Term {
         let mut parts = self.members.to_term().as_tuple().unwrap().to_vec();
         parts[1] = Term::text("an actor");
         Term::tuple(parts)
     }
 
-    /// Tells every member the whole state, over any connection to it.
+    /// Gossips the whole state to every member, over any connection to it.
     fn gossip(&self, outbox: &mut Outbox) {
         self.gossip_to(&Vec::from_iter(self.members().cloned()), outbox);
     }
@@ -295,7 +296,7 @@ impl ErlangNode {
         for (id, link) in self.links.iter_mut().filter(|(id, link)| id.is_dialled() && link.ready) {
             if let Some(at) = link.pinged_at {
                 assert!(now.since(at) < SECOND * 10, "no answer from {:?}", link.peer);
-            } else if now.since(link.heard_at) >= SECOND * 20 {
+            } else if now.since(link.last_received_at) >= SECOND * 20 {
                 link.pinged_at = Some(now);
                 let id_of_ping = Term::text(&now.as_nanos().to_string());
                 let me = name_term(self.spec.name());
@@ -306,7 +307,7 @@ impl ErlangNode {
     }
 }
 
-/// The description of a node with the two channels that every Erlang node has.
+/// Builds a node spec with the two channels that every Erlang node has.
 pub(super) fn erlang_spec(name: &str, port: u16) -> Arc<NodeSpec> {
     let address = core::net::SocketAddr::from(([127, 0, 0, 1], port));
     let spec = NodeSpec::new(name, [address].into()).unwrap();

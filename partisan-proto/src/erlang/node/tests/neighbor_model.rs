@@ -1,5 +1,5 @@
-//! A small model of an Erlang node with the manager of HyParView, for tests: what recordings and its
-//! source show, with its weaknesses. It panics where a real node would crash.
+//! A small test model of an Erlang node that runs HyParView. It follows recorded traffic and
+//! Partisan's source, including the flaws. It panics where a real node would crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::erlang::term::Term;
 use crate::types::{ConnectionId, Instant, NodeName, Random};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Without the node itself.
+/// The capacity of the active view, not counting the node itself.
 pub(super) const MAX_ACTIVE: usize = 5;
 const MIN_ACTIVE: usize = 2;
 const MAX_PASSIVE: usize = 30;
@@ -25,7 +25,7 @@ type Spec = Arc<NodeSpec>;
 /// The epoch of a node, and how often it has disconnected another.
 type DisconnectId = (i64, i64);
 
-pub(super) struct NeighborNode {
+pub(super) struct HyParViewNode {
     me: Spec,
     pub(super) active: Vec<Spec>,
     pub(super) passive: Vec<Spec>,
@@ -33,7 +33,7 @@ pub(super) struct NeighborNode {
     received: BTreeMap<NodeName, DisconnectId>,
     /// The connections that this node opened.
     links: BTreeMap<ConnectionId, Spec>,
-    /// Joins by address: the model does not know the name before.
+    /// Connections dialed for a join, whose peer name the model does not know yet.
     contacts: BTreeSet<ConnectionId>,
     random: Random,
     next: u64,
@@ -41,7 +41,7 @@ pub(super) struct NeighborNode {
     shuffle_at: Instant,
 }
 
-impl NeighborNode {
+impl HyParViewNode {
     pub(super) fn start(now: Instant, name: &str, port: u16) -> Self {
         Self {
             me: erlang_spec(name, port),
@@ -68,7 +68,7 @@ impl NeighborNode {
                 let term = Term::decode(&frame, 1 << 20).unwrap();
                 let parts = term.as_tuple().expect("a tuple");
                 if connection.is_dialled() {
-                    self.on_answer(connection, parts, outbox);
+                    self.on_reply(connection, parts, outbox);
                 } else {
                     self.on_frame(connection, parts, outbox);
                 }
@@ -106,7 +106,7 @@ impl NeighborNode {
         outbox.wake_at = Some(self.promote_at.min(self.shuffle_at));
     }
 
-    fn on_answer(&mut self, connection: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
+    fn on_reply(&mut self, connection: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
         match (parts[0].as_atom().unwrap(), parts.len()) {
             ("hello", 2) => {
                 let me = name_term(self.me.name());
@@ -117,7 +117,7 @@ impl NeighborNode {
                 let [_, Term::Map(active), Term::Integer(_)] = parts[2].as_tuple().unwrap() else {
                     panic!("not the state of a HyParView node: {parts:?}");
                 };
-                // A real node is told the description of the one that it joins.
+                // A real node is given its contact's spec. The model takes it from the state.
                 if self.contacts.remove(&connection) {
                     let members = active.iter().map(|(spec, _)| spec.clone());
                     let mut members = members.map(|spec| NodeSpec::from_term(spec).unwrap());
@@ -133,7 +133,7 @@ impl NeighborNode {
     }
 
     fn on_frame(&mut self, connection: ConnectionId, parts: &[Term], outbox: &mut Outbox) {
-        let spec = |place: usize| Arc::new(NodeSpec::from_term(parts[place].clone()).unwrap());
+        let spec = |index: usize| Arc::new(NodeSpec::from_term(parts[index].clone()).unwrap());
         match (parts[0].as_atom().unwrap(), parts.len()) {
             ("hello", 3) => {
                 let members = self.active.iter().chain([&self.me]);
@@ -204,7 +204,7 @@ impl NeighborNode {
         let next = self.pick(&self.active.clone(), &[sender, peer]);
         if let Some(next) = next.filter(|_| ttl > 0 && !self.active.is_empty()) {
             if ttl == 6 {
-                self.reserve(peer);
+                self.add_passive(peer);
             }
             let spec = peer.term().clone();
             let me = self.me.term().clone();
@@ -230,18 +230,24 @@ impl NeighborNode {
         }
         self.received.insert(peer.name().clone(), (epoch, count));
         self.active.retain(|known| known != peer);
-        self.reserve(peer);
+        self.add_passive(peer);
         self.disconnect(peer, outbox);
         if self.active.is_empty() {
             self.promote(Some(peer), outbox);
         }
     }
 
-    fn on_request(&mut self, peer: &Spec, is_urgent: bool, last: &Term, outbox: &mut Outbox) {
+    fn on_request(
+        &mut self,
+        peer: &Spec,
+        is_high_priority: bool,
+        last: &Term,
+        outbox: &mut Outbox,
+    ) {
         self.connect(peer, outbox);
         let me = self.me.term().clone();
         let exchange = self.exchange();
-        if !is_urgent && self.active.len() >= MAX_ACTIVE {
+        if !is_high_priority && self.active.len() >= MAX_ACTIVE {
             self.send(peer, "neighbor_rejected", [me], outbox);
         } else if self.is_addable(peer, last) {
             let accepted = [me, Term::atom("undefined"), self.last_disconnect(peer), exchange];
@@ -267,7 +273,7 @@ impl NeighborNode {
         }
     }
 
-    /// The process of a connection ended.
+    /// Handles the exit of the Erlang process that owned a connection.
     fn on_exit(&mut self, peer: &Spec, outbox: &mut Outbox) {
         self.passive.retain(|known| known != peer);
         if self.active.contains(peer) {
@@ -276,8 +282,8 @@ impl NeighborNode {
         }
     }
 
-    fn promote(&mut self, but: Option<&Spec>, outbox: &mut Outbox) {
-        if let Some(peer) = self.pick(&self.passive.clone(), &Vec::from_iter(but)) {
+    fn promote(&mut self, excluded: Option<&Spec>, outbox: &mut Outbox) {
+        if let Some(peer) = self.pick(&self.passive.clone(), &Vec::from_iter(excluded)) {
             let high = Term::atom("high");
             let undefined = Term::atom("undefined");
             let me = self.me.term().clone();
@@ -287,7 +293,7 @@ impl NeighborNode {
         }
     }
 
-    /// Whether a peer knows that this node disconnected it.
+    /// Whether the peer's epoch or disconnect ID is at least that of our last `disconnect` to it.
     fn is_addable(&self, peer: &Spec, known: &Term) -> bool {
         let sent = self.sent.get(peer.name());
         match known {
@@ -316,13 +322,13 @@ impl NeighborNode {
             let me = self.me.term().clone();
             self.send(&other, "disconnect", [me, id], outbox);
             self.disconnect(&other, outbox);
-            // A real node loses it here from both views.
+            // Like a real node, do not move the evicted neighbor to the passive view.
         }
         self.passive.retain(|known| known != peer);
         self.active.push(Arc::clone(peer));
     }
 
-    fn reserve(&mut self, peer: &Spec) {
+    fn add_passive(&mut self, peer: &Spec) {
         if *peer == self.me || self.active.contains(peer) || self.passive.contains(peer) {
             return;
         }
@@ -334,7 +340,7 @@ impl NeighborNode {
 
     fn merge(&mut self, exchange: &Term) {
         for spec in exchange.as_list().unwrap() {
-            self.reserve(&Arc::new(NodeSpec::from_term(spec.clone()).unwrap()));
+            self.add_passive(&Arc::new(NodeSpec::from_term(spec.clone()).unwrap()));
         }
     }
 
@@ -343,9 +349,10 @@ impl NeighborNode {
         Term::list(specs(nodes.chain([&self.me])))
     }
 
-    fn pick(&mut self, view: &[Spec], but: &[&Spec]) -> Option<Spec> {
-        let fitting: Vec<_> = view.iter().filter(|spec| !but.contains(spec)).collect();
-        (!fitting.is_empty()).then(|| Arc::clone(fitting[self.random.below(fitting.len())]))
+    fn pick(&mut self, view: &[Spec], excluded: &[&Spec]) -> Option<Spec> {
+        let candidates: Vec<_> = view.iter().filter(|spec| !excluded.contains(spec)).collect();
+        (!candidates.is_empty())
+            .then(|| Arc::clone(candidates[self.random.below(candidates.len())]))
     }
 
     fn open(&mut self, address: core::net::SocketAddr, outbox: &mut Outbox) -> ConnectionId {
@@ -362,7 +369,7 @@ impl NeighborNode {
         }
     }
 
-    /// Stops the connections to a node. Their ends are not heard of any more.
+    /// Closes the connections to a node, without triggering `on_exit` for them.
     fn disconnect(&mut self, peer: &Spec, outbox: &mut Outbox) {
         let reason = crate::types::CloseReason::NotWanted;
         self.links.retain(|connection, known| {
@@ -374,7 +381,7 @@ impl NeighborNode {
         });
     }
 
-    /// Real nodes send as soon as a connection is open, before they say their name.
+    /// Sends a message without waiting for the handshake, as real nodes do.
     fn send<const N: usize>(
         &mut self,
         peer: &Spec,

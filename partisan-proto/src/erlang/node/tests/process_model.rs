@@ -1,5 +1,5 @@
-//! A model of the processes on an Erlang node, for tests: monitors, calls, acknowledged messages and
-//! Plumtree. Partisan 5 behaves as its recordings show, and Partisan 6 as its sources read.
+//! A test model of the processes on an Erlang node: monitors, calls, acknowledged messages and
+//! Plumtree. It follows recorded traffic for Partisan 5, and the source code for Partisan 6.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use crate::erlang::channel::DEFAULT_CHANNEL;
 use crate::erlang::interface::{BROADCAST_NAME, RPC_NAME};
-use crate::erlang::message::{self, Generic, MANAGER, MONITOR, gen_call, gen_cast};
+use crate::erlang::message::{self, GenMessage, MANAGER, MONITOR, gen_call, gen_cast};
 use crate::erlang::reference::{RefKind, RemoteRef, name_term, node_name};
 use crate::erlang::term::Term;
 use crate::types::NodeName;
@@ -20,9 +20,9 @@ const GROUP: &str = "partisan_bcast_h";
 /// What a process does once it has its monitor.
 #[derive(Clone, Debug)]
 pub(super) enum Task {
-    /// It ends, without a demonitor.
+    /// It exits without sending a demonitor.
     End,
-    /// It waits for the end of the target.
+    /// It waits for the target to exit.
     Watch,
     Call(Term),
     /// It calls a function with this argument.
@@ -31,15 +31,15 @@ pub(super) enum Task {
 
 pub(super) struct Processes {
     me: NodeName,
-    pub(super) is_six: bool,
+    pub(super) is_v6: bool,
     next: u64,
     /// The processes that run, with their targets and channels.
     running: BTreeMap<RefKind, (Task, RemoteRef, &'static str)>,
     /// For how many seconds each process has waited for its monitor.
-    asking: BTreeMap<RefKind, u8>,
-    /// The answer that each process got, or `{'DOWN', Reason}`.
+    awaiting_monitor: BTreeMap<RefKind, u8>,
+    /// The reply that each process received, or `{'DOWN', Reason}`.
     pub(super) results: BTreeMap<RefKind, String>,
-    /// The monitors of processes here, by the other node's reference.
+    /// The monitors that local processes own, keyed by the remote node's reference.
     pub(super) watching: BTreeMap<RemoteRef, (RefKind, &'static str)>,
     /// The monitors on processes here: the watcher and the target.
     pub(super) watched: BTreeMap<RemoteRef, (RemoteRef, RefKind)>,
@@ -47,7 +47,7 @@ pub(super) struct Processes {
     broadcasts: BTreeSet<Term>,
     /// The roots and peers of the pruned links.
     lazy: BTreeSet<(Term, NodeName)>,
-    /// The peer, identifier and root of each announcement without an answer.
+    /// The peer, message ID and root of each unanswered `i_have`.
     pub(super) announced: BTreeSet<(NodeName, Term, Term)>,
     pub(super) peers: Vec<NodeName>,
     /// The frames to send, with their nodes and channels.
@@ -55,14 +55,14 @@ pub(super) struct Processes {
 }
 
 impl Processes {
-    /// Pids and references begin behind `first`, so that they differ from those of an earlier start.
+    /// Pids and references are numbered after `first`, so they differ from an earlier run's.
     pub(super) fn new(me: NodeName, first: u64) -> Self {
         Self {
             me,
-            is_six: false,
+            is_v6: false,
             next: first,
             running: BTreeMap::new(),
-            asking: BTreeMap::new(),
+            awaiting_monitor: BTreeMap::new(),
             results: BTreeMap::new(),
             watching: BTreeMap::new(),
             watched: BTreeMap::new(),
@@ -75,7 +75,7 @@ impl Processes {
         }
     }
 
-    fn make(&mut self, kind: fn(String) -> RefKind) -> RemoteRef {
+    fn new_ref(&mut self, kind: fn(String) -> RefKind) -> RemoteRef {
         self.next += 1;
         self.own(kind(format!("<0.{}.0>", self.next)))
     }
@@ -100,11 +100,11 @@ impl Processes {
         target: RemoteRef,
         channel: &'static str,
     ) -> RemoteRef {
-        let pid = self.make(RefKind::Pid);
+        let pid = self.new_ref(RefKind::Pid);
         let options = Term::list([Term::tuple(["channel", channel].map(Term::atom))]);
         let request = Term::tuple([Term::atom("monitor"), target.to_term(), options]);
         self.ask_monitor(&pid.kind, &target.node, request);
-        self.asking.insert(pid.kind.clone(), 0);
+        self.awaiting_monitor.insert(pid.kind.clone(), 0);
         self.running.insert(pid.kind.clone(), (task, target, channel));
         pid
     }
@@ -119,7 +119,7 @@ impl Processes {
             let down =
                 Term::tuple([tag, monitor.to_term(), kind, self.own(target).to_term(), reason]);
             let mut cast = down.clone();
-            if self.is_six {
+            if self.is_v6 {
                 self.send(&watcher, DEFAULT_CHANNEL, down);
                 cast = Term::tuple([Term::atom("gc_proc_mon_out"), monitor.to_term()]);
             }
@@ -127,9 +127,9 @@ impl Processes {
         }
     }
 
-    /// The last connection of a channel to a node was lost, or that of all channels.
+    /// Handles the loss of one channel to a node, or of all channels if `channel` is `None`.
     pub(super) fn on_down(&mut self, node: &NodeName, channel: Option<&str>) {
-        if channel.is_some() && !self.is_six {
+        if channel.is_some() && !self.is_v6 {
             return;
         }
         let is_lost = |bound: &str| channel.is_none_or(|channel| channel == bound);
@@ -143,13 +143,13 @@ impl Processes {
 
     pub(super) fn on_message(&mut self, to: RefKind, message: Term) {
         let RefKind::Name(name) = &to else {
-            return self.on_answer(&to, &message);
+            return self.on_reply(&to, &message);
         };
-        match (name.as_str(), Generic::from_term(message, None)) {
-            (MONITOR, Generic::Call { caller, tag, request }) => {
+        match (name.as_str(), GenMessage::from_term(message, None)) {
+            (MONITOR, GenMessage::Call { caller, tag, request }) => {
                 self.on_monitor_request(caller, tag, request.as_tuple().unwrap());
             }
-            (MONITOR, Generic::Cast(down)) => {
+            (MONITOR, GenMessage::Cast(down)) => {
                 let down = down.as_tuple().unwrap();
                 if let Some((pid, _)) =
                     self.watching.remove(&RemoteRef::from_term(&down[1]).unwrap())
@@ -157,13 +157,13 @@ impl Processes {
                     self.end(&pid, format!("{{'DOWN',{}}}", down[4]));
                 }
             }
-            (MANAGER, Generic::Info(ack)) => {
+            (MANAGER, GenMessage::Info(ack)) => {
                 self.unacknowledged
                     .retain(|clock, _| ack.as_tuple().unwrap()[1] != (*clock).into());
             }
-            (GROUP, _) if !self.is_six => {}
-            (BROADCAST_NAME | GROUP, Generic::Cast(cast)) => {
-                // Only messages that name their handler are handed to its group.
+            (GROUP, _) if !self.is_v6 => {}
+            (BROADCAST_NAME | GROUP, GenMessage::Cast(cast)) => {
+                // Partisan 6 cannot dispatch a `prune` to its group, because it names no handler.
                 let cast = cast.as_tuple().unwrap();
                 if name == self.group() || cast[0].as_atom() != Some("prune") {
                     self.on_plumtree(cast);
@@ -180,7 +180,7 @@ impl Processes {
             self.watched.remove(&subject);
             return self.send(&caller, DEFAULT_CHANNEL, ok(true.into()));
         }
-        let monitor = self.make(RefKind::Reference);
+        let monitor = self.new_ref(RefKind::Reference);
         self.send(&caller, DEFAULT_CHANNEL, ok(monitor.to_term()));
         self.watched.insert(monitor, (caller, subject.kind.clone()));
         if !self.running.contains_key(&subject.kind) {
@@ -188,8 +188,8 @@ impl Processes {
         }
     }
 
-    fn on_answer(&mut self, to: &RefKind, answer: &Term) {
-        // The alias of a function call has the text of its process.
+    fn on_reply(&mut self, to: &RefKind, answer: &Term) {
+        // In this model, an RPC's alias has the same ID as the calling pid.
         let (RefKind::Pid(text) | RefKind::Reference(text) | RefKind::Name(text)) = to;
         let pid = RefKind::Pid(text.clone());
         let Some((task, target, channel)) = self.running.get(&pid).cloned() else {
@@ -209,7 +209,7 @@ impl Processes {
             return self.end(&pid, value.to_string());
         }
         let monitor = RemoteRef::from_term(&value.as_tuple().unwrap()[1]).unwrap();
-        self.asking.remove(&pid);
+        self.awaiting_monitor.remove(&pid);
         self.watching.insert(monitor.clone(), (pid.clone(), channel));
         let caller = self.own(pid.clone());
         let name = Term::atom("f");
@@ -219,7 +219,7 @@ impl Processes {
             Task::Call(request) => {
                 gen_call(&caller, Term::improper([Term::atom("alias")], monitor.to_term()), request)
             }
-            Task::Rpc(argument) if self.is_six => {
+            Task::Rpc(argument) if self.is_v6 => {
                 let alias = self.own(RefKind::Reference(text.clone())).to_term();
                 let tag = Term::atom("$partisan_erpc_req");
                 let arguments = Term::list([argument]);
@@ -249,25 +249,25 @@ impl Processes {
         self.unacknowledged.insert(clock, (to.node.clone(), frame.unwrap()));
     }
 
-    /// What happens every second.
+    /// Runs the one-second timer: expires monitor requests, retransmits, and repeats `i_have`.
     pub(super) fn tick(&mut self) {
-        self.asking.values_mut().for_each(|seconds| *seconds += 1);
-        for (pid, _) in take_all(&mut self.asking, |_, seconds| *seconds > 5) {
+        self.awaiting_monitor.values_mut().for_each(|seconds| *seconds += 1);
+        for (pid, _) in take_all(&mut self.awaiting_monitor, |_, seconds| *seconds > 5) {
             self.end(&pid, "{'DOWN',noconnection}".into());
         }
         for (node, frame) in self.unacknowledged.values() {
             self.frames.push((node.clone(), DEFAULT_CHANNEL, frame.clone()));
         }
         for (peer, id, root) in self.announced.clone() {
-            self.tell_tree(&peer, "i_have", &[id, Term::atom("h"), Term::Integer(0), root]);
+            self.send_plumtree(&peer, "i_have", &[id, Term::atom("h"), Term::Integer(0), root]);
         }
     }
 
     fn group(&self) -> &'static str {
-        if self.is_six { GROUP } else { BROADCAST_NAME }
+        if self.is_v6 { GROUP } else { BROADCAST_NAME }
     }
 
-    fn tell_tree(&mut self, peer: &NodeName, kind: &'static str, parts: &[Term]) {
+    fn send_plumtree(&mut self, peer: &NodeName, kind: &'static str, parts: &[Term]) {
         let cast = Term::tuple([&[Term::atom(kind)], parts, &[name_term(&self.me)]].concat());
         self.send(&RemoteRef::name(peer.clone(), self.group()), DEFAULT_CHANNEL, gen_cast(cast));
     }
@@ -275,7 +275,7 @@ impl Processes {
     fn push(&mut self, peer: &NodeName, id: &Term, root: &Term) {
         let parts =
             [id.clone(), Term::atom("payload"), Term::atom("h"), Term::Integer(0), root.clone()];
-        self.tell_tree(peer, "broadcast", &parts);
+        self.send_plumtree(peer, "broadcast", &parts);
     }
 
     pub(super) fn broadcast(&mut self, id: &Term) {
@@ -305,7 +305,7 @@ impl Processes {
         match kind.as_atom().unwrap() {
             "broadcast" if is_known => {
                 self.lazy.insert(link);
-                self.tell_tree(&from, "prune", core::slice::from_ref(root));
+                self.send_plumtree(&from, "prune", core::slice::from_ref(root));
             }
             "broadcast" => {
                 self.lazy.remove(&link);
@@ -313,7 +313,7 @@ impl Processes {
             }
             "prune" => drop(self.lazy.insert(link)),
             "i_have" => {
-                self.tell_tree(&from, if is_known { "ignored_i_have" } else { "graft" }, same)
+                self.send_plumtree(&from, if is_known { "ignored_i_have" } else { "graft" }, same)
             }
             "ignored_i_have" => drop(self.announced.remove(&(from, id.clone(), root.clone()))),
             "graft" => {
@@ -325,10 +325,13 @@ impl Processes {
     }
 }
 
-/// Removes the entries that fit, and returns them.
-fn take_all<K: Ord, V>(map: &mut BTreeMap<K, V>, fits: impl Fn(&K, &V) -> bool) -> BTreeMap<K, V> {
+/// Removes and returns the entries that match the predicate.
+fn take_all<K: Ord, V>(
+    map: &mut BTreeMap<K, V>,
+    predicate: impl Fn(&K, &V) -> bool,
+) -> BTreeMap<K, V> {
     let all = core::mem::take(map).into_iter();
-    let (taken, left) = all.partition(|(key, value)| fits(key, value));
+    let (taken, left) = all.partition(|(key, value)| predicate(key, value));
     *map = left;
     taken
 }

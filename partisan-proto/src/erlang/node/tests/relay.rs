@@ -1,4 +1,4 @@
-//! What a node of a HyParView cluster passes on: relayed messages, and broadcasts.
+//! Forwarding in a HyParView cluster: relayed messages and broadcasts.
 
 use alloc::format;
 
@@ -26,34 +26,34 @@ impl Bob {
         self.handle(Event::Accepted { connection: from });
         let [hello, undefined] = ["hello", "undefined"].map(Term::atom);
         let me = name_term(&NodeName::new(name).unwrap());
-        self.hear_term(from, &Term::tuple([hello.clone(), me.clone(), undefined.clone()]));
+        self.receive_term(from, &Term::tuple([hello.clone(), me.clone(), undefined.clone()]));
         let last = Term::tuple([Term::Integer(1), Term::Integer(0)]);
         let tag = Term::atom("neighbor");
         let own = self.node.spec().term().clone();
         let greeting = [tag, spec.term().clone(), undefined.clone(), last, own];
-        let dialed = self.hear_term(from, &Term::tuple(greeting));
+        let dialed = self.receive_term(from, &Term::tuple(greeting));
         let to = dialed.iter().find_map(|action| match action {
             Action::Open { connection, .. } => Some(*connection),
             _ => None,
         });
         let to = to.expect("a dial");
         self.handle(Event::Opened { connection: to });
-        self.hear_term(to, &Term::tuple([hello, me]));
+        self.receive_term(to, &Term::tuple([hello, me]));
         let members = [(spec.term().clone(), Term::list([]))].into_iter().collect();
         let state = [Term::atom("state"), Term::Map(members), Term::Integer(1)];
-        self.hear_term(to, &Term::tuple([Term::atom("state"), undefined, Term::tuple(state)]));
+        self.receive_term(to, &Term::tuple([Term::atom("state"), undefined, Term::tuple(state)]));
         (from, to)
     }
 
-    fn hear_relayed(&mut self, from: Neighbor, to: &str, frame: Term, hops: i64) -> Vec<Action> {
+    fn receive_relayed(&mut self, from: Neighbor, to: &str, frame: Term, hops: i64) -> Vec<Action> {
         let tag = Term::atom("relay_message");
         let to = name_term(&NodeName::new(to).unwrap());
-        self.hear_term(from.0, &Term::tuple([tag, to, frame, hops.into()]))
+        self.receive_term(from.0, &Term::tuple([tag, to, frame, hops.into()]))
     }
 }
 
-/// The frames with the connections that they take.
-fn carried(actions: &[Action]) -> Vec<(ConnectionId, String)> {
+/// Returns each sent frame as text, with its connection.
+fn sent_frames(actions: &[Action]) -> Vec<(ConnectionId, String)> {
     let connection = |action: &Action| match action {
         Action::Send { connection, .. } => Some(*connection),
         _ => None,
@@ -62,19 +62,21 @@ fn carried(actions: &[Action]) -> Vec<(ConnectionId, String)> {
 }
 
 #[test]
-fn a_relayed_message_takes_one_way_or_ends() {
+fn relayed_message_is_forwarded_to_at_most_one_neighbor() {
     let (mut bob, alice, carol) = Bob::in_hyparview();
     let hello = message::forward(&message::name("sink"), Term::atom("hello")).unwrap();
-    let direct = bob.hear_relayed(alice, "carol@127.0.0.1", hello.clone(), 0);
-    assert_eq!(carried(&direct), [(carol.1, "{forward_message,sink,hello}".into())]);
-    let further = bob.hear_relayed(alice, "dave@127.0.0.1", hello.clone(), 1_000_000);
+    let direct = bob.receive_relayed(alice, "carol@127.0.0.1", hello.clone(), 0);
+    assert_eq!(sent_frames(&direct), [(carol.1, "{forward_message,sink,hello}".into())]);
+    let further = bob.receive_relayed(alice, "dave@127.0.0.1", hello.clone(), 1_000_000);
     let expected = "{relay_message,'dave@127.0.0.1',{forward_message,sink,hello},3}";
-    assert_eq!(carried(&further), [(carol.1, expected.into())], "never back");
-    assert!(bob.hear_relayed(alice, "dave@127.0.0.1", hello.clone(), 0).is_empty());
+    assert_eq!(sent_frames(&further), [(carol.1, expected.into())], "not sent back to alice");
+    assert!(bob.receive_relayed(alice, "dave@127.0.0.1", hello.clone(), 0).is_empty());
     bob.command(Command::Register("sink".into()));
-    assert_eq!(delivered(&bob.hear_relayed(alice, "bob@127.0.0.1", hello, 0)).to, "sink");
-    // Erlang nodes crash on other frames.
-    assert!(sent(&bob.hear_relayed(alice, "carol@127.0.0.1", Term::atom("wrong"), 3)).is_empty());
+    assert_eq!(delivered(&bob.receive_relayed(alice, "bob@127.0.0.1", hello, 0)).to, "sink");
+    // Only `forward_message` is relayed, because other frames would crash Erlang nodes.
+    assert!(
+        sent(&bob.receive_relayed(alice, "carol@127.0.0.1", Term::atom("wrong"), 3)).is_empty()
+    );
     assert_eq!(bob.node.counters().ignored, 1);
 }
 
@@ -85,7 +87,7 @@ fn a_message_to_another_node_goes_to_all_neighbors() {
     let message = Term::atom("hello");
     let relayed = bob.command(Command::Send { to: to.clone(), message: message.clone() });
     let expected = "{relay_message,'dave@127.0.0.1',{forward_message,sink,hello},4}";
-    assert_eq!(carried(&relayed), [alice, carol].map(|(_, to)| (to, expected.into())));
+    assert_eq!(sent_frames(&relayed), [alice, carol].map(|(_, to)| (to, expected.into())));
     let timeout = Duration::from_secs(5);
     let called = bob.command(Command::Call { to: to.clone(), request: message.clone(), timeout });
     assert_eq!(result(&called), &Err(CommandError::NotConnected(to.node.clone())));
@@ -99,24 +101,24 @@ fn erlang_neighbors_are_called_without_monitors() {
     let request = Term::atom("get");
     let timeout = Duration::from_secs(5);
     let called = bob.command(Command::Call { to: alice("calc"), request, timeout });
-    assert_eq!(carried(&called).len(), 1, "{called:?}");
+    assert_eq!(sent_frames(&called).len(), 1, "{called:?}");
     let monitored = bob.command(Command::Monitor { target: alice("calc"), timeout });
     assert!(matches!(result(&monitored), Err(CommandError::NotInHyParView(_))));
-    // Such a node answers every request about monitors with a reference.
+    // Under HyParView, an Erlang node replies to monitor and demonitor requests with a reference.
     let reference = Term::improper([Term::atom("carol@127.0.0.1")], Term::text("#Ref<0.1.2.3>"));
     let answer = Term::tuple([Term::atom("ok"), reference]);
     let mut answers = 0;
     let mut next = Some((bob.node.pid(1).kind, bob.node.monitor_alias(1)));
     while let Some((pid, tag)) = next.filter(|_| answers < 10) {
         let answer = message::forward(&pid, Term::tuple([tag, answer.clone()])).unwrap();
-        next = requests(&bob.hear_term(carol.0, &answer)).pop();
+        next = requests(&bob.receive_term(carol.0, &answer)).pop();
         answers += 1;
     }
-    assert_eq!(answers, 2, "a monitor that nothing needs is ended once");
+    assert_eq!(answers, 2, "an unneeded monitor is removed only once");
 }
 
 #[test]
-fn a_broadcast_is_passed_on_once() {
+fn broadcast_is_forwarded_once() {
     let (mut bob, alice, carol) = Bob::in_hyparview();
     let broadcast = |id: i64| {
         let sender = Term::atom("alice@127.0.0.1");
@@ -124,16 +126,16 @@ fn a_broadcast_is_passed_on_once() {
         let parts = [tag, id.into(), payload, handler, Term::Integer(2), sender.clone(), sender];
         message::forward(&message::name(BROADCAST_NAME), gen_cast(Term::tuple(parts))).unwrap()
     };
-    let passed = carried(&bob.hear_term(alice.0, &broadcast(1)));
+    let passed = sent_frames(&bob.receive_term(alice.0, &broadcast(1)));
     assert_eq!(passed.len(), 1);
     assert_eq!(passed[0].0, carol.1);
     let expected = "{broadcast,1,hello,h,3,'alice@127.0.0.1','bob@127.0.0.1'}";
     assert!(passed[0].1.contains(expected), "{passed:?}");
-    let again = carried(&bob.hear_term(carol.0, &broadcast(1)));
+    let again = sent_frames(&bob.receive_term(carol.0, &broadcast(1)));
     assert_eq!(again, [(carol.1, frame("pt_prune").text)]);
     bob.command(Command::Register(BROADCAST_NAME.into()));
-    let both = bob.hear_term(alice.0, &broadcast(2));
-    assert_eq!((both.len(), carried(&both).len()), (2, 1), "{both:?}");
+    let both = bob.receive_term(alice.0, &broadcast(2));
+    assert_eq!((both.len(), sent_frames(&both).len()), (2, 1), "{both:?}");
 }
 
 #[test]
@@ -146,12 +148,12 @@ fn forged_members_do_not_fill_the_memory() {
         let spec = model::erlang_spec(&format!("n{number}@h"), 9000 + number);
         let join =
             [Term::atom("join"), spec.term().clone(), Term::atom("undefined"), Term::Integer(1)];
-        bob.hear_term(connection, &Term::tuple(join));
+        bob.receive_term(connection, &Term::tuple(join));
     }
     assert!(bob.node.peers.len() <= 20, "{}", bob.node.peers.len());
     assert!(bob.node.members().count() <= 6);
     for _ in 0..4 {
-        bob.pass(Duration::from_secs(5));
+        bob.advance(Duration::from_secs(5));
     }
     assert!(bob.node.members().count() <= 2, "none of them answered");
 }

@@ -31,13 +31,13 @@ use ::serde::{Deserialize, Serialize};
 use super::{Atom, Term};
 use crate::types::limited::Limited;
 
-/// The name by which a [`Term`] tells the (de)serializers of this module what it is.
+/// The newtype name by which this module's serializer and deserializer recognize a raw [`Term`].
 const TERM: &str = "$partisan::Term";
 
 /// Converts a value to a term.
 ///
 /// # Errors
-/// [`ConvertError`] if the type refuses, or the value contains something that Erlang does not have.
+/// [`ConvertError`] if `Serialize` fails, or the value has no Erlang representation.
 pub fn to_term<T: Serialize + ?Sized>(value: &T) -> Result<Term, ConvertError> {
     value.serialize(write::ToTerm)
 }
@@ -50,7 +50,7 @@ pub fn from_term<T: DeserializeOwned>(term: Term) -> Result<T, ConvertError> {
     T::deserialize(Limited::new(read::FromTerm(term)))
 }
 
-/// Why a term and a type do not fit.
+/// Why a conversion between a term and a Rust type failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConvertError(String);
@@ -67,7 +67,7 @@ impl de::Error for ConvertError {
     }
 }
 
-/// The bytes of an encoded term. Formats other than this one keep a term in this form.
+/// An encoded term. Other serde formats store a [`Term`] as these bytes.
 struct Encoded(Vec<u8>);
 
 impl Serialize for Encoded {

@@ -1,4 +1,4 @@
-//! From terms to Rust.
+//! Deserializes Rust values from terms.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,7 +13,7 @@ use ::serde::forward_to_deserialize_any;
 use super::super::Term;
 use super::{ConvertError, TERM};
 
-/// Says that a term is of another type than the expected one, and shows its beginning.
+/// A type mismatch message, which shows the beginning of the offending term.
 pub(super) struct Mismatch<'a> {
     pub(super) expected: &'static str,
     pub(super) found: &'a Term,
@@ -212,7 +212,7 @@ impl<'de> Deserializer<'de> for FromTerm {
     }
 }
 
-/// The atom of a variant, and the elements behind it in its tuple.
+/// An enum variant: its tag atom, and the remaining tuple elements if it has any.
 struct Variant {
     tag: Term,
     fields: Option<Vec<Term>>,

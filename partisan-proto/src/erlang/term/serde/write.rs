@@ -1,4 +1,4 @@
-//! From Rust to terms.
+//! Serializes Rust values to terms.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use super::{ConvertError, TERM, to_term};
 
 type Written = Result<Term, ConvertError>;
 
-/// A name of the program as an atom.
+/// Converts a struct, field or variant name to an atom.
 fn name(text: &'static str) -> Written {
     Atom::new(text).map(Term::Atom).map_err(ConvertError::custom)
 }
@@ -249,7 +249,7 @@ impl SerializeTupleVariant for Collect {
     }
 }
 
-/// The entries of a map, and the atom in front of it if it belongs to a variant.
+/// Collects the entries of a map or struct, and the tag atom of a struct variant.
 #[derive(Default)]
 pub(super) struct CollectMap {
     entries: Vec<(Term, Term)>,

@@ -1,4 +1,4 @@
-//! The messages of HyParView, as Erlang nodes write them.
+//! HyParView's messages in the wire format of Erlang's Partisan.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -7,44 +7,43 @@ use crate::erlang::spec::NodeSpec;
 use crate::erlang::term::{Map, Term};
 use crate::types::NodeName;
 
-/// How many nodes are read from one message. Erlang nodes send 8 with their default settings.
+/// The maximum number of specs read from one message. Erlang nodes send 8 by default.
 const MAX_EXCHANGE: usize = 64;
-/// The greatest length of a random walk (`active_rwl`).
+/// The maximum length of a random walk (`active_rwl`).
 pub(super) const MAX_HOPS: u8 = 6;
-/// The epochs of nodes of this library begin here. Those of Erlang nodes are the numbers of their
-/// starts.
+/// The lowest epoch of a Rust node. An Erlang node's epoch counts its starts, so it is far lower.
 const FIRST_EPOCH: i64 = 1 << 32;
 
-/// Other nodes, as a message lists them.
+/// The sample of nodes that a message carries for the receiver's passive view.
 pub(super) type Exchange = Vec<Arc<NodeSpec>>;
 
-/// A node that joins the cluster. Other nodes pass on this description as it is.
+/// A node that is joining the cluster. `forward_join` carries these fields unchanged.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Newcomer {
+pub(super) struct JoiningNode {
     pub(super) spec: Arc<NodeSpec>,
     tag: Term,
     epoch: i64,
 }
 
-/// A message that arrived.
+/// A decoded HyParView message.
 #[derive(Debug, PartialEq)]
 pub(super) enum Message {
     /// A node joins the cluster through this one.
-    Join(Newcomer),
-    /// The random walk of a newcomer, and how many hops it has left.
+    Join(JoiningNode),
+    /// A step of the random walk for a joining node. `hops` is the remaining TTL.
     ForwardJoin {
-        newcomer: Newcomer,
+        joiner: JoiningNode,
         hops: u8,
         sender: Arc<NodeSpec>,
     },
     /// The sender has made this node its neighbor.
     Neighbor(Arc<NodeSpec>),
-    /// The sender gives up this neighbor for another one.
+    /// The sender has evicted this node from its active view.
     Disconnect(Arc<NodeSpec>),
-    /// The sender wants to be a neighbor, and cannot be refused if the request is urgent.
+    /// The sender asks to become a neighbor. A high-priority request cannot be rejected.
     Request {
         sender: Arc<NodeSpec>,
-        is_urgent: bool,
+        is_high_priority: bool,
         exchange: Exchange,
     },
     Accepted {
@@ -55,7 +54,7 @@ pub(super) enum Message {
         sender: Arc<NodeSpec>,
         exchange: Exchange,
     },
-    /// The random walk of nodes that others may put into their passive views.
+    /// A step of the random walk that carries a sample of nodes for passive views.
     Shuffle {
         exchange: Exchange,
         hops: u8,
@@ -73,9 +72,9 @@ impl Message {
             return None;
         };
         Some(match (tag.as_atom()?, parts) {
-            ("join", [spec, tag, epoch]) => Self::Join(newcomer(spec, tag, epoch)?),
+            ("join", [spec, tag, epoch]) => Self::Join(joiner(spec, tag, epoch)?),
             ("forward_join", [spec, tag, epoch, ttl, sender]) => Self::ForwardJoin {
-                newcomer: newcomer(spec, tag, epoch)?,
+                joiner: joiner(spec, tag, epoch)?,
                 hops: hops(ttl)?,
                 sender: node(sender)?,
             },
@@ -83,13 +82,13 @@ impl Message {
             ("disconnect", [sender, _]) => Self::Disconnect(node(sender)?),
             ("neighbor_request", [sender, priority, _, _, nodes]) => Self::Request {
                 sender: node(sender)?,
-                is_urgent: priority.as_atom()? == "high",
+                is_high_priority: priority.as_atom()? == "high",
                 exchange: exchange(nodes)?,
             },
             ("neighbor_accepted", [sender, _, _, nodes]) => {
                 Self::Accepted { sender: node(sender)?, exchange: exchange(nodes)? }
             }
-            // A node without room for another neighbor lists none.
+            // An Erlang node with a full active view sends no node list.
             ("neighbor_rejected", [sender]) => {
                 Self::Rejected { sender: node(sender)?, exchange: Vec::new() }
             }
@@ -108,10 +107,10 @@ impl Message {
         })
     }
 
-    /// The node that sent the message, as it says.
+    /// The sender that the message claims to have.
     pub(super) fn sender(&self) -> &NodeName {
         let sender = match self {
-            Self::Join(newcomer) => &newcomer.spec,
+            Self::Join(joiner) => &joiner.spec,
             Self::Neighbor(sender) | Self::Disconnect(sender) => sender,
             Self::ForwardJoin { sender, .. }
             | Self::Request { sender, .. }
@@ -128,12 +127,12 @@ fn node(term: &Term) -> Option<Arc<NodeSpec>> {
     NodeSpec::from_term(term.clone()).ok().map(Arc::new)
 }
 
-fn newcomer(spec: &Term, tag: &Term, epoch: &Term) -> Option<Newcomer> {
+fn joiner(spec: &Term, tag: &Term, epoch: &Term) -> Option<JoiningNode> {
     tag.as_atom()?;
     let Term::Integer(epoch) = epoch else {
         return None;
     };
-    Some(Newcomer { spec: node(spec)?, tag: tag.clone(), epoch: *epoch })
+    Some(JoiningNode { spec: node(spec)?, tag: tag.clone(), epoch: *epoch })
 }
 
 fn hops(term: &Term) -> Option<u8> {
@@ -143,24 +142,24 @@ fn hops(term: &Term) -> Option<u8> {
     }
 }
 
-/// Nodes with a wrong description are left out, so that they are never passed on.
+/// Decodes a node list. Skips invalid specs, so that they are never forwarded.
 fn exchange(term: &Term) -> Option<Exchange> {
     Some(term.as_list()?.iter().take(MAX_EXCHANGE).filter_map(node).collect())
 }
 
-/// Writes the messages of this node.
+/// Encodes this node's outgoing messages.
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) me: Arc<NodeSpec>,
-    /// Erlang nodes compare it with the number of their own starts, and refuse lower ones after
-    /// they have disconnected a node. It is always higher, so a restarted node needs no memory.
+    /// After an Erlang node has disconnected a peer, it rejects that peer if its epoch is lower
+    /// than the Erlang node's own. Ours is always higher, so it need not survive a restart.
     epoch: i64,
     /// How many neighbors the node has disconnected.
     disconnects: i64,
 }
 
 impl Writer {
-    /// The incarnation tells the messages of this start of the node from those of earlier ones.
+    /// `incarnation` distinguishes this run's messages from those of earlier runs.
     pub(super) fn new(me: Arc<NodeSpec>, incarnation: u32) -> Self {
         Self { me, epoch: FIRST_EPOCH + i64::from(incarnation), disconnects: 0 }
     }
@@ -169,14 +168,15 @@ impl Writer {
         self.me.term().clone()
     }
 
-    /// The last disconnect that this node claims to have received from any other. Erlang nodes
-    /// refuse a neighbor that does not know theirs. They need not: this node closes its connections
-    /// to a neighbor that disconnects it, which ends what is in transit, too.
+    /// The ID of the last `disconnect` that this node claims to have received. Erlang nodes use it
+    /// to reject neighbor messages that raced with their `disconnect`. This value always passes,
+    /// which is safe because this node closes its connections when it receives a `disconnect`, and
+    /// that also ends the messages in flight.
     fn last_disconnect(&self) -> Term {
         Term::tuple([self.epoch.into(), Term::Integer(0)])
     }
 
-    /// What this node tells those that dial it: itself, its neighbors and its epoch.
+    /// The handshake state for inbound connections: this node, its neighbors and its epoch.
     pub(super) fn state(&self, neighbors: &[Arc<NodeSpec>]) -> Term {
         let members = neighbors.iter().chain([&self.me]);
         let members = members.map(|spec| (spec.term().clone(), Term::list([])));
@@ -187,8 +187,8 @@ impl Writer {
         Term::tuple([Term::atom("join"), self.me(), undefined(), self.epoch.into()])
     }
 
-    pub(super) fn forward_join(&self, newcomer: &Newcomer, hops: u8) -> Term {
-        let Newcomer { spec, tag, epoch } = newcomer;
+    pub(super) fn forward_join(&self, joiner: &JoiningNode, hops: u8) -> Term {
+        let JoiningNode { spec, tag, epoch } = joiner;
         let spec = spec.term().clone();
         let hops = Term::Integer(hops.into());
         let kind = Term::atom("forward_join");
@@ -207,9 +207,9 @@ impl Writer {
         Term::tuple([Term::atom("disconnect"), self.me(), id])
     }
 
-    pub(super) fn request(&self, is_urgent: bool, exchange: &[Arc<NodeSpec>]) -> Term {
+    pub(super) fn request(&self, is_high_priority: bool, exchange: &[Arc<NodeSpec>]) -> Term {
         let kind = Term::atom("neighbor_request");
-        let priority = if is_urgent { "high" } else { "low" };
+        let priority = if is_high_priority { "high" } else { "low" };
         let last = self.last_disconnect();
         let nodes = list(exchange);
         Term::tuple([kind, self.me(), Term::atom(priority), undefined(), last, nodes])
@@ -242,8 +242,8 @@ fn list(nodes: &[Arc<NodeSpec>]) -> Term {
     Term::List(nodes.iter().map(|spec| spec.term().clone()).collect())
 }
 
-/// The neighbors of a node, itself included, as it tells them to those that dial it, and whether it
-/// is a node of this library.
+/// Decodes a peer's handshake state. Returns its active view, which includes the peer itself, and
+/// whether it is a Rust node.
 pub(super) fn read_state(state: &Term) -> Option<(Exchange, bool)> {
     match state.as_tuple()? {
         [tag, Term::Map(members), Term::Integer(epoch)] if tag.as_atom() == Some("state") => {

@@ -1,4 +1,4 @@
-//! The rules of HyParView, with recorded messages.
+//! Unit tests of the HyParView manager, partly with messages recorded from Erlang nodes.
 
 use std::collections::BTreeSet;
 
@@ -36,21 +36,21 @@ impl Bob {
         Self { membership, config: Config::default(), random: Random::fork(&[1; 32], "bob") }
     }
 
-    /// With this many neighbors.
-    fn among(neighbors: usize) -> Self {
+    /// Starts a manager that already has this many neighbors.
+    fn with_neighbors(neighbors: usize) -> Self {
         let mut bob = Self::start();
         for number in 0..neighbors {
             let neighbor = Writer::new(spec(number), 1).neighbor(&bob.membership.writer.me);
-            bob.hear(&neighbor);
+            bob.receive(&neighbor);
         }
         assert_eq!(bob.neighbors().len(), neighbors);
         bob
     }
 
-    /// What the membership does: changes as short texts.
-    fn does<T>(
+    /// Runs an operation on the manager, and returns the resulting changes as short strings.
+    fn run<T>(
         &mut self,
-        question: impl FnOnce(&mut HyParView, &mut Context<'_>) -> T,
+        operation: impl FnOnce(&mut HyParView, &mut Context<'_>) -> T,
     ) -> Vec<String> {
         let mut cx = Context {
             now: crate::types::Instant::ZERO,
@@ -59,12 +59,12 @@ impl Bob {
             random: &mut self.random,
             changes: Vec::new(),
         };
-        question(&mut self.membership, &mut cx);
+        operation(&mut self.membership, &mut cx);
         cx.changes.into_iter().map(text).collect()
     }
 
-    fn hear(&mut self, message: &Term) -> Vec<String> {
-        self.does(|membership, cx| membership.on_message(cx, None, message).unwrap())
+    fn receive(&mut self, message: &Term) -> Vec<String> {
+        self.run(|membership, cx| membership.on_message(cx, None, message).unwrap())
     }
 
     fn neighbors(&self) -> BTreeSet<String> {
@@ -76,10 +76,10 @@ fn short(name: &NodeName) -> String {
     name.as_str().split('@').next().unwrap().into()
 }
 
-/// A message by its tag, and other changes by their name.
+/// Describes a sent message by its tag, and any other change by its kind.
 fn text(change: Change) -> String {
     match change {
-        Change::Tell(to, frame) => {
+        Change::Send(to, frame) => {
             let term = Term::decode(&frame[4..], 1 << 20).unwrap();
             format!("{} {}", term.as_tuple().unwrap()[0], short(&to))
         }
@@ -93,87 +93,91 @@ fn text(change: Change) -> String {
 }
 
 #[test]
-fn recorded_messages_make_and_end_neighbors() {
+fn recorded_messages_add_and_remove_neighbors() {
     let mut bob = Bob::start();
-    assert_eq!(bob.hear(&recorded("hv_neighbor")), ["+ alice", "connect alice"]);
-    assert_eq!(bob.hear(&recorded("hv_neighbor")).len(), 0, "said twice");
-    // Nobody else is there to go on with the newcomer.
-    let newcomer = bob.hear(&recorded("hv_forward_join"));
-    assert_eq!(newcomer, ["+ carol", "connect carol", "neighbor carol"]);
-    assert_eq!(bob.hear(&recorded("hv_shuffle")), ["shuffle alice"]);
-    let answered = bob.hear(&recorded("hv_shuffle_end"));
+    assert_eq!(bob.receive(&recorded("hv_neighbor")), ["+ alice", "connect alice"]);
+    assert_eq!(bob.receive(&recorded("hv_neighbor")).len(), 0, "a duplicate changes nothing");
+    // The random walk ends here, because bob has no other neighbor to forward it to.
+    let joiner = bob.receive(&recorded("hv_forward_join"));
+    assert_eq!(joiner, ["+ carol", "connect carol", "neighbor carol"]);
+    assert_eq!(bob.receive(&recorded("hv_shuffle")), ["shuffle alice"]);
+    let answered = bob.receive(&recorded("hv_shuffle_end"));
     assert_eq!(answered, ["shuffle_reply carol"]);
     assert_eq!(bob.membership.views.passive[0].name().as_str(), "erin@127.0.0.1");
-    let replaced = bob.hear(&recorded("hv_disconnect"));
+    let replaced = bob.receive(&recorded("hv_disconnect"));
     let expected = ["- alice", "close alice", "connect erin", "neighbor_request erin"];
     assert_eq!(replaced, expected);
-    assert_eq!(bob.hear(&recorded("hv_accepted")), ["+ alice", "connect alice"]);
+    assert_eq!(bob.receive(&recorded("hv_accepted")), ["+ alice", "connect alice"]);
     assert_eq!(bob.neighbors(), ["alice", "carol"].map(String::from).into());
 }
 
 #[test]
-fn a_newcomer_takes_the_place_of_a_neighbor_and_is_told_to_the_others() {
-    let mut bob = Bob::among(MAX_ACTIVE);
+fn join_evicts_a_neighbor_and_is_forwarded_to_the_others() {
+    let mut bob = Bob::with_neighbors(MAX_ACTIVE);
     let join = Writer::new(spec(9), 1).join();
-    let done = bob.hear(&join);
-    assert!(done[0].starts_with("- n") && done[1].starts_with("disconnect n"), "{done:?}");
-    assert!(done[2].starts_with("release n"), "{done:?}");
-    assert_eq!(done[3..6], ["+ n9", "connect n9", "neighbor n9"]);
-    assert_eq!(done[6..].len(), MAX_ACTIVE - 1);
-    assert!(done[6..].iter().all(|told| told.starts_with("forward_join n")), "{done:?}");
+    let changes = bob.receive(&join);
+    assert!(changes[0].starts_with("- n") && changes[1].starts_with("disconnect n"), "{changes:?}");
+    assert!(changes[2].starts_with("release n"), "{changes:?}");
+    assert_eq!(changes[3..6], ["+ n9", "connect n9", "neighbor n9"]);
+    assert_eq!(changes[6..].len(), MAX_ACTIVE - 1);
+    assert!(changes[6..].iter().all(|change| change.starts_with("forward_join n")), "{changes:?}");
     assert_eq!(bob.neighbors().len(), MAX_ACTIVE);
-    assert_eq!(bob.hear(&join), ["neighbor n9"], "the first answer was lost");
+    assert_eq!(bob.receive(&join), ["neighbor n9"], "the first answer was lost");
 }
 
 #[test]
-fn only_urgent_requests_are_accepted_by_a_full_node() {
-    let mut bob = Bob::among(MAX_ACTIVE);
+fn full_active_view_accepts_only_high_priority_requests() {
+    let mut bob = Bob::with_neighbors(MAX_ACTIVE);
     let writer = Writer::new(spec(9), 1);
-    let declined = bob.hear(&writer.request(false, &[]));
+    let declined = bob.receive(&writer.request(false, &[]));
     assert_eq!(declined, ["connect n9", "neighbor_rejected n9", "release n9"]);
-    let accepted = bob.hear(&writer.request(true, &[]));
+    let accepted = bob.receive(&writer.request(true, &[]));
     assert_eq!(accepted[3..], ["+ n9", "connect n9", "neighbor_accepted n9"]);
 }
 
 #[test]
 fn lost_neighbors_are_replaced_one_candidate_after_another() {
-    let mut bob = Bob::among(1);
+    let mut bob = Bob::with_neighbors(1);
     let shuffled = [spec(5), spec(6)];
-    bob.hear(&Writer::new(spec(0), 1).shuffle_reply(&shuffled));
+    bob.receive(&Writer::new(spec(0), 1).shuffle_reply(&shuffled));
     let lose = |bob: &mut Bob, name: &NodeName, is_dialed| {
-        bob.does(|membership, cx| membership.on_connection_lost(cx, name, is_dialed))
+        bob.run(|membership, cx| membership.on_connection_lost(cx, name, is_dialed))
     };
-    let asked = lose(&mut bob, spec(0).name(), false);
-    assert_eq!(asked[..2], ["- n0", "close n0"]);
-    let first = if asked[2] == "connect n5" { 5 } else { 6 };
-    assert_eq!(asked[3], format!("neighbor_request n{first}"));
-    let asked = lose(&mut bob, spec(first).name(), true);
-    assert_eq!(asked[0], format!("release n{first}"));
-    assert_eq!(asked[2], format!("neighbor_request n{}", 11 - first));
-    // Erlang nodes without room answer so.
+    let changes = lose(&mut bob, spec(0).name(), false);
+    assert_eq!(changes[..2], ["- n0", "close n0"]);
+    let first = if changes[2] == "connect n5" { 5 } else { 6 };
+    assert_eq!(changes[3], format!("neighbor_request n{first}"));
+    let changes = lose(&mut bob, spec(first).name(), true);
+    assert_eq!(changes[0], format!("release n{first}"));
+    assert_eq!(changes[2], format!("neighbor_request n{}", 11 - first));
+    // An Erlang node with a full active view rejects without a node list.
     let rejected = [Term::atom("neighbor_rejected"), spec(11 - first).term().clone()];
-    let rejected = bob.hear(&Term::tuple(rejected));
-    assert_eq!(rejected, [format!("release n{}", 11 - first)], "none is left in this interval");
-    let interval = bob.does(|membership, cx| membership.on_interval(cx));
-    assert_eq!(interval.len(), 2, "it begins again: {interval:?}");
+    let rejected = bob.receive(&Term::tuple(rejected));
+    assert_eq!(
+        rejected,
+        [format!("release n{}", 11 - first)],
+        "no candidate is left in this interval"
+    );
+    let interval = bob.run(|membership, cx| membership.on_interval(cx));
+    assert_eq!(interval.len(), 2, "the search restarts: {interval:?}");
 }
 
 #[test]
-fn a_node_that_wrongly_believes_to_be_a_neighbor_becomes_one_or_is_told() {
+fn asymmetric_neighbor_is_added_or_disconnected() {
     let shuffle = Writer::new(spec(9), 1).shuffle(&[], 6);
-    let mut bob = Bob::among(1);
-    assert_eq!(bob.hear(&shuffle)[..3], ["+ n9", "connect n9", "neighbor n9"]);
-    let mut bob = Bob::among(MAX_ACTIVE);
-    assert_eq!(bob.hear(&shuffle)[..3], ["connect n9", "disconnect n9", "release n9"]);
+    let mut bob = Bob::with_neighbors(1);
+    assert_eq!(bob.receive(&shuffle)[..3], ["+ n9", "connect n9", "neighbor n9"]);
+    let mut bob = Bob::with_neighbors(MAX_ACTIVE);
+    assert_eq!(bob.receive(&shuffle)[..3], ["connect n9", "disconnect n9", "release n9"]);
 }
 
 #[test]
-fn the_views_have_bounds_and_never_share_a_node() {
-    let mut bob = Bob::among(2);
+fn views_are_bounded_and_disjoint() {
+    let mut bob = Bob::with_neighbors(2);
     for number in 0..200 {
         let writer = Writer::new(spec(number), 1);
         let nodes: Vec<_> = (number..number + 20).map(spec).collect();
-        let sent = bob.hear(&match number % 3 {
+        let sent = bob.receive(&match number % 3 {
             0 => writer.shuffle(&nodes, 0),
             1 => writer.request(number % 2 == 0, &nodes),
             _ => writer.join(),
@@ -191,21 +195,21 @@ fn the_views_have_bounds_and_never_share_a_node() {
 
 #[test]
 fn forged_messages_are_ignored() {
-    let mut bob = Bob::among(2);
-    let is_dropped = |done: &[String]| matches!(done, [one] if one.starts_with("Unknown("));
+    let mut bob = Bob::with_neighbors(2);
+    let is_dropped = |changes: &[String]| matches!(changes, [one] if one.starts_with("Unknown("));
     let alice = NodeName::new("alice@127.0.0.1").unwrap();
-    // Another node says that it is alice.
+    // The message arrives on alice's connection, but names another sender.
     let foreign = Writer::new(spec(9), 1).join();
-    let done = bob.does(|membership, cx| membership.on_message(cx, Some(&alice), &foreign));
-    assert!(is_dropped(&done), "{done:?}");
-    // A description that would crash Erlang nodes is never passed on.
+    let changes = bob.run(|membership, cx| membership.on_message(cx, Some(&alice), &foreign));
+    assert!(is_dropped(&changes), "{changes:?}");
+    // A spec that would crash Erlang nodes is not stored, so it is never forwarded.
     let Term::Tuple(parts) = recorded("hv_shuffle") else {
         panic!("no tuple");
     };
     let mut parts = Vec::from_iter(parts);
     parts[1] = Term::list([Term::atom("wrong"), spec(7).term().clone()]);
     parts[2] = Term::Integer(0);
-    bob.hear(&Term::tuple(parts));
+    bob.receive(&Term::tuple(parts));
     assert_eq!(bob.membership.views.passive, [spec(7)]);
 }
 
@@ -215,7 +219,7 @@ fn each_manager_refuses_the_state_of_the_other() {
     let name = spec(0).name().clone();
     let mut answer = None;
     let state = recorded("state_one").as_tuple().unwrap()[2].clone();
-    bob.does(|membership, cx| answer = Some(membership.on_state(cx, &name, &state, true)));
+    bob.run(|membership, cx| answer = Some(membership.on_state(cx, &name, &state, true)));
     assert_eq!(answer, Some(Err(MembershipError::FullMesh)));
     let state = recorded("hv_state").as_tuple().unwrap()[2].clone();
     assert_eq!(MembershipError::of(&state), MembershipError::HyParView);

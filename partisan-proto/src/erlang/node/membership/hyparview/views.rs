@@ -1,4 +1,4 @@
-//! The two views of a node: its neighbors, and a reserve.
+//! HyParView's active and passive views.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 use crate::erlang::spec::NodeSpec;
 use crate::types::{NodeName, Random};
 
-/// How many neighbors a node has at most. Partisan's `active_max_size` of 6 includes the node itself.
+/// The capacity of the active view. Partisan's `active_max_size` of 6 counts the node itself.
 pub(super) const MAX_ACTIVE: usize = 5;
 /// How many nodes the passive view holds (`passive_max_size`).
 pub(super) const MAX_PASSIVE: usize = 30;
 /// How many neighbors a shuffle lists, and how many nodes of the passive view.
-const SHUFFLED: (usize, usize) = (3, 4);
+const SHUFFLE_SIZES: (usize, usize) = (3, 4);
 
 /// The views. No node is in both, and the node itself is in neither.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl Views {
         self.active.iter().any(|spec| spec.name() == name)
     }
 
-    /// Adds a neighbor. The caller makes room before.
+    /// Adds a neighbor. The caller must first ensure that the active view has capacity.
     pub(super) fn activate(&mut self, spec: Arc<NodeSpec>) {
         take(&mut self.passive, spec.name());
         self.active.push(spec);
@@ -36,8 +36,8 @@ impl Views {
         take(&mut self.active, name)
     }
 
-    /// Adds a node to the passive view. A random one has to go if that is full.
-    pub(super) fn reserve(&mut self, spec: Arc<NodeSpec>, me: &NodeName, random: &mut Random) {
+    /// Adds a node to the passive view, and evicts a random entry if the view is full.
+    pub(super) fn add_passive(&mut self, spec: Arc<NodeSpec>, me: &NodeName, random: &mut Random) {
         let is_known =
             self.active.iter().chain(&self.passive).any(|known| known.name() == spec.name());
         if is_known || spec.name() == me {
@@ -49,26 +49,26 @@ impl Views {
         self.passive.push(spec);
     }
 
-    /// Removes a node that cannot be reached from the passive view.
-    pub(super) fn forget(&mut self, name: &NodeName) {
+    /// Removes an unreachable node from the passive view.
+    pub(super) fn remove_passive(&mut self, name: &NodeName) {
         take(&mut self.passive, name);
     }
 
-    /// The nodes to tell others of: this one, and some of each view.
+    /// Returns the nodes to advertise: a random sample of each view, and this node.
     pub(super) fn exchange(&self, me: &Arc<NodeSpec>, random: &mut Random) -> Vec<Arc<NodeSpec>> {
-        let mut exchange = sample(&self.active, SHUFFLED.0, random);
-        exchange.extend(sample(&self.passive, SHUFFLED.1, random));
+        let mut exchange = sample(&self.active, SHUFFLE_SIZES.0, random);
+        exchange.extend(sample(&self.passive, SHUFFLE_SIZES.1, random));
         exchange.push(Arc::clone(me));
         exchange
     }
 }
 
 fn take(view: &mut Vec<Arc<NodeSpec>>, name: &NodeName) -> Option<Arc<NodeSpec>> {
-    let place = view.iter().position(|spec| spec.name() == name)?;
-    Some(view.swap_remove(place))
+    let index = view.iter().position(|spec| spec.name() == name)?;
+    Some(view.swap_remove(index))
 }
 
-/// Some nodes of a view.
+/// Returns up to `count` random nodes from a view.
 pub(super) fn sample(
     view: &[Arc<NodeSpec>],
     count: usize,
@@ -80,12 +80,16 @@ pub(super) fn sample(
     nodes
 }
 
-/// One node of a view that fits.
+/// Returns a random eligible node from a view.
 pub(super) fn pick(
     view: &[Arc<NodeSpec>],
     random: &mut Random,
-    fits: impl Fn(&NodeName) -> bool,
+    is_eligible: impl Fn(&NodeName) -> bool,
 ) -> Option<Arc<NodeSpec>> {
-    let fitting: Vec<_> = view.iter().filter(|spec| fits(spec.name())).collect();
-    if fitting.is_empty() { None } else { Some(Arc::clone(fitting[random.below(fitting.len())])) }
+    let candidates: Vec<_> = view.iter().filter(|spec| is_eligible(spec.name())).collect();
+    if candidates.is_empty() {
+        None
+    } else {
+        Some(Arc::clone(candidates[random.below(candidates.len())]))
+    }
 }
