@@ -1,7 +1,7 @@
-//! Work that blocks its thread.
+//! Runs blocking work without making simulations nondeterministic.
 //!
-//! tokio's threads end their work at a moment that the operating system chooses, among the steps of all tasks.
-//! No setting of a runtime changes that. So a simulation stands still while such work runs.
+//! The operating system decides when work on tokio's blocking pool completes relative to other
+//! tasks, and no runtime setting changes that. So a simulation is halted while such work runs.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use tokio::task::JoinHandle;
 use tracing::Span;
 
 thread_local! {
-    /// Each simulated network of this thread holds a clone.
+    /// Each simulated network on this thread holds a clone, so a count above 1 means "simulated".
     static SIMULATIONS: Arc<()> = Arc::default();
 }
 
-/// Marks the thread that made it as one that runs a simulation, until it is dropped.
+/// A guard that marks the current thread as running a simulation until it is dropped.
 #[derive(Debug)]
 pub(super) struct SimulatedThread {
     _mark: Arc<()>,
@@ -28,8 +28,8 @@ impl SimulatedThread {
     }
 }
 
-/// Runs work that blocks, such as a query of SQLite, on another thread. Use it in place of
-/// [`tokio::task::spawn_blocking`], which makes the runs of a simulation differ. The work runs in the
+/// Runs blocking work, such as an SQLite query, on another thread. Use it instead of
+/// [`tokio::task::spawn_blocking`], which makes simulations nondeterministic. The work runs in the
 /// current `tracing` span.
 ///
 /// ```
@@ -42,8 +42,8 @@ impl SimulatedThread {
 /// # }
 /// ```
 ///
-/// In a simulation the work takes no virtual time, and no task runs meanwhile. So it must not wait for a
-/// task, or for other such work.
+/// In a simulation the work takes no virtual time, and no task runs meanwhile. So it must not wait
+/// for a task or for other blocking work.
 ///
 /// # Panics
 /// Outside a tokio runtime.
@@ -57,7 +57,7 @@ pub fn spawn_blocking<T: Send + 'static>(
         return tokio::task::spawn_blocking(work);
     }
     let runtime = Handle::current();
-    // On a thread of its own too, since tokio's `blocking_lock` panics in a task.
+    // Use a separate thread here too, because tokio's `blocking_lock` panics inside a task.
     let work = move || {
         let _context = runtime.enter();
         work()

@@ -21,10 +21,10 @@ use super::network::{dialer, listener};
 use super::simulated::{NodeActivity, Program, SimulatedNetwork, TaskKind};
 use crate::types::error::StartError;
 
-/// The origin of the real machine's steady clock.
+/// The origin of the real machine's monotonic clock.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Gives a node its sockets, randomness, wall clock and files, and runs its tasks. The floors above
+/// Gives a node its sockets, randomness, wall clock and files, and runs its tasks. Higher layers
 /// cannot tell whether it is simulated. The default is the real machine.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Machine(Option<(SimulatedNetwork, NodeName)>);
@@ -35,7 +35,7 @@ impl Machine {
         Self(network.map(|network| (network.clone(), node.clone())))
     }
 
-    /// Listens at all these addresses. A simulated machine uses only their ports.
+    /// Listens on all these addresses. A simulated machine uses only their ports.
     pub(crate) async fn bind(
         &self,
         addresses: &[Address],
@@ -51,17 +51,18 @@ impl Machine {
         })
     }
 
-    /// As [`Machine::bind`], for one address that needs no lookup.
+    /// Like [`Machine::bind`], for one address that needs no lookup.
     pub(crate) fn bind_one(&self, address: SocketAddr, backlog: usize) -> io::Result<Listener> {
         let Some((network, node)) = &self.0 else {
-            return listener::bind_socket(address, false, backlog).map(Listener::Tcp);
+            let only_v6 = false;
+            return listener::bind_socket(address, only_v6, backlog).map(Listener::Tcp);
         };
         let bound = network.bind(node, &[address.into()]).ok().and_then(|mut all| all.pop());
         bound.map(Listener::Simulated).ok_or_else(|| ErrorKind::AddrInUse.into())
     }
 
-    /// Connects to the first of these addresses that answers. `tcp_timeout` is the time of silence
-    /// after which the system probes the connection.
+    /// Connects to the first of these addresses that accepts. `tcp_timeout` is the idle time before
+    /// TCP keep-alive probes begin.
     pub(crate) async fn dial(
         &self,
         addresses: &[Address],
@@ -85,22 +86,22 @@ impl Machine {
         getrandom::fill(&mut seed).map(|()| seed)
     }
 
-    /// The wall-clock time for a node that starts, since 1970.
+    /// The wall-clock time at which a node starts, relative to the Unix epoch.
     pub(crate) fn start_time(&self) -> Duration {
         if let Some((network, node)) = &self.0 {
             return Duration::from_millis(network.millis(node.id()));
         }
-        since_1970(SystemTime::now())
+        since_unix_epoch(SystemTime::now())
     }
 
     /// The wall clock, for actors.
     pub(crate) fn time_of_day(&self) -> TimeOfDay {
         static REAL: LazyLock<TimeOfDay> =
-            LazyLock::new(|| TimeOfDay::new(|| since_1970(SystemTime::now())));
+            LazyLock::new(|| TimeOfDay::new(|| since_unix_epoch(SystemTime::now())));
         let Some((network, node)) = &self.0 else { return REAL.clone() };
         let network = AssertUnwindSafe(network.clone());
         let node = node.id();
-        TimeOfDay::new(move || since_1970(network.wall_clock(node)))
+        TimeOfDay::new(move || since_unix_epoch(network.wall_clock(node)))
     }
 
     /// Starts the monotonic clock of a node.
@@ -108,16 +109,16 @@ impl Machine {
         SteadyClock::start(self.0.as_ref().map(|(network, node)| network.suspends(node.id())))
     }
 
-    /// The steady clock and the wall clock, read together. Only the wall clock goes on while the machine
-    /// is suspended.
+    /// Reads the monotonic clock and the wall clock together. Only the wall clock advances while
+    /// the machine is suspended.
     pub(crate) fn read_clocks(&self) -> (Duration, Duration) {
         match &self.0 {
             Some((network, node)) => network.read_clocks(node.id()),
-            None => Clocks::read(|| ORIGIN.elapsed(), || since_1970(SystemTime::now())),
+            None => Clocks::read(|| ORIGIN.elapsed(), || since_unix_epoch(SystemTime::now())),
         }
     }
 
-    /// The same moment on tokio's clock and on the steady clock of [`Machine::read_clocks`].
+    /// The current time on tokio's clock and on the monotonic clock of [`Machine::read_clocks`].
     pub(crate) fn align_clocks(&self) -> (tokio::time::Instant, Duration) {
         let origin = *ORIGIN;
         let now = tokio::time::Instant::now();
@@ -127,19 +128,19 @@ impl Machine {
         }
     }
 
-    /// Whether connections can turn to TLS. Simulated ones cannot: a run must repeat, and no byte
-    /// leaves the process.
+    /// Whether connections can upgrade to TLS. Simulated ones cannot, because a run must be
+    /// deterministic, and their bytes never leave the process anyway.
     pub(super) const fn can_encrypt(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Whether the machine has sockets for HTTP and for `partisan ctl`. A simulated one has not.
+    /// Whether the machine can serve HTTP and `partisan ctl`. A simulated one cannot.
     #[cfg(feature = "service")]
     pub(crate) const fn can_serve(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Whether a node may start threads. A simulated run would not repeat with them.
+    /// Whether a node may start threads. They would make a simulation nondeterministic.
     pub(crate) const fn can_spawn_threads(&self) -> bool {
         self.0.is_none()
     }
@@ -148,7 +149,7 @@ impl Machine {
         self.0.as_ref().map_or_else(Disk::default, |(network, node)| network.disk(node.id()))
     }
 
-    /// Makes a task of the node stand still while the machine is paused.
+    /// Wraps a task so that it is not polled while the simulated machine is paused.
     pub(crate) fn task<F: Future>(
         &self,
         kind: TaskKind,
@@ -160,7 +161,7 @@ impl Machine {
         }
     }
 
-    /// Tells a simulation what the node does, for the report of a failed run.
+    /// Reports the node's activity to the simulator, for the trace of a failed run.
     #[inline]
     pub(crate) fn observe(&self, activity: NodeActivity<'_>) {
         if let Some((network, node)) = &self.0 {
@@ -168,7 +169,7 @@ impl Machine {
         }
     }
 
-    /// Calls `deliver` with a message within the node. Tells a simulation if that succeeds.
+    /// Calls `deliver` with a node-local message, and reports a success to the simulator.
     #[inline]
     pub(crate) fn observe_delivery<E>(
         &self,
@@ -180,7 +181,7 @@ impl Machine {
         deliver(payload.clone()).inspect(|()| network.on_message(node.id(), &to(), &payload))
     }
 
-    /// Notes a program that has started, so that it ends when the machine is killed or crashes.
+    /// Registers a program with the simulator, which aborts it when the machine is killed or crashes.
     pub(crate) fn on_start(&self, program: impl Program) {
         if let Some((network, node)) = &self.0 {
             network.on_start(node.id(), Arc::new(program));
@@ -188,6 +189,6 @@ impl Machine {
     }
 }
 
-fn since_1970(time: SystemTime) -> Duration {
+fn since_unix_epoch(time: SystemTime) -> Duration {
     time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }

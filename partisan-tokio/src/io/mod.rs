@@ -1,10 +1,10 @@
-//! The lowest floor: sockets, TLS and files, and their simulated twins.
+//! The lowest layer: sockets, TLS and files, and their simulated counterparts.
 //!
-//! The floors above reach all of them through one value, the [`Machine`], and never ask whether it is
-//! simulated. A simulation therefore runs the same driver as production does. The price is one
-//! branch for each system call.
+//! Higher layers reach all of them through one value, the [`Machine`], and never check whether it
+//! is simulated. A simulation therefore runs the same driver as production does, at the cost of one
+//! branch per system call.
 //!
-//! This floor returns values and calls functions that it is given. It names no event of the driver.
+//! This layer does not depend on the driver's events: it only returns values and invokes callbacks.
 
 pub(crate) mod blocking;
 pub(crate) mod files;

@@ -2,15 +2,16 @@
 //!
 //! Tokio has no task priorities. When the application's tasks saturate the CPU, each wake-up waits
 //! behind all of them, and a lease renewal takes about a dozen wake-ups. So a helper thread polls a
-//! priority task for as long as that task is stuck in the run queue. At all other times the task runs on
-//! its runtime, which avoids a thread switch for each wake-up.
+//! priority task for as long as that task is stuck in the run queue. At all other times the task
+//! runs on its runtime, which avoids a thread switch for each wake-up.
 //!
-//! A busy runtime also polls its timers and sockets too rarely, and then the tasks are not even woken. So
-//! while it lags, the helper thread wakes them itself, and lets them read the clock and their sockets
-//! directly: see [`or_on_helper_thread`].
+//! A busy runtime also polls its timers and sockets too rarely, and then the tasks are not even
+//! woken. So while it lags, the helper thread wakes them itself, and lets them read the clock and
+//! their sockets directly: see [`or_on_helper_thread`].
 //!
-//! The helper thread must not keep the leases of a node whose runtime is blocked for good. It polls nothing
-//! once the runtime has shown no [progress](super::progress) for the length of a lease.
+//! The helper thread must not keep renewing the leases of a node whose runtime is permanently
+//! blocked. It stops polling once the runtime has made no [progress](super::progress) for the
+//! duration of a lease.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -31,10 +32,10 @@ use tokio::task::coop;
 use super::progress::Progress;
 use crate::types::sync::Mutex;
 
-/// The interval between two checks. A task is stuck once it has waited in the run queue for a whole one.
-/// The runtime lags once it has not polled its timers and sockets for a whole one.
+/// How often the helper thread checks the tasks. A task is stuck once it has waited this long in
+/// the run queue. The runtime lags once it has not polled its timers and sockets for this long.
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
-/// Replaces that interval while a task is stuck.
+/// The shorter check interval that applies while a task is stuck.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 thread_local! {
@@ -82,7 +83,7 @@ struct Queueing {
 /// What the helper thread does for each priority task in one check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Help {
-    /// The runtime is blocked, so the node must fall silent.
+    /// The runtime is blocked, so the node must stop renewing its leases.
     Nothing,
     PollIfStuck,
     /// The runtime lags, so any task may have a timer or a socket that is ready.
@@ -112,13 +113,13 @@ impl PriorityTasks {
         PriorityTask { shared }
     }
 
-    /// Sets for how long the helper thread goes on while the runtime shows no sign of life.
+    /// Sets how long the helper thread keeps polling while the runtime makes no progress.
     pub(crate) fn set_max_stall(&self, max_stall: Duration) {
         *self.max_stall.lock() = max_stall;
     }
 
-    /// Starts the helper thread for the current runtime, unless it runs already. It ends with the last
-    /// task. While a task is stuck, it calls `on_lag` with the time that the task has waited.
+    /// Starts the helper thread for the current runtime, unless it is already running. The thread
+    /// exits with the last task. While a task is stuck, it calls `on_lag` with the task's wait time.
     pub(crate) fn start_thread(
         &self,
         mut on_lag: impl FnMut(Duration) + Send + 'static,
@@ -159,14 +160,15 @@ impl PriorityTasks {
 
 impl Default for PriorityTasks {
     fn default() -> Self {
-        // For a lease server that the application spawns itself, whose options the driver does not see.
+        // This default applies if the application spawns the lease server itself, because the
+        // driver does not see that server's options.
         let max_stall = Arc::new(Mutex::new(LeaseOptions::new(&[]).max_stall()));
         Self { tasks: Arc::default(), has_thread: AtomicBool::new(false), max_stall }
     }
 }
 
 impl Shared {
-    /// Polls the task if it needs that and has been woken. Returns for how long it has been stuck.
+    /// Polls the task if it has been woken and the runtime is late. Returns how long it has been stuck.
     fn help(&self, help: Help, runtime: &Handle) -> Option<Duration> {
         if help == Help::WakeAndPoll && (*self.has_priority)() {
             self.waker.wake_by_ref();
@@ -243,7 +245,7 @@ impl Future for PriorityTask {
 }
 
 impl Drop for PriorityTask {
-    /// Waits for a poll on the helper thread, so that an aborted task takes no step afterward.
+    /// Waits for any poll on the helper thread to finish, so that an aborted task never runs again.
     fn drop(&mut self) {
         *self.shared.state.lock() = State::Finished;
     }
@@ -255,7 +257,7 @@ impl fmt::Debug for PriorityTasks {
     }
 }
 
-/// Sleeps until a time, or forever. On the helper thread this does not depend on the runtime's timers.
+/// Sleeps until `at`, or forever. On the helper thread this works without the runtime's timers.
 pub(crate) async fn sleep_until(at: Option<tokio::time::Instant>) {
     let Some(at) = at else { return pending().await };
     let mut sleep = pin!(tokio::time::sleep_until(at));
@@ -266,8 +268,8 @@ pub(crate) async fn sleep_until(at: Option<tokio::time::Instant>) {
     .await;
 }
 
-/// Returns what tokio has `polled` from a timer or a socket. If that is pending on the helper thread, the runtime
-/// may not have noticed the event yet, so this makes an `attempt` without the runtime.
+/// Returns `polled`, the result of polling a tokio timer or socket. If it is pending on the helper
+/// thread, the runtime may have missed the event, so this calls `attempt` to bypass the runtime.
 #[inline]
 pub(super) fn or_on_helper_thread<T>(
     polled: Poll<T>,
@@ -277,7 +279,7 @@ pub(super) fn or_on_helper_thread<T>(
     if polled.is_ready() || !IS_HELPER_THREAD.get() {
         return polled;
     }
-    // Without a budget, a socket that always has data would keep the thread from the other tasks.
+    // Consume coop budget, because a socket that always has data would starve the other tasks.
     let budget = ready!(coop::poll_proceed(cx));
     attempt().inspect(|_| budget.made_progress()).map_or(Poll::Pending, Poll::Ready)
 }
@@ -295,7 +297,7 @@ mod tests {
 
     const DEADLINE: Duration = Duration::from_secs(60);
 
-    /// Starts a priority task and the helper thread. The caller then blocks the runtime's only thread.
+    /// Starts a priority task and the helper thread. The caller then blocks the runtime's thread.
     async fn start(max_stall: Duration, task: impl Future<Output = ()> + Send + 'static) {
         let tasks = PriorityTasks::default();
         tasks.set_max_stall(max_stall);
@@ -324,7 +326,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_helper_thread_falls_silent_while_the_runtime_makes_no_progress() {
+    async fn the_helper_thread_stops_polling_while_the_runtime_makes_no_progress() {
         let (tick, ticks) = mpsc::channel();
         let task = async move {
             while tick.send(thread::current().id()).is_ok() {
@@ -337,7 +339,7 @@ mod tests {
         while ticks.recv_timeout(max_stall).is_ok() {
             assert!(began.elapsed() < DEADLINE);
         }
-        // It helps again after any progress. A loaded machine may need several attempts.
+        // The helper thread resumes after any progress. A loaded machine may need several attempts.
         let is_helper = |id| id != thread::current().id();
         while !ticks.recv_timeout(max_stall).is_ok_and(is_helper) {
             assert!(began.elapsed() < DEADLINE);
@@ -361,7 +363,7 @@ mod tests {
         });
         tokio::task::yield_now().await;
         tasks.start_thread(|_| {}).unwrap();
-        // Dropping the senders wakes both tasks, and `recv_timeout` blocks the runtime's only thread.
+        // Dropping the senders wakes both tasks, and `recv_timeout` blocks the runtime's thread.
         let [ordinary, urgent] = spawned.map(|(_, task)| task);
         assert_eq!(reports.recv_timeout(DEADLINE), Ok(true));
         assert!(urgent.await.unwrap_err().is_panic());

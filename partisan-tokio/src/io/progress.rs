@@ -1,16 +1,16 @@
-//! Watches from another thread whether a tokio runtime polls its timers and sockets, and whether it runs at all.
+//! Detects, from another thread, whether a tokio runtime is lagging or blocked.
 //!
-//! A busy worker polls timers and sockets once in 61 tasks (`event_interval`), and publishes its metrics at the
-//! same moment. With long tasks that is rarer than the renewal of a lease, so it cannot be the only sign of life.
-//! The other sign is a task that leaves the global queue, which a busy worker checks once in 31 tasks on a
-//! current-thread runtime. A multi-thread runtime tunes that interval, down to 2 once it has seen long tasks.
-//! Tokio shows nothing between these moments.
+//! A busy worker polls timers and sockets once every 61 tasks (`event_interval`), and publishes its
+//! metrics at the same moment. With long tasks that is rarer than a lease renewal, so it cannot be
+//! the only liveness signal. The second signal is a task leaving the global queue, which a busy
+//! worker checks once every 31 tasks on a current-thread runtime. A multi-thread runtime tunes that
+//! interval, down to 2 once it has seen long tasks. Tokio exposes nothing between these moments.
 
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
-/// Samples the metrics of a runtime. It leaves a runtime alone that keeps up.
+/// Samples a runtime's metrics. This adds no work to a runtime that keeps up.
 #[derive(Debug)]
 pub(super) struct Progress {
     runtime: Handle,
@@ -24,7 +24,7 @@ pub(super) struct Progress {
     advanced_at: Instant,
 }
 
-/// For how long a runtime has not done its work.
+/// How far a runtime is behind.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Delays {
     /// The time since it polled its timers and sockets.
@@ -44,8 +44,8 @@ impl Progress {
         let metrics = self.runtime.metrics();
         let mut workers = 0..metrics.num_workers();
         let busy = workers.clone().map(|it| metrics.worker_total_busy_duration(it)).sum();
-        // An odd count means that the worker is parked. All must be, because a worker that wakes up for a long
-        // task may leave the timers and sockets to nobody.
+        // An odd count means that the worker is parked. All workers must be parked, because one
+        // that wakes up for a long task may leave no worker polling the timers and sockets.
         let is_idle = workers.all(|it| metrics.worker_park_unpark_count(it) % 2 == 1);
         let has_polled = is_idle || busy != self.busy;
         let queued = metrics.global_queue_depth();
@@ -60,7 +60,7 @@ impl Progress {
         Delays { events: now - self.polled_at, stall: now - self.advanced_at }
     }
 
-    /// Makes sure that the global queue has a task, so that a later sample can see the runtime take one.
+    /// Ensures that the global queue has a task, so that a later sample can see it being dequeued.
     pub(super) fn probe(&mut self) {
         if self.queued == 0 {
             self.runtime.spawn(async {});

@@ -1,4 +1,4 @@
-//! The monotonic clock of a node, which stands still while its machine is suspended.
+//! A node's monotonic clock, which stops while its machine is suspended.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use tokio::time::Instant;
 
 use super::simulated::Suspends;
 
-/// Counts the time since the start of a node. On a real machine this is tokio's clock. Simulated machines
-/// share that clock, so each subtracts the time for which it was suspended.
+/// Measures the time since a node started. On a real machine this is tokio's clock. Simulated
+/// machines share that clock, so each subtracts the time for which it was suspended.
 #[derive(Debug)]
 pub(crate) struct SteadyClock {
     started: Instant,

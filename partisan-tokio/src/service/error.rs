@@ -1,4 +1,4 @@
-//! Why a service does not start.
+//! The errors that prevent a service from starting.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -10,15 +10,15 @@ use thiserror::Error;
 use crate::api::leases::LeaseError;
 use crate::types::error::StartError;
 
-/// Why a [`Service`](super::Service) does not start. `Debug` prints the message too, since `main` prints
-/// its error in that way.
+/// Why a [`Service`](super::Service) failed to start. `Debug` prints the same message as `Display`,
+/// because an error returned from `main` is printed with `Debug`.
 #[derive(Error)]
 #[non_exhaustive]
 pub enum ServiceError {
-    /// A mistake in the settings. The text says where it is, and what to write.
+    /// The settings are invalid. The text says where the mistake is and how to fix it.
     #[error("{0}")]
     Settings(String),
-    /// The node does not start.
+    /// The node failed to start.
     #[error("the node cannot start: {0}")]
     Start(StartError),
     /// A node of a client-server cluster has neither of the two tags, or both.
@@ -35,19 +35,19 @@ pub enum ServiceError {
          `leases.single_node` for a node that stays alone"
     )]
     NoVoters,
-    /// The lease server does not start.
+    /// The lease server failed to start.
     #[error(transparent)]
     Leases(LeaseError),
     /// The address in `http` cannot be used.
     #[error("cannot serve HTTP: {0}")]
     Http(StartError),
-    /// Another node has this control socket.
+    /// Another node is already listening on this control socket.
     #[error("another node answers at {}; stop it, or choose another control socket", path.display())]
     ControlInUse {
         /// The socket.
         path: PathBuf,
     },
-    /// The control socket cannot be made.
+    /// The control socket cannot be created.
     #[error(
         "no control socket can be made at {}: {error}; choose a free path in a directory of yours \
          that exists, on a local disk",
@@ -59,10 +59,10 @@ pub enum ServiceError {
         /// The error of the operating system.
         error: io::Error,
     },
-    /// The operating system does not tell this process its signals.
+    /// The signal handlers cannot be installed.
     #[error("cannot watch for signals: {0}")]
     Signals(io::Error),
-    /// The socket of systemd cannot be used.
+    /// The systemd notification socket cannot be used.
     #[error("the socket in NOTIFY_SOCKET cannot be used: {0}")]
     ServiceManager(io::Error),
     /// SIGTERM or Ctrl-C came before the node had started.
@@ -71,9 +71,9 @@ pub enum ServiceError {
 }
 
 impl ServiceError {
-    /// The exit code of the program `partisan` for this error. It is 2 for wrong settings, where a restart
-    /// does not help, and 0 after a signal. Otherwise it is 1: an address or a certificate that is missing
-    /// at boot may be there a moment later.
+    /// The exit code that the `partisan` command uses for this error. It is 2 for invalid settings,
+    /// where a restart does not help, and 0 after a signal. Otherwise it is 1, because an address
+    /// or a certificate that is missing at boot may be available a moment later.
     #[must_use]
     pub const fn exit_code(&self) -> u8 {
         match self {
@@ -93,16 +93,17 @@ impl ServiceError {
         }
     }
 
-    /// Prints the error to standard error, and ends the process with its [exit code](Self::exit_code). An error
-    /// that `main` returns always gives 1, so systemd would restart a service with wrong settings forever.
+    /// Prints the error to standard error, and exits with its [exit code](Self::exit_code).
+    /// Returning the error from `main` always exits with 1, so systemd would restart a
+    /// misconfigured service forever.
     pub fn exit(&self) -> ! {
         // Standard error may be closed.
         _ = writeln!(io::stderr(), "error: {self}");
         std::process::exit(self.exit_code().into())
     }
 
-    /// For an error of a step that reads no other files than those of secrets.
-    pub(super) fn of_secret(error: StartError) -> Self {
+    /// Converts an error from a step that reads only secret files, so that a file error says so.
+    pub(super) fn from_secret_file(error: StartError) -> Self {
         match error {
             StartError::SettingsFile { path, error } => Self::Settings(format!(
                 "the secret file {} cannot be read: {error}",

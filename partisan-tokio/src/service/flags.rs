@@ -1,5 +1,5 @@
-//! What takes precedence over the keys of the settings: the flags of the program `partisan`, and the
-//! three variables that are named after flags.
+//! Overrides of the settings: the flags of the `partisan` command, and the environment variables
+//! `PARTISAN_CONFIG`, `PARTISAN_MANAGER` and `PARTISAN_DISCOVER`, which mirror flags.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -19,10 +19,10 @@ use crate::config::file::SettingsFile;
 use crate::config::layers::Environment;
 use crate::config::literal::{self, unquoted};
 
-/// Stands for a secret until the file of its flag is read. It is too short to use.
-pub(super) const OF_FLAG: &str = "flag";
+/// A placeholder for a secret until the flag's file is read. It is too short to be a valid secret.
+pub(super) const SECRET_PLACEHOLDER: &str = "flag";
 
-/// The flags of `partisan node`. An empty one changes nothing.
+/// The flags of `partisan node`. An empty or unset flag overrides nothing.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Flags {
@@ -44,7 +44,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// Takes the flags that are not given from their variables. The variables of keys stay.
+    /// Fills unset flags from their environment variables, and removes those from `variables`.
     pub(super) fn take_from(&mut self, variables: &mut Environment) -> Result<(), ServiceError> {
         let manager = |text: &str| {
             let names = "write pluggable, hyparview, client-server, static, scamp-v1, scamp-v2";
@@ -59,17 +59,18 @@ impl Flags {
             self.discover = found.unwrap_or_default();
         }
         take(variables, "PARTISAN_DISCOVER");
-        // A secret in a variable replaces the file of the settings, which is then not read.
+        // A secret flag overrides the settings' secret file, so that file must not be read. Setting
+        // the secret's variable to a placeholder has that effect.
         for (flag, variable) in [
             (&self.secret_file, "PARTISAN_SECRET"),
             (&self.previous_secret_file, "PARTISAN_PREVIOUS_SECRET"),
         ] {
-            variables.extend(flag.as_ref().map(|_| (variable.into(), OF_FLAG.into())));
+            variables.extend(flag.as_ref().map(|_| (variable.into(), SECRET_PLACEHOLDER.into())));
         }
         Ok(())
     }
 
-    /// Puts the flags in place of the keys.
+    /// Overrides the settings with the flags.
     pub(super) fn apply(self, mut file: SettingsFile) -> Result<SettingsFile, ServiceError> {
         let full = |path: Option<PathBuf>| path.as_deref().map(SettingsFile::full_path).transpose();
         let mut settings = file.settings;
@@ -97,10 +98,11 @@ impl Flags {
             settings.config.manager = manager(name);
         }
         if let Some(path) = &self.secret_file {
-            settings = settings.secret_file(path).map_err(ServiceError::of_secret)?;
+            settings = settings.secret_file(path).map_err(ServiceError::from_secret_file)?;
         }
         if let Some(path) = &self.previous_secret_file {
-            settings = settings.previous_secret_file(path).map_err(ServiceError::of_secret)?;
+            settings =
+                settings.previous_secret_file(path).map_err(ServiceError::from_secret_file)?;
         }
         file.secret_file = full(self.secret_file)?.or(file.secret_file);
         file.previous_secret_file = full(self.previous_secret_file)?.or(file.previous_secret_file);
@@ -113,9 +115,9 @@ impl Flags {
 #[serde(rename_all = "kebab-case")]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum ManagerName {
-    /// Every node is connected to every other: the default, for up to some hundred nodes.
+    /// A full mesh: the default, for up to a few hundred nodes.
     Pluggable,
-    /// Each node is connected to a few others and knows some more: for thousands of nodes.
+    /// Each node connects to a few neighbors and knows some backups: for thousands of nodes.
     #[serde(rename = "hyparview")]
     #[cfg_attr(feature = "cli", value(name = "hyparview"))]
     HyParView,
@@ -125,11 +127,11 @@ pub enum ManagerName {
     Static,
     /// Partial views that grow with the logarithm of the cluster's size; removals reach all nodes.
     ScampV1,
-    /// As scamp-v1, and a node that leaves repairs the views of others.
+    /// Like scamp-v1, but a node that leaves repairs the views of others.
     ScampV2,
 }
 
-/// A provider of discovery.
+/// A discovery provider.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Provider {
@@ -153,10 +155,10 @@ impl FromStr for Provider {
     }
 }
 
-/// Removes a variable from the list, and reads its value. An empty variable counts as none.
+/// Removes a variable from the list, and parses its value. An empty variable counts as unset.
 ///
 /// # Errors
-/// The advice of `read`, with the name of the variable.
+/// The error of `read`, prefixed with the name of the variable.
 pub fn take_variable<T>(
     variables: &mut Vec<(OsString, OsString)>,
     name: &str,
@@ -166,7 +168,7 @@ pub fn take_variable<T>(
     let text = value.to_string_lossy();
     let text = text.trim();
     read(unquoted(text).unwrap_or(text)).map(Some).map_err(|advice| {
-        // A longer value may be a secret in the wrong variable.
+        // Quote only short values, because a longer one may be a secret in the wrong variable.
         let is_short = text.len() < Secret::SHORTEST;
         let found = if is_short { format!("found `{text}`; ") } else { String::new() };
         ServiceError::Settings(format!("the environment variable {name}: {found}{advice}"))
@@ -186,7 +188,9 @@ fn replace<T>(list: &mut Vec<T>, given: Vec<T>) {
 
 /// Replaces the providers of the settings file.
 fn discover(config: &mut DiscoveryConfig, providers: &[Provider]) -> Result<(), ServiceError> {
-    (config.dns, config.srv, config.file) = (None, None, None);
+    config.dns = None;
+    config.srv = None;
+    config.file = None;
     for provider in providers {
         let had_one = match provider {
             Provider::Dns(address) => config.dns.replace(address.clone()).is_some(),

@@ -1,14 +1,16 @@
-//! A node as a whole service. The program `partisan` runs on the same code.
+//! Runs a node as a production service, with settings, signals and a control socket. The `partisan`
+//! command uses the same code.
 //!
-//! A `Plan` holds the settings. The start makes the node and its `Parts` from it, and hands them to a `Task`
-//! that obeys signals and stops them. The application keeps only handles.
+//! A `Plan` holds the merged settings. At startup, the service creates the node and its
+//! `Components` from the plan, and passes them to a `Task` that handles signals and shutdown. The
+//! application keeps only handles.
 
+mod components;
 mod control;
 mod error;
 mod flags;
 mod operator;
 mod options;
-mod parts;
 mod plan;
 #[doc(hidden)]
 pub mod program;
@@ -39,25 +41,26 @@ use crate::io::TaskKind;
 use crate::telemetry::ReadyGuard;
 use crate::types::boxed::Boxed;
 use crate::types::error::NodeError;
+use components::Components;
 use control::Host;
 use operator::{ApplicationLog, Operator};
-use parts::Parts;
 use plan::Plan;
 use service_manager::ServiceManager;
 use signals::Signals;
 use task::{Task, Work, stop_signal};
 
-/// A node as a whole service: one call starts it from a file and the environment, and one more stops it in
-/// order. Needs the feature `service`.
+/// A node with the lifecycle of a production service. One call starts it from a settings file and
+/// the environment, and another runs it until its graceful shutdown. Requires the feature
+/// `service`.
 ///
-/// The node is not [ready](Node::ready) before [`Service::run`] or [`Service::run_with`], so start your
-/// servers before that. When this value is dropped, the node stops in the background.
+/// The node is not [ready](Node::ready) until you call [`Service::run`] or [`Service::run_with`],
+/// so start your servers before that. When this value is dropped, the node stops in the background.
 ///
 /// ```no_run
 /// use std::time::Duration;
 /// use partisan_tokio::{Service, ServiceOptions};
 ///
-/// /// The table `[app]`. `PARTISAN_APP_GREETING` sets its key, too.
+/// /// The table `[app]`. `PARTISAN_APP_GREETING` also sets this field.
 /// #[derive(serde::Deserialize)]
 /// struct App {
 ///     greeting: String,
@@ -65,7 +68,8 @@ use task::{Task, Work, stop_signal};
 ///
 /// #[tokio::main]
 /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
-///     let options = ServiceOptions::from_env().file("shop.toml").exit_within(Duration::from_secs(29));
+///     let deadline = Duration::from_secs(29);
+///     let options = ServiceOptions::from_env().file("shop.toml").exit_within(deadline);
 ///     let started = Service::start_with_app::<App>(options).await;
 ///     let (service, app) = started.unwrap_or_else(|error| error.exit());
 ///     println!("{} from {}", app.greeting, service.node().name());
@@ -89,23 +93,27 @@ use task::{Task, Work, stop_signal};
 /// greeting = "hello"
 /// ```
 ///
-/// [The manual](crate::manual::configuration) lists all keys. An unknown key is an error. An unknown variable, and a key that has
-/// no effect, is a [warning](Service::warnings).
+/// [The manual](crate::manual::configuration) lists all settings. An unknown setting is an error.
+/// An unknown environment variable, or a setting without effect, is a [warning](Service::warnings).
 ///
-/// Under HyParView, SCAMP and client-server, a service opens sessions on demand, so that it reaches every node as
-/// in a full mesh. `config.on_demand.enabled = false` in a text, the file or a variable turns that off.
+/// Under HyParView, SCAMP and client-server, a service opens sessions on demand, so that it can
+/// reach every node as in a full mesh. The setting `config.on_demand.enabled = false` turns that
+/// off.
 ///
 /// # The stop
 ///
-/// SIGTERM, Ctrl-C, `partisan ctl shutdown` and a stop in the service simulator begin these steps:
+/// SIGTERM, Ctrl-C, `partisan ctl shutdown` and a stop in the service simulator each start a
+/// graceful shutdown:
 ///
-/// 1. The node is no longer [ready](Node::ready), and [`Service::stopping`] ends.
-/// 2. The work of [`Service::run_with`] has the time in `stop_grace` to end. The node still serves it.
-/// 3. The node hands over its keyed servers and stops, as by [`Node::shutdown`].
+/// 1. The node is no longer [ready](Node::ready), and [`Service::stopping`] completes.
+/// 2. The future passed to [`Service::run_with`] gets `stop_grace` to finish, while the node keeps
+///    running.
+/// 3. The node hands off its keyed servers and stops, as in [`Node::shutdown`].
 ///
-/// A second signal stops the node at once. If the application has not begun to run the service by the end of
-/// these steps, a signal ends the process. After the stop, signals do nothing unless you set
-/// [`ServiceOptions::exit_within`]. SIGHUP reads the settings again.
+/// A second signal stops the node immediately. If a signal started the shutdown and the application
+/// has not run the service by the end of these steps, the process exits. After the shutdown,
+/// signals have no effect unless you set [`ServiceOptions::exit_within`]. SIGHUP reloads the
+/// settings.
 #[derive(Debug)]
 #[must_use = "the node stops when this is dropped"]
 pub struct Service {
@@ -120,22 +128,24 @@ pub struct Service {
 }
 
 impl Service {
-    /// Reads the settings and applies every key. It starts the node and its leases, opens HTTP and the control
-    /// socket, and begins the joins and the discovery. It does not wait for other nodes.
+    /// Reads and applies the settings. This starts the node and its lease server, opens the HTTP
+    /// and control sockets, and begins joining and discovery. It does not wait for other nodes.
     ///
     /// # Errors
-    /// [`ServiceError`], also for a table `[app]`. Nothing is left running then, but SIGTERM and Ctrl-C may
-    /// no longer end the process: tokio cannot give a signal back.
+    /// [`ServiceError`], including when the settings have an `[app]` table. Nothing is left running
+    /// then, but SIGTERM and Ctrl-C may no longer terminate the process, because tokio cannot
+    /// restore the default signal handlers.
     pub async fn start(options: impl Into<ServiceOptions>) -> Result<Self, ServiceError> {
         Self::read_and_start(options.into()).await
     }
 
-    /// As [`Service::start`], and first reads the table `[app]` and the variables that begin with
-    /// `PARTISAN_APP_`. A missing table counts as an empty one.
+    /// Like [`Service::start`], but first deserializes `A` from the `[app]` table and the
+    /// `PARTISAN_APP_` variables. A missing table is treated as empty.
     ///
     /// # Errors
-    /// [`ServiceError`], also for a key that `A` does not have. A struct within a list or an enum needs
-    /// `deny_unknown_fields` for that, and `flatten` hides all unknown keys of its table.
+    /// [`ServiceError`], including for a setting that `A` has no field for. A struct inside a list
+    /// or an enum needs `deny_unknown_fields` for this check, and `flatten` disables the check for
+    /// its table.
     pub async fn start_with_app<A: DeserializeOwned>(
         options: impl Into<ServiceOptions>,
     ) -> Result<(Self, A), ServiceError> {
@@ -149,7 +159,7 @@ impl Service {
         &self.host.node
     }
 
-    /// The leases of the cluster, with the voters and the length of the table `[leases]`.
+    /// The cluster's leases, with the voters and the duration set in the `[leases]` table.
     ///
     /// # Errors
     /// [`ServiceError::NoVoters`] without that table.
@@ -157,26 +167,26 @@ impl Service {
         self.leases.as_ref().ok_or(ServiceError::NoVoters)
     }
 
-    /// What the operator should know about the settings. The start has logged it, or has written it to
+    /// Warnings about the settings. They have already been logged at startup, or written to
     /// standard error if the process has no `tracing` subscriber.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The addresses at which the node began to answer HTTP requests.
+    /// The addresses on which the HTTP server was listening at startup.
     #[must_use]
     pub fn http_addresses(&self) -> &[SocketAddr] {
         &self.http_addresses
     }
 
-    /// Returns a future that ends when the [stop](Service#the-stop) begins. Give it to your web server, so that
-    /// it takes no new requests.
+    /// Returns a future that completes when the [shutdown](Service#the-stop) begins. Pass it to
+    /// your web server, so that it stops accepting requests.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         self.host.stop.clone().cancelled_owned()
     }
 
-    /// Lets the node be ready, and returns when it has [stopped](Service#the-stop).
+    /// Allows the node to become ready, and returns once it has [shut down](Service#the-stop).
     pub async fn run(self) {
         let stopping = self.stopping();
         let work = async {
@@ -186,11 +196,11 @@ impl Service {
         let Ok(()) = self.run_with(work).await;
     }
 
-    /// As [`Service::run`], with the application's work beside the node. The node also stops when the work
-    /// ends. Work that outlasts `stop_grace` is dropped, and that is no error.
+    /// Like [`Service::run`], but also runs the application's `work`. The node shuts down when the
+    /// work completes. Work that outlasts `stop_grace` is dropped, which is not an error.
     ///
     /// # Errors
-    /// The error of the work, after the node has stopped.
+    /// The error that `work` returns, after the node has stopped.
     pub async fn run_with<E>(
         mut self,
         work: impl IntoFuture<Output = Result<(), E>>,
@@ -200,7 +210,7 @@ impl Service {
         self.spawn_status_reports();
         let outcome = tokio::select! {
             biased;
-            () = self.work.is_over.cancelled() => Ok(()),
+            () = self.work.is_finished.cancelled() => Ok(()),
             outcome = work => outcome,
         };
         self.finish().await;
@@ -222,8 +232,8 @@ impl Service {
 
     fn start_with_log(plan: Plan) -> Boxed<'static, Result<Self, ServiceError>> {
         let log = ApplicationLog { owns_process: plan.options.owns_process() };
-        let untold = if log.is_missing() { plan.warnings.len() } else { plan.unlogged };
-        plan.warnings[..untold].iter().for_each(|warning| log.tell(warning));
+        let unlogged = if log.is_missing() { plan.warnings.len() } else { plan.unlogged };
+        plan.warnings[..unlogged].iter().for_each(|warning| log.tell(warning));
         Boxed::new(async { Ok(Self::launch(plan, Arc::new(log), |_, _| ()).await?.0) })
     }
 
@@ -237,7 +247,7 @@ impl Service {
         let manager = owns_process.then(ServiceManager::find).transpose();
         let manager = manager.map_err(ServiceError::ServiceManager)?.unwrap_or_default();
         let mut settings = plan.settings.clone();
-        // Discovery is one of the parts, which can change.
+        // `Components` runs discovery instead of the node, so that a reload can replace it.
         settings.driver.discovery = DiscoveryConfig::default();
         let (node, events) = tokio::select! {
             biased;
@@ -247,7 +257,7 @@ impl Service {
         let starting = Some(node.delay_ready());
         let started = on_start(&node, events);
         let host = Host::new(node.clone(), operator);
-        let (leases, parts) = match open(&host, &plan).await {
+        let (leases, components) = match open(&host, &plan).await {
             Ok(opened) => opened,
             Err(error) => {
                 node.shutdown().await;
@@ -255,13 +265,13 @@ impl Service {
             }
         };
         let warnings = plan.warnings.clone();
-        let http_addresses = parts.http_addresses().to_vec();
+        let http_addresses = components.http_addresses().to_vec();
         let work = Work::default();
         let machine = &node.driver.machine;
         let task = Task {
             host: host.clone(),
             plan,
-            parts,
+            components,
             signals,
             manager: manager.clone(),
             work: work.clone(),
@@ -279,10 +289,10 @@ impl Service {
         tokio::spawn(self.manager.clone().report(self.node().clone()));
     }
 
-    /// Begins the stop, which waits for no work.
+    /// Begins the shutdown without waiting for the application's work.
     fn stop(&self) {
         self.work.has_begun.cancel();
-        self.work.is_over.cancel();
+        self.work.is_finished.cancel();
         self.host.stop.cancel();
     }
 }
@@ -293,23 +303,23 @@ impl Drop for Service {
     }
 }
 
-/// Starts all that the plan names beside the node. The joins come last, so that no peer meets a voter
-/// without its lease server.
-async fn open(host: &Host, plan: &Plan) -> Result<(Option<Leases>, Parts), ServiceError> {
+/// Starts the lease server, the components and the watchdog, and then the joins. The joins come
+/// last, so that no peer can reach a voter whose lease server is not running yet.
+async fn open(host: &Host, plan: &Plan) -> Result<(Option<Leases>, Components), ServiceError> {
     let leases = match plan.leases.clone() {
         Some(options) => Some(host.node.leases(options).await.map_err(ServiceError::Leases)?),
         None => None,
     };
-    let parts = Parts::open(host, plan).await?;
+    let components = Components::open(host, plan).await?;
     if let Some(deadline) = plan.options.exit_deadline.filter(|_| plan.options.owns_process()) {
         watchdog::spawn(host.stop.clone(), deadline).await?;
     }
     for address in &plan.join {
         match host.node.join(Contact::at(address.clone())).await {
-            // All nodes may share one list.
+            // A self-join is not an error, because all nodes may share one list of contacts.
             Ok(()) | Err(NodeError::Command(CommandError::SelfJoin)) => {}
             Err(error) => host.operator.tell(&format!("cannot join {address}: {error}")),
         }
     }
-    Ok((leases, parts))
+    Ok((leases, components))
 }

@@ -1,4 +1,4 @@
-//! Where a service tells its operator what happens.
+//! The destination of a service's notices to its operator.
 
 use std::fmt::Debug;
 use std::io::Write;
@@ -9,11 +9,12 @@ use super::control::requests::LogLevel;
 
 /// The log of a service, or the console of the program `partisan`.
 pub trait Operator: Debug + Send + Sync {
-    /// Tells something that the operator must know.
+    /// Reports a notice to the operator.
+    #[doc(alias = "notify")]
     fn tell(&self, text: &str);
 
-    /// Sets the level of the log, if one is given, and returns the present level. `None` if the log is
-    /// the application's.
+    /// Sets the log level if one is given, and returns the current level. Returns `None` if the
+    /// application controls the log.
     fn log_level(&self, _level: Option<LogLevel>) -> Option<LogLevel> {
         None
     }
@@ -27,7 +28,7 @@ pub(super) struct ApplicationLog {
 }
 
 impl ApplicationLog {
-    /// Whether texts go to standard error.
+    /// Whether there is no subscriber, so that notices go to standard error.
     pub(super) fn is_missing(&self) -> bool {
         self.owns_process && tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>())
     }

@@ -12,8 +12,8 @@ use crate::config::file::SettingsFile;
 use crate::config::layers::{Environment, Layers};
 use crate::config::settings::Settings;
 
-/// Where the settings of a [`Service`](super::Service) come from. Each of these takes precedence over
-/// those before it: [`Settings`], [texts](Self::toml), the [file](Self::file), the environment.
+/// The sources of a [`Service`](super::Service)'s settings. From lowest to highest precedence:
+/// [`Settings`], [embedded TOML](Self::toml), the [file](Self::file), and the environment.
 #[derive(Clone)]
 #[must_use]
 pub struct ServiceOptions {
@@ -25,7 +25,7 @@ pub struct ServiceOptions {
 
 #[derive(Clone)]
 enum Origin {
-    /// The service is this process.
+    /// The service owns this process, including its environment and signals.
     Process(Environment),
     /// The process is the program `partisan`.
     Program(Environment, Box<Flags>),
@@ -34,11 +34,11 @@ enum Origin {
 }
 
 impl ServiceOptions {
-    /// For the one service of this process. It reads the file that `PARTISAN_CONFIG` names and the other
-    /// `PARTISAN_` variables, handles signals, and reports to systemd.
+    /// Options for a service that owns this process. It reads the file in `PARTISAN_CONFIG` and the
+    /// other `PARTISAN_` variables, handles signals, and reports to systemd.
     ///
-    /// For a test or the service simulator, convert [`Settings`] instead. Such a service leaves the
-    /// environment and the signals alone, and keeps its name.
+    /// For a test or the service simulator, convert [`Settings`] instead. Such a service ignores
+    /// the environment and signals, and its name cannot be overridden.
     pub fn from_env() -> Self {
         Self::of(Origin::Process(std::env::vars_os().collect()))
     }
@@ -49,25 +49,27 @@ impl ServiceOptions {
         self
     }
 
-    /// Adds settings that are part of the program, written as in the file. A later text takes precedence
-    /// over an earlier one.
+    /// Adds TOML settings that are embedded in the program, in the format of the file. A later call
+    /// takes precedence over an earlier one.
     pub fn toml(mut self, text: impl Into<String>) -> Self {
         self.texts.push(text.into());
         self
     }
 
-    /// Ends the process with exit code 1 if it still runs this long after the [stop](super::Service#the-stop) has
-    /// begun, or one second after a further signal. No destructors run then.
+    /// Exits with code 1 if the process is still running this long after the
+    /// [shutdown](super::Service#the-stop) began, or one second after a second signal. No
+    /// destructors run in that case.
     ///
-    /// Without this, a task that hangs in `spawn_blocking` keeps the process alive after `main` has returned, and
-    /// only SIGKILL ends it. Choose a little less than your service manager allows, such as 29 of the 30 seconds
-    /// of Kubernetes. Only [`ServiceOptions::from_env`] owns its process, so other options ignore this.
+    /// Without this, a task that hangs in `spawn_blocking` keeps the process alive after `main` has
+    /// returned, and only SIGKILL terminates it. Choose a little less than your service manager
+    /// allows, such as 29 seconds for the 30 of Kubernetes. This applies only to options from
+    /// [`ServiceOptions::from_env`], because other services do not own their process.
     pub const fn exit_within(mut self, deadline: Duration) -> Self {
         self.exit_deadline = Some(deadline);
         self
     }
 
-    pub(super) fn of_program(variables: Environment, flags: Flags) -> Self {
+    pub(super) fn for_command(variables: Environment, flags: Flags) -> Self {
         Self::of(Origin::Program(variables, flags.into()))
     }
 
@@ -79,13 +81,16 @@ impl ServiceOptions {
         !matches!(self.origin, Origin::Settings(_))
     }
 
-    /// Reads the file.
+    /// Collects the flags and all layers of settings, which includes reading the file.
     pub(super) fn layers(&self) -> Result<(Flags, Layers), ServiceError> {
         let mut flags = Flags::default();
         let mut layers = Layers::default();
         match self.origin.clone() {
             Origin::Process(variables) => layers.variables = variables,
-            Origin::Program(variables, given) => (layers.variables, flags) = (variables, *given),
+            Origin::Program(variables, given) => {
+                layers.variables = variables;
+                flags = *given;
+            }
             Origin::Settings(settings) => {
                 flags.name = Some(settings.name.clone());
                 layers.base = Some(*settings);
@@ -99,9 +104,10 @@ impl ServiceOptions {
         Ok((flags, layers))
     }
 
-    /// Turns on sessions on demand where the overlay does not connect all nodes, unless that key is `written`.
-    /// The program does so only for leases, whose voters it must reach: its other uses stay as they were.
-    pub(super) fn complete(&self, file: &mut SettingsFile, written: &Table) {
+    /// Enables sessions on demand if the overlay is not a full mesh, unless the user has set that
+    /// option in `written`. For backward compatibility, the `partisan` command does so only if it
+    /// uses leases, whose voters it must reach.
+    pub(super) fn default_on_demand(&self, file: &mut SettingsFile, written: &Table) {
         let choice = || written.get("config")?.get("on_demand")?.get("enabled");
         let is_wanted = file.leases.is_some() || !matches!(self.origin, Origin::Program(..));
         let config = &mut file.settings.config;
@@ -117,7 +123,7 @@ impl From<Settings> for ServiceOptions {
     }
 }
 
-/// Texts and variables may hold secrets.
+/// Omits the embedded TOML and the environment, because they may hold secrets.
 impl fmt::Debug for ServiceOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServiceOptions").field("file", &self.file).finish_non_exhaustive()
@@ -132,11 +138,11 @@ mod tests {
     use crate::service::plan::Plan;
 
     #[test]
-    fn the_program_opens_sessions_on_demand_only_for_leases_or_when_it_is_told_to() {
+    fn the_command_enables_sessions_on_demand_only_for_leases_or_explicitly() {
         let is_on = |more: &[(&str, &str)]| {
             let always = [("PARTISAN_NAME", "a"), ("PARTISAN_MANAGER", "scamp-v1")];
             let all = always.iter().chain(more).map(|(name, value)| (name.into(), value.into()));
-            let plan = Plan::read(ServiceOptions::of_program(all.collect(), Flags::default()));
+            let plan = Plan::read(ServiceOptions::for_command(all.collect(), Flags::default()));
             plan.unwrap().settings.config.on_demand.enabled
         };
         let voters = ("PARTISAN_LEASES_VOTERS", "a");
@@ -147,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_replace_the_single_node_of_an_earlier_place() {
+    fn voters_override_single_node_from_a_lower_layer() {
         let read = |variables: Environment, later: &str| {
             let options = ServiceOptions::of(Origin::Process(variables));
             let options = options.toml("name = 'a'\nleases.single_node = true").toml(later);
@@ -161,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variables_of_an_application_may_hold_numbers_and_none_passes_for_one_of_kubernetes() {
+    fn app_variables_may_be_numbers_and_are_not_mistaken_for_kubernetes_service_links() {
         #[derive(serde::Deserialize)]
         struct App {
             ports: Vec<u16>,
@@ -172,7 +178,10 @@ mod tests {
         let options = ServiceOptions::of(Origin::Process(all.into()));
         let (plan, App { ports }) = Plan::read_with_app(options).unwrap();
         assert_eq!(ports, [1, 2]);
-        let told = plan.warnings.concat();
-        assert!(told.contains("_APP_DB_URI is no") && told.contains("_APP_PORT is no"), "{told}");
+        let warnings = plan.warnings.concat();
+        assert!(
+            warnings.contains("_APP_DB_URI is no") && warnings.contains("_APP_PORT is no"),
+            "{warnings}"
+        );
     }
 }

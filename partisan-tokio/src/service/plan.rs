@@ -1,4 +1,4 @@
-//! All settings of a service, read and checked.
+//! A service's merged and validated settings.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use partisan_proto::{Address, NodeName};
 use serde::de::DeserializeOwned;
 use toml::Table;
 
-use super::flags::{Flags, OF_FLAG};
+use super::flags::{Flags, SECRET_PLACEHOLDER};
 use super::{ServiceError, ServiceOptions};
 use crate::config::file::SettingsFile;
 use crate::config::layers::{Environment, Layers};
@@ -19,7 +19,7 @@ use crate::config::unapplied::unknown_variable_warning;
 use crate::telemetry::http::HttpOptions;
 use crate::types::error::StartError;
 
-/// The settings of the program, the file, the environment and the flags, combined.
+/// The merged settings from the program, the file, the environment and the flags.
 pub struct Plan {
     /// Where the settings came from.
     pub(super) options: ServiceOptions,
@@ -31,11 +31,11 @@ pub struct Plan {
     pub(super) http: Option<HttpOptions>,
     pub(super) leases: Option<LeaseOptions>,
     pub(super) stop_grace: Duration,
-    /// The table `[app]`, so that a reload can name its changes.
+    /// The `[app]` table, kept so that a reload can list what has changed in it.
     pub(super) app: Table,
-    /// What the operator should know before the node serves others.
+    /// Warnings about the settings, which the operator should see before the node serves traffic.
     pub(super) warnings: Vec<String>,
-    /// How many of the warnings, from the first on, nothing else has logged.
+    /// How many leading entries of `warnings` have not been logged elsewhere.
     pub(super) unlogged: usize,
     /// Reads the settings again, with the application's type for `[app]`.
     read: fn(ServiceOptions) -> Result<Self, ServiceError>,
@@ -45,7 +45,7 @@ impl Plan {
     /// Reads the settings of a service that has no table `[app]`.
     ///
     /// # Errors
-    /// [`ServiceError`] for wrong settings.
+    /// [`ServiceError`] for invalid settings.
     pub fn read(options: ServiceOptions) -> Result<Self, ServiceError> {
         let (flags, layers) = options.layers()?;
         layers.refuse_app()?;
@@ -72,12 +72,13 @@ impl Plan {
     }
 
     fn of(options: ServiceOptions, flags: Flags, layers: Layers) -> Result<Self, ServiceError> {
-        let (file, written) = layers.read(flags.name.clone()).map_err(ServiceError::of_secret)?;
+        let (file, written) =
+            layers.read(flags.name.clone()).map_err(ServiceError::from_secret_file)?;
         let mut file = flags.apply(file)?;
-        options.complete(&mut file, &written);
+        options.default_on_demand(&mut file, &written);
         let mut settings = file.settings;
         settings.driver.unapplied.mark_applied();
-        settings.validate().map_err(|error| out_of_range(&error, &layers.variables))?;
+        settings.validate().map_err(|error| validation_error(&error, &layers.variables))?;
         check_role(&settings)?;
 
         let mut warnings: Vec<_> =
@@ -95,8 +96,8 @@ impl Plan {
         }
         if !settings.machine().can_serve() {
             let keys = [file.http.take().map(|_| "http"), file.control.take().map(|_| "control")];
-            let told = |key| format!("`{key}` is not used on a simulated machine");
-            warnings.extend(keys.into_iter().flatten().map(told));
+            let warning = |key| format!("`{key}` is not used on a simulated machine");
+            warnings.extend(keys.into_iter().flatten().map(warning));
         }
         let unlogged = warnings.len();
         let secrets = Vec::from_iter(file.secret_file.into_iter().chain(file.previous_secret_file));
@@ -119,16 +120,16 @@ impl Plan {
     }
 }
 
-/// The table `[app]` may hold secrets.
+/// Omits the `[app]` table, because it may hold secrets.
 impl fmt::Debug for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Plan").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 
-/// Names the environment variable that a setting comes from: its name follows from the key, with which
-/// the error begins.
-fn out_of_range(error: &StartError, variables: &Environment) -> ServiceError {
+/// Converts a validation error, and adds the environment variable that set the invalid value, if
+/// any. The variable's name is derived from the setting's name, which is the error's first word.
+fn validation_error(error: &StartError, variables: &Environment) -> ServiceError {
     if let StartError::Settings(error) = error {
         return ServiceError::Settings(error.message().into());
     }
@@ -136,7 +137,10 @@ fn out_of_range(error: &StartError, variables: &Environment) -> ServiceError {
     let key = error.split_whitespace().next().unwrap_or("").trim_matches('`');
     let variable = format!("PARTISAN_{}", key.replace(['.', '-'], "_").to_uppercase());
     ServiceError::Settings(
-        match variables.iter().any(|(name, value)| *name == *variable && value != OF_FLAG) {
+        match variables
+            .iter()
+            .any(|(name, value)| *name == *variable && value != SECRET_PLACEHOLDER)
+        {
             true => format!("wrong settings: {error} (set by {variable})"),
             false => format!("wrong settings: {error}"),
         },
@@ -146,11 +150,11 @@ fn out_of_range(error: &StartError, variables: &Environment) -> ServiceError {
 /// Checks that a node of a client-server cluster is either a server or a client. Without a role the
 /// other nodes would refuse it.
 fn check_role(settings: &Settings) -> Result<(), ServiceError> {
-    let ManagerConfig::ClientServer(star) = &settings.config.manager else {
+    let ManagerConfig::ClientServer(client_server) = &settings.config.manager else {
         return Ok(());
     };
-    let server = star.server_tag.clone();
-    let client = star.client_tag.clone();
+    let server = client_server.server_tag.clone();
+    let client = client_server.client_tag.clone();
     if settings.tags.contains(&server) == settings.tags.contains(&client) {
         return Err(ServiceError::NoRole { server, client });
     }

@@ -1,4 +1,4 @@
-//! What the program `partisan` needs beside [`Service`]. Nothing here is stable.
+//! Internals that the `partisan` command needs in addition to [`Service`]. They are not stable.
 
 use std::ffi::OsString;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use super::{Service, ServiceError, ServiceOptions};
 use crate::api::Node;
 use crate::driver::events::EventStream;
 
-/// The time for the phases of a shutdown that no setting bounds. The default deadline is then 29 s.
+/// The allowance for shutdown phases without a setting. It makes the default deadline 29 s.
 const FIXED_PHASES: Duration = Duration::from_secs(9);
 
 pub fn options(variables: Vec<(OsString, OsString)>, flags: Flags) -> ServiceOptions {
-    ServiceOptions::of_program(variables, flags)
+    ServiceOptions::for_command(variables, flags)
 }
 
-/// Starts a service. `on_start` gets its node before that joins others.
+/// Starts a service. `on_start` is called with the node before it joins a cluster.
 pub async fn start<T>(
     mut plan: Plan,
     operator: Arc<dyn Operator>,

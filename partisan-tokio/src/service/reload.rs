@@ -4,14 +4,13 @@
 use partisan_proto::CommandError;
 use partisan_proto::config::ManagerConfig;
 
+use super::components::Components;
 use super::control::Host;
-use super::parts::Parts;
 use super::plan::Plan;
 use crate::{Config, Contact, Node, NodeError, Settings};
 
-/// Reads the settings again. Returns a description of the changes since `plan` and of what was
-/// done.
-pub(crate) async fn reload(host: &Host, plan: &mut Plan, parts: &mut Parts) -> String {
+/// Reloads the settings. Returns a description of what differs from `plan` and what was applied.
+pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Components) -> String {
     if plan.files.is_empty() {
         return "SIGHUP: there is no settings file to read again; nothing has changed".into();
     }
@@ -36,7 +35,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, parts: &mut Parts) -> S
         plan.stop_grace = new.stop_grace;
         done.push("new stop_grace".into());
     }
-    done.extend(parts.change(host, plan, &new).await);
+    done.extend(components.change(host, plan, &new).await);
     done.extend(change_secret(&host.node, &mut plan.settings, &new.settings).await);
     if plan.settings.tags != new.settings.tags && !has_roles(&new.settings) {
         done.push(match host.node.set_tags(new.settings.tags.clone()) {
@@ -45,7 +44,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, parts: &mut Parts) -> S
         });
         plan.settings.tags.clone_from(&new.settings.tags);
     }
-    // The other settings of the plan stay as they were, so that the next reload lists them again.
+    // The remaining settings are not copied into `plan`, so that the next reload lists them again.
     let mut changed = changes(&plan.settings, &new.settings);
     changed.extend((plan.leases != new.leases).then(|| "leases".into()));
     differences(&plan.app, &new.app, "app.", &mut changed);
@@ -60,8 +59,8 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, parts: &mut Parts) -> S
     format!("SIGHUP: read {files} again; {}", done.join("; "))
 }
 
-/// Changes the secret, unless it is the first one or the last one: then encryption begins or ends, which
-/// needs a restart.
+/// Rotates the secret. Adding the first secret or removing the last one is skipped, because it
+/// turns encryption on or off, which requires a restart.
 async fn change_secret(node: &Node, old: &mut Settings, new: &Settings) -> Option<String> {
     let secrets = |settings: &Settings| {
         let Config { secret, previous_secret, .. } = &settings.config;
@@ -78,7 +77,7 @@ async fn change_secret(node: &Node, old: &mut Settings, new: &Settings) -> Optio
     Some("new connections use the new secret".into())
 }
 
-/// Whether tags decide what the node does. Then they cannot change.
+/// Whether tags determine the node's role, in which case they cannot change at run time.
 const fn has_roles(settings: &Settings) -> bool {
     matches!(settings.config.manager, ManagerConfig::ClientServer(_))
 }
@@ -91,10 +90,10 @@ fn changes(old: &Settings, new: &Settings) -> Vec<String> {
     changed
 }
 
-fn differences(old: &toml::Table, new: &toml::Table, above: &str, changed: &mut Vec<String>) {
+fn differences(old: &toml::Table, new: &toml::Table, prefix: &str, changed: &mut Vec<String>) {
     let added = new.keys().filter(|key| !old.contains_key(*key));
     for key in old.keys().chain(added) {
-        let name = format!("{above}{key}");
+        let name = format!("{prefix}{key}");
         match (old.get(key), new.get(key)) {
             (Some(toml::Value::Table(old)), Some(toml::Value::Table(new))) => {
                 differences(old, new, &format!("{name}."), changed);
@@ -111,7 +110,7 @@ mod tests {
     use partisan_proto::config::Secret;
 
     #[test]
-    fn changed_keys_are_named_and_their_values_are_not() {
+    fn changed_settings_are_listed_without_their_values() {
         let old = Settings::new("a".parse().unwrap());
         let mut new = old.clone().state_dir("/x");
         new.driver.read_chunk = 4096;

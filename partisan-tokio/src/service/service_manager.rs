@@ -1,4 +1,4 @@
-//! Tells the service manager (systemd) how the node is: the protocol of `sd_notify(3)`.
+//! Reports the node's state to the service manager (systemd) with the `sd_notify(3)` protocol.
 
 use std::io;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use tokio::time::{Instant, sleep};
 use super::text::harmless;
 use crate::{HealthError, Node};
 
-/// How long the start of the service waits for the node to be ready. The boot of the machine waits for
-/// that start, and the other nodes may be down for any length of time.
+/// How long to wait for readiness before sending `READY=1` anyway. The machine's boot waits for
+/// that message, and the other nodes may be down indefinitely.
 const MAX_START: Duration = Duration::from_secs(20);
-/// The longest time between two looks at a node that is not ready.
-const CHECK: Duration = Duration::from_secs(1);
+/// The maximum interval between readiness checks while the node is not ready.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The service manager that started the program, if there is one that wants to be told. Cheap to clone.
+/// The service manager that started the program, if it wants notifications. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServiceManager(Option<Arc<Manager>>);
 
@@ -24,20 +24,21 @@ pub(crate) struct ServiceManager(Option<Arc<Manager>>);
 struct Manager {
     socket: Socket,
     has_started: AtomicBool,
-    /// How often the manager wants to hear that the node works.
+    /// The manager's watchdog timeout, if it expects keep-alive pings.
     watchdog: Option<Duration>,
 }
 
 impl ServiceManager {
-    /// The one that the environment names.
+    /// Finds the service manager through `NOTIFY_SOCKET`.
     pub(crate) fn find() -> io::Result<Self> {
         let Some(address) = std::env::var_os("NOTIFY_SOCKET").filter(|text| !text.is_empty())
         else {
             return Ok(Self::default());
         };
         let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
-        let is_meant = number("WATCHDOG_PID").is_none_or(|id| id == u64::from(std::process::id()));
-        let watchdog = number("WATCHDOG_USEC").filter(|micros| is_meant && *micros > 0);
+        let is_for_this_process =
+            number("WATCHDOG_PID").is_none_or(|id| id == u64::from(std::process::id()));
+        let watchdog = number("WATCHDOG_USEC").filter(|micros| is_for_this_process && *micros > 0);
         Ok(Self(Some(Arc::new(Manager {
             socket: Socket::new(&address)?,
             has_started: AtomicBool::new(false),
@@ -45,30 +46,30 @@ impl ServiceManager {
         }))))
     }
 
-    /// Reports the end of the start, whether the node is ready, and, if the manager asks for it, that the
-    /// node works. Ends when the node has stopped.
+    /// Reports startup and readiness, and sends watchdog pings if the manager expects them. Returns
+    /// at the latest once the node has stopped.
     pub(crate) async fn report(self, node: Node) {
         if let Some(manager) = self.0 {
             tokio::join!(biased; manager.report_start(&node), manager.feed_watchdog(&node));
         }
     }
 
-    /// Reports that the node reads its settings again, until [`ServiceManager::reloaded`].
+    /// Reports that a reload is in progress, until [`ServiceManager::reloaded`] is called.
     pub(crate) fn reloading(&self) {
         if let Some(manager) = self.started() {
-            manager.tell(&format!("RELOADING=1\nMONOTONIC_USEC={}", monotonic_micros()));
+            manager.notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", monotonic_micros()));
         }
     }
 
     pub(crate) fn reloaded(&self) {
         if let Some(manager) = self.started() {
-            manager.tell("READY=1");
+            manager.notify("READY=1");
         }
     }
 
     pub(crate) fn stopping(&self) {
         if let Some(manager) = &self.0 {
-            manager.tell("STOPPING=1\nSTATUS=stopping");
+            manager.notify("STOPPING=1\nSTATUS=stopping");
         }
     }
 
@@ -78,50 +79,50 @@ impl ServiceManager {
 }
 
 impl Manager {
-    /// Tells the status until the node is ready. The start ends then, or after [`MAX_START`].
+    /// Reports the status until the node is ready. Sends `READY=1` then, or after [`MAX_START`].
     async fn report_start(&self, node: &Node) {
         let end = Instant::now() + MAX_START;
         let mut events = node.events();
         loop {
             let status = match node.ready().await {
-                Ok(()) => return self.end_start(&format!("STATUS={} is ready", node.name())),
+                Ok(()) => return self.finish_startup(&format!("STATUS={} is ready", node.name())),
                 Err(HealthError::Stopped) => return,
                 Err(error) => format!("STATUS=not ready: {}", harmless(&error.to_string())),
             };
             if Instant::now() < end {
-                self.tell(&format!("{status}\nEXTEND_TIMEOUT_USEC={}", MAX_START.as_micros()));
+                self.notify(&format!("{status}\nEXTEND_TIMEOUT_USEC={}", MAX_START.as_micros()));
             } else {
-                self.end_start(&status);
+                self.finish_startup(&status);
             }
             tokio::select! {
                 biased;
                 event = events.next() => if event.is_none() { return },
-                () = sleep(CHECK) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    /// Tells a status, and the first time that the start has ended.
-    fn end_start(&self, status: &str) {
+    /// Sends a status, preceded by `READY=1` the first time.
+    fn finish_startup(&self, status: &str) {
         match self.has_started.swap(true, Ordering::Relaxed) {
-            false => self.tell(&format!("READY=1\n{status}")),
-            true => self.tell(status),
+            false => self.notify(&format!("READY=1\n{status}")),
+            true => self.notify(status),
         }
     }
 
     async fn feed_watchdog(&self, node: &Node) {
         let Some(watchdog) = self.watchdog else { return };
-        // The answer comes from the event loop of the node. A node that hangs gives none.
+        // `joins` is a round trip through the event loop, so the pings stop if the node hangs.
         while node.joins().await.is_ok() {
             if self.has_started.load(Ordering::Relaxed) {
-                self.tell("WATCHDOG=1");
+                self.notify("WATCHDOG=1");
             }
             sleep(watchdog / 3).await;
         }
     }
 
-    fn tell(&self, state: &str) {
-        // The node does its work without the manager, too.
+    fn notify(&self, state: &str) {
+        // Errors are ignored, because the node works without the service manager.
         let _ = self.socket.send(state);
     }
 }
@@ -150,7 +151,7 @@ mod unix {
                 _ => SocketAddr::from_pathname(address)?,
             };
             let socket = UnixDatagram::unbound()?;
-            // A manager that does not read must not stop the node.
+            // Nonblocking, so that a manager that does not read cannot stall the node.
             socket.set_nonblocking(true)?;
             Ok(Self { socket, manager })
         }
@@ -213,37 +214,44 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_start_ends_after_a_bounded_wait_while_the_node_is_still_not_ready() {
+    async fn startup_is_reported_after_a_timeout_even_if_the_node_is_not_ready() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let systemd = UnixDatagram::bind(&path).unwrap();
         systemd.set_nonblocking(true).unwrap();
         let socket = Socket::new(path.as_os_str()).unwrap();
-        let manager = Manager { socket, has_started: false.into(), watchdog: Some(3 * CHECK) };
+        let manager =
+            Manager { socket, has_started: false.into(), watchdog: Some(3 * POLL_INTERVAL) };
         let mut settings = Settings::new("a@one".parse().unwrap());
         settings.driver.network = Some(SimulatedNetwork::new(1));
         let node = Node::start(settings).await.unwrap();
         let starting = node.delay_ready();
         tokio::spawn(ServiceManager(Some(manager.into())).report(node.clone()));
-        let told_within = async |seconds: u64| {
-            let mut told = String::new();
+        let received_within = async |seconds: u64| {
+            let mut received = String::new();
             let mut buffer = [0; 512];
             for _ in 0..seconds {
                 sleep(Duration::from_secs(1)).await;
                 while let Ok(length) = systemd.recv(&mut buffer) {
-                    told += &format!("{}\n", String::from_utf8_lossy(&buffer[..length]));
+                    received += &format!("{}\n", String::from_utf8_lossy(&buffer[..length]));
                 }
             }
-            told
+            received
         };
-        let told = told_within(MAX_START.as_secs() - 1).await;
-        assert!(told.contains("STATUS=not ready") && !told.contains("READY=1"), "{told}");
-        let told = told_within(5).await;
-        assert_eq!(told.matches("READY=1\nSTATUS=not ready").count(), 1, "{told}");
-        assert!(told.contains("WATCHDOG=1"), "{told}");
+        let received = received_within(MAX_START.as_secs() - 1).await;
+        assert!(
+            received.contains("STATUS=not ready") && !received.contains("READY=1"),
+            "{received}"
+        );
+        let received = received_within(5).await;
+        assert_eq!(received.matches("READY=1\nSTATUS=not ready").count(), 1, "{received}");
+        assert!(received.contains("WATCHDOG=1"), "{received}");
         assert_eq!(node.ready().await, Err(HealthError::Starting));
         drop(starting);
-        let told = told_within(2).await;
-        assert!(told.contains("STATUS=a@one is ready") && !told.contains("READY=1"), "{told}");
+        let received = received_within(2).await;
+        assert!(
+            received.contains("STATUS=a@one is ready") && !received.contains("READY=1"),
+            "{received}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! The operating system's signals to a node.
+//! Signal handling.
 
 use super::ServiceError;
 
@@ -23,7 +23,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Begins to watch. From then on, these signals no longer end the process.
+    /// Installs the signal handlers. From then on, these signals no longer terminate the process.
     #[cfg(unix)]
     pub fn new() -> Result<Self, ServiceError> {
         use tokio::signal::unix::{SignalKind, signal};
@@ -34,7 +34,7 @@ impl Signals {
         })
     }
 
-    /// Watches for Ctrl-C alone.
+    /// Handles only Ctrl-C on this platform.
     #[cfg(not(unix))]
     pub fn new() -> Result<Self, ServiceError> {
         Ok(Self {})

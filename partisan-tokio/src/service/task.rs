@@ -1,4 +1,4 @@
-//! The task that handles the signals of a service, and stops its node in order.
+//! The task that handles a service's signals and shuts its node down gracefully.
 
 use std::future::pending;
 use std::sync::atomic::Ordering;
@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::components::Components;
 use super::control::{Host, partitions};
-use super::parts::Parts;
 use super::plan::Plan;
 use super::reload::reload;
 use super::service_manager::ServiceManager;
@@ -17,77 +17,77 @@ use super::signals::{SignalAction, Signals};
 pub(super) struct Task {
     pub(super) host: Host,
     pub(super) plan: Plan,
-    pub(super) parts: Parts,
+    pub(super) components: Components,
     pub(super) signals: Option<Signals>,
     pub(super) manager: ServiceManager,
     pub(super) work: Work,
 }
 
-/// How far the work of the application is.
+/// The progress of the application's future in `Service::run_with`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Work {
     /// The application has run the service, or dropped it.
     pub(super) has_begun: CancellationToken,
-    /// The work has ended, or must be dropped.
-    pub(super) is_over: CancellationToken,
+    /// The future has completed, or must be dropped.
+    pub(super) is_finished: CancellationToken,
 }
 
 impl Task {
     pub(super) async fn run(mut self) {
         let is_signaled = self.serve().await;
-        let Self { host, plan, parts, mut signals, manager, work } = self;
+        let Self { host, plan, components, mut signals, manager, work } = self;
         // The node is not ready from now on.
         host.node.driver.is_stopping.store(true, Ordering::Release);
         host.stop.cancel();
         manager.stopping();
-        let in_order = async {
-            let _ = timeout(plan.stop_grace, work.is_over.cancelled()).await;
-            work.is_over.cancel();
+        let graceful_shutdown = async {
+            let _ = timeout(plan.stop_grace, work.is_finished.cancelled()).await;
+            work.is_finished.cancel();
             stop_node(&host).await;
         };
         tokio::select! {
             biased;
-            () = in_order => {}
+            () = graceful_shutdown => {}
             () = stop_signal(&mut signals) => {
-                work.is_over.cancel();
+                work.is_finished.cancel();
                 host.node.abort().await;
             }
         }
-        drop(parts);
-        // Without the service the signal would have ended the process. An application whose start hangs
-        // must not outlive it.
+        drop(components);
+        // The service has replaced the default signal handler, which would have terminated the
+        // process. Exit here, so that an application that hangs during startup does not survive.
         if is_signaled && !work.has_begun.is_cancelled() {
             host.operator.tell("the application has not finished its start; the process ends");
             std::process::exit(1);
         }
     }
 
-    /// Returns when the node has to stop, and whether a signal says so.
+    /// Handles reloads until the node must stop. Returns whether a signal caused the stop.
     async fn serve(&mut self) -> bool {
-        let Self { host, plan, parts, signals, manager, .. } = self;
+        let Self { host, plan, components, signals, manager, .. } = self;
         let tell = |text: &str| host.operator.tell(text);
-        let obey = async {
+        let handle_reloads = async {
             let Some(signals) = signals else { return pending().await };
             while signals.next().await == SignalAction::Reload {
                 manager.reloading();
-                let text = reload(host, plan, parts).await;
+                let text = reload(host, plan, components).await;
                 manager.reloaded();
                 tell(&text);
             }
         };
         let node = host.node.clone();
-        let ends = host.ends.clone();
+        let heal_deadlines = host.heal_deadlines.clone();
         tokio::select! {
             biased;
-            () = obey => true,
+            () = handle_reloads => true,
             () = host.stop.cancelled() => false,
-            // This ends when the node has stopped.
-            () = partitions::remind(node, ends, partitions::REMINDER, &tell) => false,
+            // This completes when the node has stopped.
+            () = partitions::remind(node, heal_deadlines, partitions::REMINDER_INTERVAL, &tell) => false,
         }
     }
 }
 
-/// Waits for a signal that stops the node. A service without signals gets none.
+/// Waits for SIGINT or SIGTERM, or forever if the service does not handle signals.
 pub(super) async fn stop_signal(signals: &mut Option<Signals>) {
     match signals {
         Some(signals) => signals.stop().await,
@@ -96,7 +96,7 @@ pub(super) async fn stop_signal(signals: &mut Option<Signals>) {
 }
 
 async fn stop_node(host: &Host) {
-    host.ends.end_all(&host.node).await;
+    host.heal_deadlines.heal_all(&host.node).await;
     if !host.is_retiring.load(Ordering::Relaxed) {
         host.node.shutdown().await;
     } else if let Err(error) = host.node.retire().await {

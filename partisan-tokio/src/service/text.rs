@@ -1,15 +1,16 @@
-//! Times and foreign texts, for logs and scripts.
+//! Formats timestamps and sanitizes untrusted text, for logs and scripts.
 
 use std::time::SystemTime;
 
-/// A time in UTC, as in RFC 3339. A time before 1970 is shown as the start of that year.
+/// Formats a time in UTC, as in RFC 3339. Times before the Unix epoch are clamped to it.
 #[must_use]
 pub fn time(at: SystemTime) -> String {
     humantime::format_rfc3339_millis(at.max(SystemTime::UNIX_EPOCH)).to_string()
 }
 
-/// Replaces control characters in a text from another node, and those that change the direction of the
-/// text behind them. A terminal would execute them.
+/// Sanitizes text from another node: replaces control characters and bidirectional overrides, which
+/// a terminal would interpret.
+#[doc(alias = "sanitize")]
 #[must_use]
 pub fn harmless(text: &str) -> String {
     let is_override = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
@@ -31,7 +32,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_other_nodes_cannot_control_the_terminal() {
+    fn control_characters_and_bidi_overrides_are_replaced() {
         assert_eq!(harmless("a\u{1b}[2Jb\nc\u{202e}"), "a\u{fffd}[2Jb\u{fffd}c\u{fffd}");
     }
 }

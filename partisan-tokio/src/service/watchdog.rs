@@ -1,7 +1,8 @@
-//! Ends a process whose shutdown hangs.
+//! Terminates the process if its shutdown hangs.
 //!
-//! A tokio runtime waits for its blocking tasks when it is dropped, and a handler may block all its workers. In
-//! both cases it handles no signals and no timers. So the watchdog has its own thread and its own runtime.
+//! A tokio runtime waits for its blocking tasks when it is dropped, and a handler may block all of
+//! its workers. In both cases it handles no signals and no timers. So the watchdog has its own
+//! thread and its own runtime.
 
 use std::io::Write;
 use std::time::Duration;
@@ -16,9 +17,9 @@ use tokio_util::sync::CancellationToken;
 use super::ServiceError;
 use super::signals::Signals;
 
-/// After a further signal, the process has this long to abort its node and to return from `main`.
+/// After a second signal, the process has this long to abort its node and return from `main`.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the last message may take, since standard error may be a full pipe.
+/// The timeout for writing the final message, because standard error may be a full pipe.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Starts the watchdog. The deadline counts from the first signal, or from `stop`.
@@ -48,7 +49,8 @@ async fn guard(mut signals: Signals, stop: CancellationToken, deadline: Duration
     tokio::select! {
         biased;
         () = signals.stop() => {}
-        // The service may have seen the first signal before this thread. It must not count twice.
+        // The service may have canceled `stop` before this thread saw the same signal. Consume that
+        // signal, so that it does not also count as the second one.
         () = stop.cancelled() => signals.stop().now_or_never().unwrap_or_default(),
     }
     let further_signal = async {

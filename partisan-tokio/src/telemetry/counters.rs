@@ -1,4 +1,4 @@
-//! The counters of a node, each with its name and meaning.
+//! A node's counters, with their names and help texts.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use partisan_proto::Counters;
 
 use crate::driver::shared::NodeCounters;
 
-/// A name, its meaning and the count. Names are those of `partisan ctl counters`.
+/// A counter's name, help text and value. The names are those of `partisan ctl counters`.
 type Counter = (&'static str, &'static str, u64);
 
-/// Why connections failed: the reason, the name of the counter, and the count.
+/// A connection failure counter: its `reason` label, its name and its value.
 type Failure = (&'static str, &'static str, u64);
 
-/// Why connections failed, and how often.
+/// The connection failure counters, by reason.
 pub(crate) fn failures(all: &NodeCounters) -> [Failure; 11] {
     let protocol = &all.protocol;
     [
@@ -61,7 +61,7 @@ fn driver(all: &NodeCounters) -> [Counter; 10] {
         ("persist_failures", "Failed attempts to store the membership.", all.persist_failures),
         (
             "undeliverable",
-            "Messages for a name without a mailbox, or for a process that had ended.",
+            "Messages for a name without a mailbox, or for a process that had exited.",
             all.undeliverable,
         ),
         (
@@ -81,7 +81,7 @@ fn driver(all: &NodeCounters) -> [Counter; 10] {
         ),
         ("reported_errors", "Errors that behaviors reported.", all.reported_errors),
         ("reported_warnings", "Warnings that behaviors reported.", all.reported_warnings),
-        ("servers_killed", "Keyed servers killed at the end of their grace.", all.servers_killed),
+        ("servers_killed", "Keyed servers killed after their grace period.", all.servers_killed),
         ("runtime_lags", "Timers of the node that ran at least 20 ms late.", all.runtime_lags),
         ("casts_lost", "Casts, and messages of actors, that could not be sent.", all.casts_lost),
     ]
@@ -91,9 +91,9 @@ fn connections(all: &Counters) -> [Counter; 7] {
     [
         ("dialled", "Connections that this node dialed.", all.dialled),
         ("accepted", "Connections accepted.", all.accepted),
-        ("established", "Finished handshakes.", all.established),
-        ("encrypted", "Connections that turned to TLS.", all.encrypted),
-        ("sessions", "Sessions begun.", all.sessions),
+        ("established", "Completed handshakes.", all.established),
+        ("encrypted", "Connections upgraded to TLS.", all.encrypted),
+        ("sessions", "Sessions established.", all.sessions),
         ("pings", "Pings sent.", all.pings),
         ("stray_pongs", "Pongs that answered no outstanding ping.", all.stray_pongs),
     ]
@@ -102,15 +102,15 @@ fn connections(all: &Counters) -> [Counter; 7] {
 fn on_demand(all: &Counters) -> [Counter; 8] {
     let counters = &all.on_demand;
     [
-        ("on_demand_opened", "Sessions that began on demand.", counters.opened),
+        ("on_demand_opened", "Sessions opened on demand.", counters.opened),
         (
             "on_demand_released",
-            "Sessions that went on after the overlay had dropped them.",
+            "Sessions kept open on demand after the overlay dropped them.",
             counters.released,
         ),
-        ("on_demand_idle", "Sessions on demand that ended because they were idle.", counters.idle),
-        ("on_demand_lost", "Sessions on demand that ended in another way.", counters.lost),
-        ("on_demand_failed", "Waits for a session on demand that failed.", counters.failed),
+        ("on_demand_idle", "Sessions on demand closed because they were idle.", counters.idle),
+        ("on_demand_lost", "Sessions on demand closed for any other reason.", counters.lost),
+        ("on_demand_failed", "Failed waits for a session on demand.", counters.failed),
         (
             "on_demand_refused",
             "Requests of peers refused at on_demand.max_sessions.",
@@ -118,7 +118,7 @@ fn on_demand(all: &Counters) -> [Counter; 8] {
         ),
         (
             "on_demand_broadcasts",
-            "Broadcasts that asked for an address or told one.",
+            "Broadcasts that requested or announced an address.",
             counters.broadcasts,
         ),
         (
@@ -137,15 +137,15 @@ fn membership(all: &Counters) -> [Counter; 5] {
             "Members or sessions refused because a limit was reached.",
             counters.refused,
         ),
-        ("membership_malformed", "News of members that contradicted itself.", counters.malformed),
+        ("membership_malformed", "Membership updates that were inconsistent.", counters.malformed),
         (
             "name_collisions",
-            "News of a node that has the identifier of another one.",
+            "Membership updates about a node whose ID collides with another node's.",
             counters.collisions,
         ),
         (
             "removals_crowded_out",
-            "Removals forgotten early, to make room for newer ones.",
+            "Removal records evicted early to make room for newer ones.",
             counters.crowded_out,
         ),
         (
@@ -156,7 +156,7 @@ fn membership(all: &Counters) -> [Counter; 5] {
     ]
 }
 
-/// Only HyParView has these.
+/// The counters of HyParView's active and passive views. Other managers leave them at zero.
 fn views(all: &Counters) -> [Counter; 12] {
     let views = &all.membership.views;
     [
@@ -166,12 +166,12 @@ fn views(all: &Counters) -> [Counter; 12] {
         ("neighbors_that_parted", "Neighbors that dropped this node.", views.parted_by_peer),
         (
             "neighbor_refills",
-            "Losses after which the node had as many neighbors again.",
+            "Times that the active view was refilled after losing a neighbor.",
             views.refills,
         ),
         (
             "neighbor_refill_ms",
-            "Time that these refills took.",
+            "Total time spent refilling the active view.",
             views.refill_time.as_millis() as u64,
         ),
         (
@@ -184,10 +184,10 @@ fn views(all: &Counters) -> [Counter; 12] {
             "Neighbor requests of this node that others declined.",
             views.declined_by_peer,
         ),
-        ("joins_through_this_node", "Newcomers that joined through this node.", views.joins),
-        ("walks_ended_here", "Walks of newcomers that ended at this node.", views.walks),
-        ("walk_hops", "Hops of these walks.", views.walk_hops),
-        ("shuffles", "Shuffles that this node began.", views.shuffles),
+        ("joins_through_this_node", "Nodes that joined through this node.", views.joins),
+        ("walks_ended_here", "Random walks of joining nodes that ended at this node.", views.walks),
+        ("walk_hops", "Total hops of the random walks that ended at this node.", views.walk_hops),
+        ("shuffles", "Shuffles that this node initiated.", views.shuffles),
     ]
 }
 
@@ -197,7 +197,7 @@ fn broadcasts(all: &Counters) -> [Counter; 8] {
         ("broadcasts_sent", "Messages that this node broadcast.", counters.sent),
         ("broadcasts_received", "Broadcasts that arrived for the first time.", counters.received),
         ("broadcast_payloads", "Payloads of broadcasts sent to neighbors.", counters.payloads),
-        ("broadcast_duplicates", "Payloads that had arrived before.", counters.duplicates),
+        ("broadcast_duplicates", "Duplicate broadcast payloads received.", counters.duplicates),
         ("broadcast_grafts", "Broadcasts requested from neighbors.", counters.grafts),
         (
             "broadcasts_given_up",
@@ -213,18 +213,18 @@ fn relays(all: &Counters) -> [Counter; 5] {
     let counters = &all.relay;
     [
         ("relays_sent", "Relayed messages that this node sent.", counters.sent),
-        ("relays_transmitted", "Relayed messages passed on, each copy.", counters.transmitted),
+        ("relays_transmitted", "Copies of relayed messages forwarded.", counters.transmitted),
         ("relays_delivered", "Relayed messages delivered here.", counters.delivered),
-        ("relay_duplicates", "Relayed messages that had arrived before.", counters.duplicates),
-        ("relays_ended", "Relayed messages that got stuck here.", counters.ended),
+        ("relay_duplicates", "Duplicate relayed messages received.", counters.duplicates),
+        ("relays_ended", "Relayed messages that could not be forwarded.", counters.ended),
     ]
 }
 
 fn reliable(all: &Counters) -> [Counter; 12] {
     let counters = &all.delivery;
     [
-        ("reliable_sent", "Acknowledged messages sent, each once.", counters.sent),
-        ("reliable_retransmitted", "Transmissions after the first.", counters.retransmitted),
+        ("reliable_sent", "Acknowledged messages sent, excluding retransmissions.", counters.sent),
+        ("reliable_retransmitted", "Retransmissions of messages.", counters.retransmitted),
         (
             "reliable_superseded",
             "Messages of monotonic channels that a newer one replaced.",
@@ -233,10 +233,10 @@ fn reliable(all: &Counters) -> [Counter; 12] {
         ("reliable_acknowledged", "Messages that were acknowledged.", counters.acknowledged),
         ("reliable_expired", "Messages that were not acknowledged in time.", counters.expired),
         ("reliable_delivered", "Acknowledged messages delivered here.", counters.delivered),
-        ("reliable_duplicates", "Messages delivered here before.", counters.duplicates),
+        ("reliable_duplicates", "Duplicate acknowledged messages received.", counters.duplicates),
         (
             "reliable_refused",
-            "Messages that came too early or found no room, and come again.",
+            "Messages refused as too early or over capacity, which the sender retransmits.",
             counters.refused,
         ),
         (
@@ -251,12 +251,12 @@ fn reliable(all: &Counters) -> [Counter; 12] {
         ),
         (
             "reliable_out_of_patience",
-            "Causal messages delivered without an earlier one.",
+            "Causal messages delivered although a predecessor was missing.",
             counters.out_of_patience,
         ),
         (
             "reliable_out_of_order",
-            "Ordered messages delivered without an earlier one.",
+            "Ordered messages delivered although a predecessor was missing.",
             counters.out_of_order,
         ),
     ]
@@ -269,14 +269,14 @@ fn calls(all: &Counters) -> [Counter; 6] {
         ("calls_served", "Requests that this node passed to a process.", counters.served),
         (
             "calls_refused",
-            "Requests refused because a server or a connection had too much to do.",
+            "Requests refused because a server or a connection was overloaded.",
             counters.overloaded,
         ),
-        ("calls_timed_out", "Calls without an answer in time.", counters.timeouts),
-        ("call_answers_late", "Answers that arrived after the call had ended.", counters.late),
+        ("calls_timed_out", "Calls that timed out.", counters.timeouts),
+        ("call_answers_late", "Replies that arrived after the call had completed.", counters.late),
         (
             "call_answers_unsent",
-            "Answers whose caller had gone, or that found no room.",
+            "Replies dropped because the caller had gone or a queue was full.",
             counters.unsent,
         ),
     ]

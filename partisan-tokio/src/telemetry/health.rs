@@ -1,4 +1,4 @@
-//! Whether a node does its work.
+//! Health, readiness and liveness checks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub enum HealthError {
     /// The node has stopped or is stopping.
     #[error("the node has stopped or is stopping")]
     Stopped,
-    /// The event loop of the node has not answered within a second.
+    /// The node's event loop has not responded within a second.
     #[error("the node has not answered within a second; its machine or its runtime is overloaded")]
     Unresponsive,
     /// The node belongs to a cluster or tries to join one, and is connected to no other node.
@@ -33,15 +33,15 @@ pub enum HealthError {
         /// The error of the operating system.
         error: String,
     },
-    /// The node is a voter of leases and has just started. While it cannot vote, the stop of another voter
-    /// could end the majority and kill all holders. Any other node with leases waits in the same way until a
-    /// voter has told it that no change of the voters counts on it.
+    /// The node is a lease voter that has just started and cannot vote yet. Stopping another voter
+    /// now could break the quorum and kill all lease holders. A non-voter with leases also waits,
+    /// until a voter confirms that no change of the voter set depends on it.
     #[error("the node votes on leases only in {left:.1?}; stop no other voter before that")]
     NotVoting {
-        /// The time until it votes.
+        /// The time until it can vote.
         left: Duration,
     },
-    /// The node is connected to no other node, and one of its discoveries has only failed so far.
+    /// The node has no connections, and one of its discovery providers has never succeeded.
     #[error("the node is alone, and its discovery fails: {reason}")]
     NotDiscovered {
         /// The provider, and its last error.
@@ -50,7 +50,7 @@ pub enum HealthError {
     /// The application holds a [`ReadyGuard`].
     #[error("the node is still starting")]
     Starting,
-    /// The node can hold no lease or get no fencing number, so it can start no keyed server.
+    /// The node cannot get leases or fencing tokens, so it cannot start keyed servers.
     #[error(transparent)]
     Leases(LeaseStatus),
 }
@@ -75,12 +75,12 @@ pub struct ReadyGuard {
 
 /// # Health
 impl Node {
-    /// Whether the node does its work: it answers, stores its membership, is not alone, and its
-    /// [leases](Node::leases) work. A node
-    /// is alone when it has joined a cluster, tries to join one, looks for one or remembers one, and
-    /// is connected to no other node.
+    /// Checks that the node is healthy: it responds, can store its membership, is not alone, and
+    /// its [leases](Node::leases) work. A node is alone if it has no connections although it has
+    /// joined a cluster, is joining or discovering one, or has one in its stored membership.
     ///
-    /// Use this to tell people. Do not restart a node because of it: that connects no cluster.
+    /// Use this for alerting. Do not restart a node because this fails, since a restart does not
+    /// restore connectivity.
     ///
     /// # Errors
     /// [`HealthError`], the most serious one.
@@ -88,12 +88,15 @@ impl Node {
         Sample::take(self).await.health()
     }
 
-    /// Whether the node is ready for the traffic of its application: it answers, and it has met its
-    /// cluster, if it has one. A node with discovery is ready once it has met a peer, or once its lookups
-    /// have named only itself; a failed lookup never counts. A node that has met its cluster stays ready
-    /// when it loses it. A voter of [leases](Node::leases) is not ready until it votes, nor is a node whose
-    /// options for leases are contradicted, or that [waits for voters](LeaseStatus::MissingVoters).
-    /// No node is ready once it has begun to stop.
+    /// Checks that the node is ready for application traffic: it responds, and it has connected to
+    /// its cluster, if it has one. It stays ready if it later loses those connections.
+    ///
+    /// - A node with discovery is ready once it has connected to a peer, or once its lookups have
+    ///   returned only itself. A failed lookup never counts.
+    /// - A [lease](Node::leases) voter is not ready until it can vote.
+    /// - A node is not ready while its lease options conflict with another node's, or while it
+    ///   [waits for voters](LeaseStatus::MissingVoters).
+    /// - A node is not ready once it has begun to shut down.
     ///
     /// # Errors
     /// [`HealthError`].
@@ -101,8 +104,8 @@ impl Node {
         Sample::take(self).await.ready()
     }
 
-    /// Whether the event loop of the node answers within a second. A restart can help a node for which
-    /// this fails again and again.
+    /// The liveness check: whether the node's event loop responds within a second. A restart may
+    /// help if this keeps failing.
     ///
     /// # Errors
     /// [`HealthError`] `Unresponsive` or `Stopped`.
@@ -110,9 +113,9 @@ impl Node {
         Sample::take(self).await.status().map(drop)
     }
 
-    /// Keeps the node from being [ready](Node::ready) while the guard lives. A node that has no contact
-    /// and no discovery yet is a cluster of one, and ready. So take a guard before probes can reach the
-    /// node, and drop it after [`Node::join`] or [`Node::discover`].
+    /// Keeps the node from being [ready](Node::ready) until the guard is dropped. A node without
+    /// contacts or discovery is a cluster of one, and therefore ready. So take a guard before
+    /// probes can reach the node, and drop it after [`Node::join`] or [`Node::discover`].
     pub fn delay_ready(&self) -> ReadyGuard {
         ReadyGuard { _count: Arc::clone(&self.driver.ready_guards) }
     }

@@ -1,4 +1,4 @@
-//! The metrics of a node, for whatever format they are exported in.
+//! A node's metrics, independent of the export format.
 
 pub(super) mod application;
 mod methods;
@@ -16,8 +16,8 @@ use super::sample::{Peer, Sample};
 use crate::driver::calls::handled::{self, KindCounts};
 use crate::driver::traffic::ChannelTraffic;
 
-/// The value of the label `peer` that stands for all peers without a name of their own here. It has a
-/// space, so no node can have this name.
+/// The `peer` label of the series that aggregates all peers beyond the limit. It contains a space,
+/// so it cannot collide with a node name.
 const OTHERS: &str = "all others";
 
 /// How a metric behaves.
@@ -38,13 +38,13 @@ pub(crate) struct Metric {
     pub(crate) values: Vec<(Labels, f64)>,
 }
 
-/// A distribution of times, for each combination of labels.
+/// A latency histogram, with a series for each combination of labels.
 #[derive(Debug)]
 pub(crate) struct Histogram {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
     pub(crate) bounds: &'static [Duration],
-    /// Each with the count of each bucket, of which the last has no bound, and with the sum of the times.
+    /// Each series: its labels, its bucket counts (the last is unbounded) and its total duration.
     pub(crate) values: Vec<(Labels, Vec<u64>, Duration)>,
 }
 
@@ -63,7 +63,7 @@ impl Metric {
     }
 }
 
-/// All metrics but the [lists](application::lists). At most `named` peers get values of their own.
+/// All metrics except the [lists](application::lists). At most `named` peers get their own series.
 pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec<Metric> {
     let mut all = node(sample);
     all.extend(security(sample));
@@ -73,7 +73,7 @@ pub(crate) fn metrics(sample: &Sample, overview: &Overview, named: usize) -> Vec
     all.extend(requests(&sample.counters.protocol.calls));
     if !sample.handled.is_empty() {
         let calls = sample.handled.iter().map(|kind| (kind_labels(kind), kind.calls as f64));
-        let help = "Calls that handlers have begun.";
+        let help = "Calls whose handlers have started.";
         all.push(Metric::new(Kind::Counter, "handler_calls", help, calls.collect()));
     }
     all.extend(methods::calls(&sample.handled));
@@ -102,7 +102,7 @@ pub(crate) fn histograms(sample: &Sample) -> impl Iterator<Item = Histogram> {
     let value = |kind: &KindCounts| (kind_labels(kind), kind.buckets.to_vec(), kind.total);
     let handlers = Histogram {
         name: "partisan_handler_seconds",
-        help: "How long the handlers of calls took. Above 1,000 calls a second, a sample stands for all.",
+        help: "Duration of call handlers. Sampled above 1,000 calls per second.",
         bounds: &handled::BOUNDS,
         values: sample.handled.iter().map(value).collect(),
     };
@@ -114,7 +114,7 @@ fn kind_labels(kind: &KindCounts) -> Labels {
     vec![("server", kind.server.name().into()), ("kind", kind.name.clone().into())]
 }
 
-/// A counter of milliseconds becomes one of seconds, as Prometheus wants all times.
+/// Builds a counter. Milliseconds are converted to seconds, the Prometheus convention.
 fn counter((name, help, count): (&'static str, &'static str, u64)) -> Metric {
     let value = |value| vec![(Labels::new(), value)];
     match name.strip_suffix("_ms") {
@@ -137,11 +137,11 @@ fn node(sample: &Sample) -> Vec<Metric> {
         Metric::new(
             Kind::Gauge,
             "info",
-            "Always 1. The labels tell the version and the cluster.",
+            "Always 1. The labels give the version and the cluster.",
             vec![(labels, 1.0)],
         ),
         Metric::gauge("uptime_seconds", "Time since the start.", sample.uptime.as_secs_f64()),
-        Metric::gauge("healthy", "1 if the node does its work, else 0.", healthy.into()),
+        Metric::gauge("healthy", "1 if the node is healthy, else 0.", healthy.into()),
         Metric::gauge("ready", "1 once the node has found its cluster, else 0.", ready.into()),
         Metric::gauge(
             "members",
@@ -162,15 +162,11 @@ fn node(sample: &Sample) -> Vec<Metric> {
     ];
     if let Some(status) = &sample.status {
         let (made, served) = status.calls;
-        all.push(Metric::gauge("joins", "Joins under way.", status.joins as f64));
-        all.push(Metric::gauge(
-            "calls_waiting",
-            "Calls of this node that wait for an answer.",
-            made as f64,
-        ));
+        all.push(Metric::gauge("joins", "Joins in progress.", status.joins as f64));
+        all.push(Metric::gauge("calls_waiting", "Outgoing calls that await a reply.", made as f64));
         all.push(Metric::gauge(
             "requests_waiting",
-            "Requests that this node has not answered yet.",
+            "Incoming requests that this node has not replied to yet.",
             served as f64,
         ));
     }
@@ -206,12 +202,12 @@ fn requests(counters: &CallCounters) -> [Metric; 2] {
     [
         metric(
             "requests_expired",
-            "Requests not begun, since the caller had gone.",
+            "Requests skipped because the caller had gone.",
             CallCounters::expired,
         ),
         metric(
             "requests_refused",
-            "Requests that a server could not answer in time.",
+            "Requests shed because a server could not reply in time.",
             CallCounters::refused,
         ),
     ]
@@ -225,7 +221,7 @@ fn channels(sample: &Sample) -> Vec<Metric> {
     };
     vec![
         metric(Kind::Gauge, "connections", "Open connections.", |t| t.connections as f64),
-        metric(Kind::Gauge, "queue_bytes", "Bytes that wait to be written.", |t| t.queued as f64),
+        metric(Kind::Gauge, "queue_bytes", "Bytes in send queues.", |t| t.queued as f64),
         metric(Kind::Counter, "sent_bytes", "Bytes sent, before encryption.", |t| {
             t.sent_bytes as f64
         }),
@@ -237,7 +233,8 @@ fn channels(sample: &Sample) -> Vec<Metric> {
     ]
 }
 
-/// For several peers together: how many are connected, the longest round trip, and sums.
+/// The per-peer gauges. Peers after the first `named` share one series, which has the maximum of
+/// their round-trip times and the sum of each other gauge.
 fn peers(sample: &Sample, named: usize) -> Vec<Metric> {
     let (named, others) = sample.peers.split_at(named.min(sample.peers.len()));
     let metric = |name, help, value: fn(&[Peer]) -> Option<f64>| {
@@ -255,7 +252,7 @@ fn peers(sample: &Sample, named: usize) -> Vec<Metric> {
         metric("peer_round_trip_seconds", "The last round trip to the peer.", |peers| {
             peers.iter().filter_map(|peer| peer.round_trip).max().map(|span| span.as_secs_f64())
         }),
-        metric("peer_queue_bytes", "Bytes that wait for the peer.", |peers| {
+        metric("peer_queue_bytes", "Bytes queued for the peer.", |peers| {
             Some(peers.iter().map(|peer| peer.queued).sum::<usize>() as f64)
         }),
         metric("peer_failed_dials", "Dials that failed since the peer's last session.", |peers| {

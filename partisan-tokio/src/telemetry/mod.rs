@@ -1,10 +1,10 @@
-//! What operators ask of a running node: metrics, health, and a page to look at.
+//! Observability: metrics, health checks, traces and the live page.
 //!
-//! Nothing here is on the path of a message, except that the task of each connection adds up what it
-//! writes and reads, and that each handler of a call is counted. Everything else is read from the published state when it is asked
-//! for, and from the event loop, which is asked once for each sample. Metrics and the page add the
-//! [overview](crate::Node::overview) of the application. Health checks take none, so their time does
-//! not follow the number of processes.
+//! The only costs on the hot path are that each connection task counts what it reads and writes,
+//! and that each call handler is counted. Everything else is read on request, from the published
+//! state and with one query to the event loop per sample. Metrics and the page also take an
+//! [overview](crate::Node::overview) of the application. Health checks do not, so their latency
+//! does not depend on the number of processes.
 
 mod counters;
 mod health;

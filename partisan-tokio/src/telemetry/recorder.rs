@@ -1,4 +1,4 @@
-//! Metrics for the recorder that the application has installed by the crate `metrics`.
+//! Exports metrics to the recorder that the application has installed for the `metrics` crate.
 
 use metrics::{
     Label, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -10,12 +10,12 @@ use crate::api::Node;
 
 /// # Metrics in a recorder
 impl Node {
-    /// Records all metrics of the node in the installed recorder of the crate `metrics`. Call this as
-    /// often as the values should be renewed.
+    /// Records all of the node's metrics in the installed recorder of the `metrics` crate. Call
+    /// this periodically to refresh the values.
     ///
-    /// The metrics are those of [`Node::metrics_text`], but a recorder forgets no label. So all peers
-    /// share one value, and no mailbox, group or topic is named. The times of histograms are rounded up to the
-    /// next bound of their buckets, and longer ones down to the last.
+    /// The metrics are those of [`Node::metrics_text`], but with fewer labels, because a recorder
+    /// never drops a series: all peers share one series, and no mailbox, group or topic is named.
+    /// Histogram samples are rounded up to their bucket's bound, and capped at the highest bound.
     ///
     /// ```
     /// # async fn doc(node: partisan_tokio::Node) {
@@ -34,7 +34,8 @@ impl Node {
             let labels = labels.into_iter().map(|(key, value)| Label::new(key, value));
             [Label::new("node", node.clone())].into_iter().chain(labels).collect()
         };
-        for Metric { name, help, kind, values } in metrics_of(&sample, &overview, 0) {
+        let named_peers = 0;
+        for Metric { name, help, kind, values } in metrics_of(&sample, &overview, named_peers) {
             match kind {
                 Kind::Counter => describe_counter!(name.clone(), help),
                 Kind::Gauge => describe_gauge!(name.clone(), help),

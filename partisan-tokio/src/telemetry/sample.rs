@@ -1,4 +1,4 @@
-//! The state of a node at one moment.
+//! A snapshot of a node's state, from which metrics and health are computed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::driver::view::View;
 use crate::io::tls::CertificateStatus;
 use crate::types::error::NodeError;
 
-/// How long the event loop may take to answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long to wait for the event loop to respond.
+const EVENT_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state of a node at one moment.
+/// A snapshot of a node's state.
 #[derive(Debug)]
 pub(crate) struct Sample {
     pub(crate) view: View,
@@ -34,7 +34,7 @@ pub(crate) struct Sample {
     pub(crate) channels: Vec<(String, ChannelTraffic)>,
     /// All other members and all connected nodes, sorted by name.
     pub(crate) peers: Vec<Peer>,
-    /// `None` if the event loop did not answer.
+    /// `None` if the event loop did not respond.
     pub(crate) status: Option<Status>,
     pub(crate) stopped: bool,
     pub(crate) is_stopping: bool,
@@ -59,7 +59,7 @@ pub(crate) struct Peer {
     pub(crate) encrypted: bool,
     /// Whether broadcasts and relayed messages travel through it.
     pub(crate) neighbor: bool,
-    /// Bytes that wait for it.
+    /// The bytes queued for it.
     pub(crate) queued: usize,
     pub(crate) round_trip: Option<Duration>,
     /// Dials that failed since its last session.
@@ -70,7 +70,8 @@ pub(crate) struct Peer {
 impl Sample {
     pub(crate) async fn take(node: &Node) -> Self {
         let driver = &node.driver;
-        // Before the status: the guard is dropped after the joins have begun.
+        // Read this before the status. Otherwise the application could start its joins and drop
+        // the guard in between, and the node would wrongly look like a ready cluster of one.
         let is_starting = Arc::strong_count(&driver.ready_guards) > 1;
         let view = node.view();
         let config = Arc::clone(&driver.config);
@@ -80,7 +81,8 @@ impl Sample {
         others.sort_unstable();
         others.dedup();
         others.retain(|id| *id != node.id());
-        let (status, stopped) = match timeout(PATIENCE, node.status(others.clone())).await {
+        let (status, stopped) = match timeout(EVENT_LOOP_TIMEOUT, node.status(others.clone())).await
+        {
             Ok(Ok(status)) => (Some(status), false),
             Ok(Err(_)) => (None, true),
             Err(_) => (None, false),
@@ -113,7 +115,7 @@ impl Sample {
 }
 
 impl Node {
-    /// Asks the event loop about the node and these peers.
+    /// Queries the event loop for the status of the node and these peers.
     pub(crate) async fn status(&self, peers: Vec<NodeId>) -> Result<Status, NodeError> {
         let (reply, answer) = oneshot::channel();
         self.send_to_loop(LoopRequest::Status(peers, reply)).await?;
@@ -143,7 +145,8 @@ fn peers(
         Peer {
             name: spec.map_or_else(|| format!("node {id}"), |spec| spec.name().to_string()),
             addresses: addresses.iter().map(ToString::to_string).collect(),
-            // A peer that is gone since the view must not look like one without encryption.
+            // The peer may have disconnected since `view` was taken. It must not then be reported
+            // as connected without encryption.
             connected: view.is_connected(id) && (encrypted || node.is_connected(id)),
             encrypted: view.is_connected(id) && encrypted,
             neighbor: view.neighbors.binary_search_by_key(&id, |neighbor| neighbor.node).is_ok(),

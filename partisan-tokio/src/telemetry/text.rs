@@ -6,23 +6,24 @@ use super::metrics::{Histogram, Kind, Label, Metric, application, histograms, me
 use super::sample::Sample;
 use crate::api::Node;
 
-/// How many peers have values of their own. All others share one, so that the metrics of a large
-/// cluster stay small.
-const NAMED_PEERS: usize = 100;
+/// How many peers get their own series. All others share one, which bounds the cardinality in a
+/// large cluster.
+const MAX_NAMED_PEERS: usize = 100;
 
 /// # Metrics as text
 impl Node {
-    /// All metrics of the node, in the text format of Prometheus. [The manual](crate::manual::operations) lists them.
+    /// Returns all of the node's metrics in the Prometheus text format.
+    /// [The manual](crate::manual::operations) lists them.
     ///
-    /// Each value has the label `node`. The first 100 peers by name have values of their own, the rest
-    /// share the label `peer="all others"`.
+    /// Each series has the label `node`. The first 100 peers by name get their own series, and the
+    /// rest share the label `peer="all others"`.
     pub async fn metrics_text(&self) -> String {
         let sample = Sample::take(self).await;
         let overview = self.overview().await;
         let mut text = Text { node: escaped(self.name().as_str()), text: String::new() };
         let lists = application::lists(&overview);
         // Writing to a string cannot fail.
-        for metric in metrics(&sample, &overview, NAMED_PEERS).iter().chain(&lists) {
+        for metric in metrics(&sample, &overview, MAX_NAMED_PEERS).iter().chain(&lists) {
             let _ = text.metric(metric);
         }
         let _ = histograms(&sample).try_for_each(|histogram| text.histogram(histogram));
@@ -31,7 +32,7 @@ impl Node {
 }
 
 struct Text {
-    /// The value of the label that all values have.
+    /// The escaped value of the `node` label, which every series has.
     node: String,
     text: String,
 }
@@ -47,7 +48,7 @@ impl Text {
         values.iter().try_for_each(|(labels, value)| self.value(name, labels, *value))
     }
 
-    /// Prometheus wants to know for each bound how many took no longer.
+    /// Writes a histogram. Prometheus buckets are cumulative, so the counts are summed up.
     fn histogram(&mut self, Histogram { name, help, bounds, values }: Histogram) -> Result {
         self.describe(name, help, "histogram")?;
         for (labels, counts, total) in values {

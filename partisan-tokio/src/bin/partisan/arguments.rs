@@ -13,9 +13,9 @@ use partisan_tokio::{Address, ClusterName, NodeName, Tag};
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  success; a node: it stopped in good order (`quit`, `ctl shutdown`, SIGTERM, SIGINT)
+  0  success; for a node, a graceful shutdown (`quit`, `ctl shutdown`, SIGTERM, SIGINT)
   1  the node could not start or stop, or a check of the demo failed
-  2  wrong arguments or settings
+  2  invalid arguments or settings
   3  ctl: the node answered with an error, or is not healthy
   4  ctl: no node answers at the control socket";
 
@@ -30,14 +30,15 @@ PARTISAN_DISCOVER, PARTISAN_LOG_FORMAT and PARTISAN_LOG_LEVEL are the flags of t
 
 The node reads commands from standard input, one on each line; `help` lists them. At a terminal it
 shows a prompt with a history, and Ctrl-D or Ctrl-C stops the node. When the input comes from a pipe,
-the node continues after its end.
+the node keeps running after the pipe is closed.
 
-The node stops on SIGTERM, SIGINT, `quit` or `ctl shutdown`. It tells its peers, sends what is
-queued, and stays a member of its cluster, so that it can come back. A second signal stops it at
-once. To leave the cluster for good, use `leave` first.
+The node shuts down gracefully on SIGTERM, SIGINT, `quit` or `ctl shutdown`. It notifies its peers,
+flushes its send queues, and stays a member of its cluster, so that it can rejoin. A second signal
+stops it immediately. To leave the cluster permanently, use `leave` first.
 
-On SIGHUP the node reads its settings file and secret files again and goes on with the new contacts,
-discovery, tags, secrets, control socket and HTTP address. It names other changes, which need a restart.
+On SIGHUP the node reloads its settings file and secret files, and applies the new contacts,
+discovery, tags, secrets, control socket and HTTP address. It lists any other changed settings,
+which need a restart.
 
 The node prints the messages and broadcasts that it receives. It never waits for a slow reader of
 its output; it drops lines instead and prints how many.
@@ -55,7 +56,7 @@ For clusters of thousands of nodes, start each node with `--manager hyparview`. 
 const CTL_HELP: &str = "\
 Give the full name of a node (`store-1@10.0.0.1`), or the part before the `@` if that is unique.
 
-Scripts in any language can use the socket. Requests and answers are JSON objects, one on each line:
+Scripts in any language can use the socket. Requests and replies are JSON objects, one per line:
   {\"do\":\"members\"}  {\"do\":\"join\",\"address\":\"10.0.0.1:9000\",\"wait_ms\":5000}
   {\"members\":[...]}   {\"done\":\"...\"}   {\"error\":\"...\"}
 A request has at most 64 KiB. Only the user who started the node can use the socket.";
@@ -87,17 +88,17 @@ pub(crate) enum Task {
     /// Send a request to a running node, through its control socket.
     #[command(after_help = CTL_HELP)]
     Ctl(CtlArguments),
-    /// Watch real nodes form a cluster, exchange messages, lose a node, get it back, and shrink.
+    /// Watch real nodes form a cluster, exchange messages, and handle a crash, a restart and a leave.
     ///
-    /// All nodes run in this process, on free ports of the loopback interface. Every statement that
-    /// is printed is checked. The exit code is 0 only if all of them came true in time.
+    /// All nodes run in this process, on free ports of the loopback interface. The demo verifies
+    /// every statement that it prints. The exit code is 0 only if all checks pass in time.
     Demo(DemoArguments),
     /// Join a cluster of Erlang nodes with Partisan 5.0 or 6, and send and print messages.
     #[command(after_help = ERLANG_HELP)]
     Erlang(Box<ErlangArguments>),
     /// Print a new secret of 256 random bits, for all nodes of one cluster
     ///
-    /// Write it to a file that only you can read, and name that file on every node:
+    /// Write it to a file that only you can read, and pass that file to every node:
     ///   (umask 077; partisan secret > secret)
     ///   partisan node --secret-file secret ...
     #[command(verbatim_doc_comment)]
@@ -113,7 +114,7 @@ pub(crate) enum Task {
         /// The shell.
         shell: Shell,
     },
-    /// Print the manual page of the program, or write those of all commands into a directory.
+    /// Print the man page, or write the man pages of all commands into a directory.
     Man {
         /// The directory, as in /usr/local/share/man/man1.
         directory: Option<PathBuf>,
@@ -125,28 +126,27 @@ pub(crate) struct NodeArguments {
     /// The node's name, unique in its cluster; by convention name@host.
     #[arg(long)]
     pub(crate) name: Option<NodeName>,
-    /// The addresses to listen at, separated by commas, as in 10.0.0.1:9000 or [::1]:9000. Port 0
+    /// The addresses to listen on, separated by commas, as in 10.0.0.1:9000 or [::1]:9000. Port 0
     /// means any free port; the node prints it at the start [default: 127.0.0.1:0].
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub(crate) listen: Vec<Address>,
-    /// Join the cluster of the node at this address; may be repeated. The node tries until it
+    /// Join the cluster of the node at this address; may be repeated. The node retries until it
     /// succeeds.
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub(crate) join: Vec<Address>,
-    /// Find the nodes of the cluster, and join them: dns:NAME:PORT, the addresses of a host name;
-    /// srv:_partisan._tcp.NAME, a service; or file:PATH, one address on each line. May be repeated
-    /// with different kinds, and replaces those in the settings file.
+    /// Discover the cluster's nodes and join them: dns:NAME:PORT (A and AAAA records),
+    /// srv:_partisan._tcp.NAME (SRV records) or file:PATH (one address per line). May be repeated
+    /// with different kinds, and replaces the providers in the settings file.
     #[arg(long, value_name = "PROVIDER")]
     pub(crate) discover: Vec<Provider>,
-    /// The addresses to tell other nodes, in place of those to listen at. Needed behind network
-    /// address translation, and when listening at 0.0.0.0 on a machine with several addresses and
-    /// no default route.
+    /// The addresses to advertise to other nodes instead of the listen addresses. Needed behind
+    /// NAT, and when listening on 0.0.0.0 on a machine with several addresses and no default route.
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub(crate) advertise: Vec<Address>,
     /// The settings file, in TOML.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The directory that keeps the membership across restarts. Without it, a restarted node must
+    /// The directory in which the node persists its membership. Without it, a restarted node must
     /// join again.
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) state_dir: Option<PathBuf>,
@@ -156,7 +156,7 @@ pub(crate) struct NodeArguments {
     #[arg(long, value_enum)]
     pub(crate) manager: Option<ManagerName>,
     /// A tag that other nodes see; may be repeated. It makes the node a server or a client with
-    /// `--manager client-server`, and can reserve a place in the views of HyParView.
+    /// `--manager client-server`, and can reserve a slot in HyParView's views.
     #[arg(long = "tag", value_delimiter = ',', value_name = "TAG")]
     pub(crate) tags: Vec<Tag>,
     /// The name of the cluster. Nodes of other clusters are refused.
@@ -168,34 +168,32 @@ pub(crate) struct NodeArguments {
     /// the secret itself. `partisan secret` makes one.
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
-    /// A file with the secret before that one. The node accepts both, so that a cluster can change
-    /// its secret node by node.
+    /// A file with the previous secret. The node accepts both secrets, so that you can rotate the
+    /// secret one node at a time.
     #[arg(long, value_name = "FILE")]
     pub(crate) previous_secret_file: Option<PathBuf>,
-    /// Answer `partisan ctl` at this Unix socket. The node creates it, and removes it when it
-    /// stops.
+    /// Serve `partisan ctl` on this Unix socket. The node creates it, and removes it when it stops.
     #[arg(long, value_name = "SOCKET")]
     pub(crate) control: Option<PathBuf>,
     /// Serve metrics (/metrics), health (/health, /ready) and a live page (/) over HTTP at this
-    /// address, as in 127.0.0.1:9464. Anybody who reaches it can read them; nobody can change
-    /// anything.
+    /// address, as in 127.0.0.1:9464. The endpoints are read-only and have no authentication.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) http: Option<Address>,
     /// A host name by which browsers and scrapers reach the HTTP address, besides localhost and IP
     /// addresses; may be repeated. Other names are refused.
     #[arg(long = "http-host", value_delimiter = ',', value_name = "NAME")]
     pub(crate) http_hosts: Vec<String>,
-    /// The form of the output: lines for people, or one JSON object on each line, with the time in UTC
+    /// The output format: human-readable text, or one JSON object per line with a UTC timestamp
     /// [default: text].
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub(crate) log_format: Option<LogFormat>,
-    /// Log what happens at this level and above. `partisan ctl log` changes it while the node runs
+    /// Log events at this level and above. `partisan ctl log` changes it while the node runs
     /// [default: error; with `--log-format json` info].
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(crate) log_level: Option<LogLevel>,
 }
 
-/// The form of the output of a node.
+/// A node's output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
     #[default]
@@ -205,20 +203,20 @@ pub(crate) enum LogFormat {
 
 #[derive(Debug, Args)]
 pub(crate) struct CtlArguments {
-    /// The control socket of the node. Without this flag the environment variable PARTISAN_CONTROL names
-    /// it.
+    /// The node's control socket. Defaults to the environment variable PARTISAN_CONTROL.
     #[arg(long, value_name = "SOCKET", global = true)]
     pub(crate) control: Option<PathBuf>,
-    /// Print the answer as one JSON object.
+    /// Print the reply as one JSON object.
     #[arg(long, global = true)]
     pub(crate) json: bool,
     #[command(subcommand)]
-    pub(crate) what: Ask,
+    pub(crate) command: CtlCommand,
 }
 
-// The commands of `ctl` and of the prompt. A doc comment would replace the help of `ctl`.
+// The commands of `ctl` and of the prompt. This is not a doc comment, because clap would use it as
+// the help text of `ctl`.
 #[derive(Clone, Debug, Subcommand)]
-pub(crate) enum Ask {
+pub(crate) enum CtlCommand {
     /// List the members, their addresses, whether they are connected, and their tags.
     Members(MemberFilter),
     /// List every open connection.
@@ -231,25 +229,25 @@ pub(crate) enum Ask {
     Join {
         /// The address of that node.
         address: Address,
-        /// How long to wait for the result, as in 500ms; 0s does not wait. The join goes on after
-        /// that.
-        #[arg(long, default_value = "10s", value_parser = span)]
+        /// How long to wait for the result, as in 500ms; 0s does not wait. The join continues in
+        /// the background afterward.
+        #[arg(long, default_value = "10s", value_parser = parse_duration)]
         wait: Duration,
     },
     /// List the joins in progress, with the number of attempts and the reason of the last failure.
     Joins,
     /// Leave the cluster. The node continues alone.
     Leave,
-    /// Move the keyed servers off a connected node. It goes on running, and takes no more shards.
+    /// Move the keyed servers off a connected node. It keeps running, but accepts no more shards.
     Drain {
         /// The name of the node.
         node: String,
-        /// Let the node take its share again.
+        /// Let the node accept shards again.
         #[arg(long)]
         undo: bool,
     },
-    /// Remove another node, running or not, from the cluster. If the given node is the asked one
-    /// itself, it leaves.
+    /// Remove another node, running or not, from the cluster. A node that is asked to remove itself
+    /// leaves.
     Remove {
         /// The name of the node.
         node: String,
@@ -259,7 +257,7 @@ pub(crate) enum Ask {
     Neighbors,
     /// Show the active and the passive view of the membership manager.
     Views,
-    /// Show the node's part of the tree by which broadcasts of another node travel.
+    /// Show this node's links in the broadcast tree of a given sender.
     Tree {
         /// The node that sends the broadcasts.
         root: String,
@@ -296,8 +294,7 @@ pub(crate) enum Ask {
     },
     /// Show the number of calls in progress, and counters of past calls.
     Calls,
-    /// List the tags of the node, and change them while it runs. At its next start it has those of its
-    /// settings again.
+    /// List or change the node's tags. A restart resets them to those in its settings.
     Tags {
         /// Set a tag. One such as role=db replaces the tag with the same key. May be repeated.
         #[arg(long, value_name = "TAG")]
@@ -306,15 +303,15 @@ pub(crate) enum Ask {
         #[arg(long, value_name = "TAG")]
         remove: Vec<String>,
     },
-    /// Tell whether the node is healthy: it answers, stores its membership and is not alone. The
-    /// exit code is 0 only then.
+    /// Check that the node is healthy: it responds, can store its membership and is not isolated.
+    /// The exit code is 0 only if it is.
     Health {
-        /// Tell instead whether the node is ready: it was connected to its cluster at least once, if
-        /// it has one.
+        /// Check readiness instead: the node has connected to its cluster at least once, if it has
+        /// one.
         #[arg(long)]
         ready: bool,
     },
-    /// Print the level of the node's log, or change it until the node stops.
+    /// Print the node's log level, or change it until the node stops.
     Log {
         /// The new level.
         #[arg(value_enum)]
@@ -325,7 +322,7 @@ pub(crate) enum Ask {
     Monitor,
     /// List the injected partitions that the node is in.
     Partitions,
-    /// For tests: make this node and others near it stop sending messages to their neighbors.
+    /// Inject a test partition: this node and those near it stop sending to their neighbors.
     /// Prints the identifier of the partition.
     Partition {
         /// How many hops the partition reaches from this node.
@@ -333,18 +330,17 @@ pub(crate) enum Ask {
         ttl: u8,
         /// How long the partition lasts, as in 30s. Without it, the partition lasts until it is
         /// resolved.
-        #[arg(long = "for", value_name = "SPAN", value_parser = span)]
-        lasting: Option<Duration>,
+        #[arg(long = "for", value_name = "SPAN", value_parser = parse_duration)]
+        duration: Option<Duration>,
     },
-    /// End an injected partition on all nodes.
+    /// Heal an injected partition on all nodes.
     Resolve {
         /// The identifier of the partition, as `partitions` lists it.
         id: String,
     },
-    /// Send a text to a node, through other nodes while it is not connected. Prints whether it
-    /// arrived.
+    /// Send a text to a node, relayed if it is not directly connected. Prints whether it arrived.
     Send {
-        /// The name of the receiver. Use the full name if the asked node need not know all members.
+        /// The name of the receiver. Use the full name if the sending node has only a partial view.
         node: String,
         /// The channel to use instead of `default`.
         #[arg(long)]
@@ -353,13 +349,13 @@ pub(crate) enum Ask {
         #[arg(required = true)]
         text: Vec<String>,
     },
-    /// Stop the node in good order. It stays a member of its cluster.
+    /// Shut the node down gracefully. It stays a member of its cluster.
     Shutdown,
-    /// Stop the node for good. It leaves its cluster.
+    /// Stop the node permanently. It leaves its cluster.
     Retire,
 }
 
-// No documentation here: it would replace that of the command.
+// No doc comment here, because clap would use it as the help text of the command.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct MemberFilter {
     /// Only members with this tag, as in role=db or 'zone=eu-*'; may be repeated.
@@ -378,7 +374,7 @@ pub(crate) struct DemoArguments {
     /// The number of nodes.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=12))]
     pub(crate) nodes: u8,
-    /// Do not pause for the reader.
+    /// Do not pause between steps.
     #[arg(long)]
     pub(crate) fast: bool,
 }
@@ -388,14 +384,14 @@ pub(crate) struct ErlangArguments {
     /// The node's name, unique in its cluster: name@host.
     #[arg(long)]
     pub(crate) name: String,
-    /// The address to listen at, to which all members connect. Port 0 means any free port.
+    /// The address to listen on, to which all members connect. Port 0 means any free port.
     #[arg(long, default_value = "127.0.0.1:0", value_name = "ADDRESS")]
     pub(crate) listen: SocketAddr,
-    /// Join the cluster of the node at this address; may be repeated. The node tries until it
+    /// Join the cluster of the node at this address; may be repeated. The node retries until it
     /// succeeds.
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub(crate) join: Vec<SocketAddr>,
-    /// The addresses to tell other nodes, in place of the one to listen at.
+    /// The addresses to advertise to other nodes instead of the listen address.
     #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
     pub(crate) advertise: Vec<SocketAddr>,
     /// The registered name whose messages are printed.
@@ -411,12 +407,12 @@ pub(crate) struct ErlangArguments {
     /// A file with the private key of the certificate, in PEM.
     #[arg(long, value_name = "FILE", requires = "certificate")]
     pub(crate) key: Option<PathBuf>,
-    /// A file with the authorities that sign the certificates of all members, in PEM. Without it,
+    /// A PEM file with the CA certificates that sign the certificates of all members. Without it,
     /// members need no certificate.
     #[arg(long, value_name = "FILE", requires = "certificate")]
     pub(crate) authority: Option<PathBuf>,
     /// The channels of this node, each as its name and options: data:2:monotonic:compressed. Peer
-    /// discovery before Partisan 6.3 demands exactly those of the Erlang nodes, by default
+    /// discovery before Partisan 6.3 requires exactly those of the Erlang nodes, by default
     /// partisan_membership:compressed.
     #[arg(long, value_delimiter = ',', value_name = "CHANNEL")]
     pub(crate) channels: Vec<partisan_tokio::erlang::Channel>,
@@ -424,7 +420,7 @@ pub(crate) struct ErlangArguments {
     /// plum_db's anti-entropy are always declined.
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     pub(crate) decline: Vec<String>,
-    /// The greatest size of a message; longer ones are skipped. The default is 64 MiB, as
+    /// The maximum message size; longer messages are skipped. The default is 64 MiB, like
     /// `max_message_size` of Partisan 6.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(65_536..))]
     pub(crate) max_frame: Option<u32>,
@@ -440,7 +436,7 @@ pub(crate) struct ErlangArguments {
     pub(crate) allow_anonymous: bool,
 }
 
-/// The managers of Erlang nodes that a node of this library understands.
+/// The Erlang membership managers that this library supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ErlangManager {
     /// partisan_pluggable_peer_service_manager: every node is connected to every other.
@@ -451,6 +447,6 @@ pub(crate) enum ErlangManager {
     HyParView,
 }
 
-fn span(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     duration_text::parse(text).ok_or_else(|| "write a whole number and a unit, as in 10s".into())
 }

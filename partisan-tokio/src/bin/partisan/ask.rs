@@ -7,14 +7,14 @@ use std::time::Duration;
 use partisan_tokio::SettingsFile;
 use partisan_tokio::program::requests::{Reply, Request};
 
-use crate::arguments::{Ask, CtlArguments};
+use crate::arguments::{CtlArguments, CtlCommand};
 use crate::failure::Failure;
 use crate::table::render;
 
-/// How long an answer may take, in addition to the wait that the user asked for.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for a reply, in addition to the `--wait` time of a join.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends the request and prints the answer.
+/// Sends the request and prints the reply.
 pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
     let socket = arguments
         .control
@@ -27,27 +27,27 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
         })?;
     let socket = SettingsFile::full_path(&socket);
     let socket = socket.map_err(|error| Failure::usage(error.to_string()))?;
-    let ask = arguments.what;
+    let ask = arguments.command;
     let request = ask.request();
-    let wait = if let Ask::Join { wait, .. } = ask { wait } else { Duration::ZERO };
+    let wait = if let CtlCommand::Join { wait, .. } = ask { wait } else { Duration::ZERO };
     let asking = async {
         let mut connection = Connection::open(&socket, &request).await?;
         let answer = connection.next().await?;
         Ok::<_, Failure>((connection, answer))
     };
-    let asked = tokio::time::timeout(wait + PATIENCE, asking).await;
+    let asked = tokio::time::timeout(wait + REPLY_TIMEOUT, asking).await;
     let (connection, answer) = asked.map_err(|_| {
-        Failure::silent(format!(
+        Failure::no_reply(format!(
             "the node at {} does not answer in time; is it stopped?",
             socket.display()
         ))
     })??;
     let (mut answer, mut reply) =
-        answer.ok_or_else(|| Failure::silent("the node closed the connection unanswered"))?;
+        answer.ok_or_else(|| Failure::no_reply("the node closed the connection unanswered"))?;
     if ask.filter(&mut reply) || explain_unknown_command(&mut reply) {
         answer = serde_json::to_string(&reply).unwrap_or(answer) + "\n";
     }
-    let problem = problem(&reply, matches!(ask, Ask::Health { ready: true }));
+    let problem = problem(&reply, matches!(ask, CtlCommand::Health { ready: true }));
     if request == Request::Monitor && problem.is_none() {
         return watch(connection, &reply, arguments.json).await;
     }
@@ -59,7 +59,8 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
     problem.map_or(Ok(()), |text| Err(Failure::refused(text)))
 }
 
-/// Rewrites the error of a node that does not know the request. Returns whether it was one.
+/// Turns the parse error of an older node that lacks this command into advice to upgrade. Returns
+/// whether it changed the reply.
 fn explain_unknown_command(reply: &mut Reply) -> bool {
     let Reply::Error(text) = reply else { return false };
     let rest = text.strip_prefix("that is no request: unknown variant `");
@@ -68,7 +69,7 @@ fn explain_unknown_command(reply: &mut Reply) -> bool {
     true
 }
 
-/// What an answer says is wrong.
+/// The error to report for a reply, if it is an error or a failed health check.
 fn problem(reply: &Reply, needs_ready: bool) -> Option<String> {
     match reply {
         Reply::Error(text) => Some(text.clone()),
@@ -84,9 +85,9 @@ fn problem(reply: &Reply, needs_ready: bool) -> Option<String> {
     }
 }
 
-/// Prints events until the node stops or nothing reads them any longer.
+/// Prints events until the node stops or the reader closes standard output.
 async fn watch(mut connection: Connection, first: &Reply, json: bool) -> Result<(), Failure> {
-    // Standard output holds events alone.
+    // The confirmation goes to standard error, so that standard output contains only events.
     let _ = std::io::stderr().write_all(render(first).as_bytes());
     while let Some((line, reply)) = connection.next().await? {
         let text = if json { line } else { render(&reply) };
@@ -94,13 +95,13 @@ async fn watch(mut connection: Connection, first: &Reply, json: bool) -> Result<
             return Ok(());
         }
     }
-    Err(Failure::silent("the node has stopped"))
+    Err(Failure::no_reply("the node has stopped"))
 }
 
-/// Prints a text. Returns whether anything reads it: the reader of a pipe may have closed it.
+/// Writes to standard output. Returns `false` if the reader has closed the pipe.
 ///
 /// # Errors
-/// For every other cause, such as a full disk.
+/// If the write fails for any other reason, such as a full disk.
 fn print(text: &str) -> Result<bool, Failure> {
     let mut output = std::io::stdout();
     match output.write_all(text.as_bytes()).and_then(|()| output.flush()) {
@@ -110,8 +111,8 @@ fn print(text: &str) -> Result<bool, Failure> {
     }
 }
 
-impl Ask {
-    /// The request that the node gets.
+impl CtlCommand {
+    /// The control socket request for this command.
     pub(crate) fn request(&self) -> Request {
         match self.clone() {
             Self::Members(_) => Request::Members,
@@ -144,9 +145,9 @@ impl Ask {
             Self::Log { level } => Request::Log { level },
             Self::Monitor => Request::Monitor,
             Self::Partitions => Request::Partitions,
-            Self::Partition { ttl, lasting } => {
+            Self::Partition { ttl, duration } => {
                 let for_ms =
-                    lasting.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
+                    duration.map(|span| u64::try_from(span.as_millis()).unwrap_or(u64::MAX));
                 Request::Partition { ttl, for_ms }
             }
             Self::Resolve { id } => Request::Resolve { id },
@@ -156,7 +157,7 @@ impl Ask {
     }
 }
 
-/// A connection to the control socket of a node, after a request.
+/// A connection to a node's control socket, on which a request has been sent.
 #[cfg(unix)]
 struct Connection {
     reader: tokio::io::BufReader<tokio::net::UnixStream>,
@@ -167,35 +168,36 @@ impl Connection {
     async fn open(socket: &Path, request: &Request) -> Result<Self, Failure> {
         use tokio::io::AsyncWriteExt;
 
-        let silent = |error: std::io::Error| {
-            Failure::silent(format!(
+        let no_reply = |error: std::io::Error| {
+            Failure::no_reply(format!(
                 "no node answers at {}: {error}; start one with --control {}",
                 socket.display(),
                 socket.display()
             ))
         };
-        let path = partisan_tokio::program::SocketPath::new(socket).map_err(silent)?;
-        let mut stream = tokio::net::UnixStream::connect(path.get()).await.map_err(silent)?;
+        let path = partisan_tokio::program::SocketPath::new(socket).map_err(no_reply)?;
+        let mut stream = tokio::net::UnixStream::connect(path.get()).await.map_err(no_reply)?;
         let mut line = serde_json::to_string(request)
             .map_err(|error| Failure::failed(format!("cannot write the request: {error}")))?;
         line.push('\n');
-        stream.write_all(line.as_bytes()).await.map_err(silent)?;
+        stream.write_all(line.as_bytes()).await.map_err(no_reply)?;
         Ok(Self { reader: tokio::io::BufReader::new(stream) })
     }
 
-    /// The next answer, as it was sent and as it is understood. `None` once the node has closed the
-    /// connection.
+    /// Reads the next reply, and returns both the raw line and the parsed value. Returns `None`
+    /// once the node has closed the connection.
     async fn next(&mut self) -> Result<Option<(String, Reply)>, Failure> {
         use tokio::io::AsyncBufReadExt;
 
         let mut line = String::new();
         let read = self.reader.read_line(&mut line).await;
-        let read = read.map_err(|error| Failure::silent(format!("the answer broke off: {error}")));
+        let read =
+            read.map_err(|error| Failure::no_reply(format!("the answer broke off: {error}")));
         if read? == 0 {
             return Ok(None);
         }
         let reply = serde_json::from_str(&line)
-            .map_err(|error| Failure::silent(format!("that is no answer of a node: {error}")))?;
+            .map_err(|error| Failure::no_reply(format!("that is no answer of a node: {error}")))?;
         Ok(Some((line, reply)))
     }
 }

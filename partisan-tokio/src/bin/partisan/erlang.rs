@@ -23,10 +23,10 @@ members         list the members
 help            show this
 quit            leave the cluster and stop";
 
-/// The longest file with a key, in bytes.
-const MAX_KEY: u64 = 1 << 20;
+/// The maximum size of a key file, in bytes.
+const MAX_KEY_FILE_SIZE: u64 = 1 << 20;
 
-/// Runs a node until it is told to stop. It leaves the cluster then.
+/// Runs a node until it is asked to stop, and then leaves the cluster.
 pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let node = Node::start(settings(&arguments)?).await.map_err(|error| {
@@ -51,14 +51,14 @@ pub(crate) async fn run(arguments: ErlangArguments) -> Result<(), Failure> {
     }
     tokio::select! {
         biased;
-        () = obey(&node, &console, lines) => {}
+        () = run_commands(&node, &console, lines) => {}
         () = signals.stop() => {}
     }
     console.print("leaving; a second signal stops at once");
     tokio::select! {
         biased;
         () = async {
-            // Otherwise all members would dial this node for ever.
+            // Leave first, because the other members would otherwise redial this node forever.
             let _ = node.leave().await;
             node.shutdown().await;
         } => {}
@@ -102,8 +102,8 @@ fn authentication(arguments: &ErlangArguments) -> Result<Option<Authentication>,
     Ok(Some(if arguments.allow_anonymous { keys.or_anonymous() } else { keys }))
 }
 
-/// The bytes of a file. A text loses the line break at its end. Errors do not repeat the path, since
-/// people write the key itself in its place.
+/// Reads a key file, and strips trailing line breaks if it is text. Errors omit the path, because
+/// users sometimes pass the key itself by mistake.
 fn read_key(file: &Path) -> Result<Vec<u8>, Failure> {
     let failed = |why: String| {
         Failure::usage(format!(
@@ -111,8 +111,9 @@ fn read_key(file: &Path) -> Result<Vec<u8>, Failure> {
         ))
     };
     let mut bytes = Vec::new();
-    let read = File::open(file).and_then(|file| file.take(MAX_KEY + 1).read_to_end(&mut bytes));
-    if read.map_err(|error| failed(error.to_string()))? as u64 > MAX_KEY {
+    let read =
+        File::open(file).and_then(|file| file.take(MAX_KEY_FILE_SIZE + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| failed(error.to_string()))? as u64 > MAX_KEY_FILE_SIZE {
         return Err(failed("it has more than 1 MiB; is it the right file?".into()));
     }
     Ok(match String::from_utf8(bytes) {
@@ -121,8 +122,12 @@ fn read_key(file: &Path) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Handles input until it asks to quit. The end of a pipe does not.
-async fn obey(node: &Node, console: &Console, mut lines: tokio::sync::mpsc::Receiver<Line>) {
+/// Runs commands from the console until the user quits. End of input on a pipe does not quit.
+async fn run_commands(
+    node: &Node,
+    console: &Console,
+    mut lines: tokio::sync::mpsc::Receiver<Line>,
+) {
     while let Some(line) = lines.recv().await {
         let Line::Text(text) = line else {
             return;
@@ -141,7 +146,7 @@ async fn obey(node: &Node, console: &Console, mut lines: tokio::sync::mpsc::Rece
     std::future::pending().await
 }
 
-/// Sends what a line says: the node, the name of the process and the text.
+/// Parses a line of the form `NODE NAME TEXT`, and sends the text to that process.
 async fn send(node: &Node, line: &str) -> Result<(), String> {
     let mut words = line.splitn(3, char::is_whitespace);
     let (Some(to), Some(process), Some(text)) = (words.next(), words.next(), words.next()) else {
@@ -156,14 +161,14 @@ async fn send(node: &Node, line: &str) -> Result<(), String> {
 fn find(node: &Node, name: &str) -> Result<NodeName, String> {
     let members = node.members();
     let names = members.iter().map(|member| member.name());
-    let is_meant = |member: &&NodeName| {
+    let is_match = |member: &&NodeName| {
         let short = member.as_str().split('@').next();
         member.as_str() == name || short == Some(name)
     };
-    let mut meant = names.filter(is_meant);
-    match (meant.next(), meant.next()) {
+    let mut candidates = names.filter(is_match);
+    match (candidates.next(), candidates.next()) {
         (Some(member), None) => Ok(member.clone()),
-        // In a HyParView cluster, neighbors pass on messages to others.
+        // In a HyParView cluster, neighbors relay messages to nodes outside this node's view.
         (None, _) if name.contains('@') => NodeName::new(name).map_err(|error| error.to_string()),
         (None, _) => Err(format!("there is no member {name}; `members` lists them")),
         _ => Err(format!("several members are called {name}; write the full name")),
@@ -188,17 +193,17 @@ async fn print_events(node: Node, console: Console) {
     drop(node);
     while let Some(event) = events.next().await {
         let text = match event {
-            NodeEvent::Notification(notification) => Some(words(&notification)),
+            NodeEvent::Notification(notification) => Some(format_notification(&notification)),
             NodeEvent::Missed(count) => Some(format!("! {count} events were not printed")),
             _ => None,
         };
         if let Some(text) = text {
-            console.tell(&text);
+            console.print_timed(&text);
         }
     }
 }
 
-fn words(notification: &Notification) -> String {
+fn format_notification(notification: &Notification) -> String {
     let mark = match notification {
         Notification::MemberJoined(_) => '+',
         Notification::MemberLeft(_) => '-',
@@ -218,7 +223,7 @@ async fn print_messages(mut mailbox: Mailbox, console: Console) {
             Content::Cast(term) => (" (cast)", term),
             Content::Call(call) => {
                 let term = call.term().clone();
-                // Only a caller that is gone does not get it.
+                // The reply fails only if the caller is gone.
                 let _ = call.reply(&()).await;
                 (" (call, answered with ok)", term)
             }
@@ -228,7 +233,7 @@ async fn print_messages(mut mailbox: Mailbox, console: Console) {
     }
 }
 
-/// A text as it is, and everything else as Erlang writes it.
+/// Formats a text binary as plain text, and any other term in Erlang syntax.
 fn text(term: &Term) -> String {
     match term {
         Term::Binary(_) => term.as_text().unwrap_or_else(|| term.to_string()),
@@ -262,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_a_line_of_text_or_any_bytes() {
+    fn key_files_may_be_text_or_binary() {
         let folder = tempfile::tempdir().unwrap();
         let file = |name: &str, bytes: &[u8]| {
             std::fs::write(folder.path().join(name), bytes).unwrap();

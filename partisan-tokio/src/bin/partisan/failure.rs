@@ -15,23 +15,23 @@ impl Failure {
         Self { text: text.into(), code: 1 }
     }
 
-    /// The arguments or the settings file are wrong.
+    /// The arguments or the settings file are invalid.
     pub(crate) fn usage(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: 2 }
     }
 
-    /// The node answered with an error.
+    /// The node replied with an error.
     pub(crate) fn refused(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: 3 }
     }
 
     /// No node answers at the control socket.
-    pub(crate) fn silent(text: impl Into<String>) -> Self {
+    pub(crate) fn no_reply(text: impl Into<String>) -> Self {
         Self { text: text.into(), code: 4 }
     }
 }
 
-/// Where a flag can mend the mistake, the text names it.
+/// If a command line flag can fix the error, the message names that flag.
 impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         let nameless = "the node has no name; give --name NAME, set PARTISAN_NAME, or";

@@ -2,10 +2,10 @@
 
 use partisan_tokio::program::requests::{MemberRow, Reply};
 
-use crate::arguments::{Ask, MemberFilter};
+use crate::arguments::{CtlCommand, MemberFilter};
 
-impl Ask {
-    /// Removes from an answer the members that were not asked for. Returns whether it removed any.
+impl CtlCommand {
+    /// Removes the members that do not match the filter from a reply. Returns whether any were.
     pub(crate) fn filter(&self, reply: &mut Reply) -> bool {
         let (Self::Members(filter), Reply::Members(members)) = (self, reply) else { return false };
         let all = members.len();
@@ -18,15 +18,19 @@ impl MemberFilter {
     /// Whether a member satisfies all conditions.
     fn accepts(&self, member: &MemberRow) -> bool {
         let short = member.name.split('@').next().unwrap_or("");
-        let is_called = |name: &String| fits(name, &member.name) || fits(name, short);
-        self.name.as_ref().is_none_or(is_called)
+        let has_name =
+            |name: &String| matches_glob(name, &member.name) || matches_glob(name, short);
+        self.name.as_ref().is_none_or(has_name)
             && self.state.is_none_or(|state| state == member.state)
-            && self.tags.iter().all(|wanted| member.tags.iter().any(|tag| fits(wanted, tag)))
+            && self
+                .tags
+                .iter()
+                .all(|wanted| member.tags.iter().any(|tag| matches_glob(wanted, tag)))
     }
 }
 
-/// Whether a text fits a pattern, in which `*` stands for any text.
-fn fits(pattern: &str, text: &str) -> bool {
+/// Whether `text` matches a glob pattern, in which `*` matches any substring.
+fn matches_glob(pattern: &str, text: &str) -> bool {
     let mut pieces = pattern.split('*');
     let Some(mut rest) = text.strip_prefix(pieces.next().unwrap_or("")) else {
         return false;
@@ -46,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_text() {
+    fn a_star_matches_any_substring() {
         for (pattern, text, fit) in [
             ("a", "a", true),
             ("a", "ab", false),
@@ -58,7 +62,7 @@ mod tests {
             ("a*b*", "acc", false),
             ("", "a", false),
         ] {
-            assert_eq!(fits(pattern, text), fit, "{pattern} {text}");
+            assert_eq!(matches_glob(pattern, text), fit, "{pattern} {text}");
         }
     }
 }

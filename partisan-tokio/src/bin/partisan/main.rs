@@ -23,8 +23,8 @@ use arguments::{Arguments, Task};
 use failure::Failure;
 use output::Output;
 
-/// How long to wait for the error message to be read.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// How long to wait for the final error message to be written, if standard error is blocked.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -46,7 +46,7 @@ fn main() -> ExitCode {
                     let _ = anstream::stderr().write_all(text.as_bytes());
                 }));
                 errors.print(format!("partisan: {}\n", failure.text));
-                errors.finish(LAST_WORDS);
+                errors.finish(FLUSH_TIMEOUT);
             }
             ExitCode::from(failure.code)
         }

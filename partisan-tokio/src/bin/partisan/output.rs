@@ -11,8 +11,8 @@ const MAX_BYTES: usize = 1 << 20;
 /// Writes one text to its destination.
 pub(crate) type Print = Box<dyn FnMut(String) + Send>;
 
-/// Passes texts to a thread that prints them. When [`MAX_BYTES`] wait already, further texts are
-/// dropped and counted, and the count is printed once there is room. Cheap to clone.
+/// Queues text for a printer thread. Once [`MAX_BYTES`] are queued, further text is dropped, and
+/// the number of dropped lines is printed when the queue has drained. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Output(Arc<Shared>);
 
@@ -54,9 +54,9 @@ impl Output {
         self.0.changed.notify_all();
     }
 
-    /// Waits until everything is printed, but not for longer than `patience`.
-    pub(crate) fn finish(&self, patience: Duration) {
-        let end = Instant::now() + patience;
+    /// Waits until everything is printed, or until `timeout` expires.
+    pub(crate) fn finish(&self, timeout: Duration) {
+        let end = Instant::now() + timeout;
         let mut queue = self.0.lock();
         while queue.printing || !queue.texts.is_empty() {
             let left = end.saturating_duration_since(Instant::now());
@@ -74,7 +74,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for the next text. Each call means that the previous text is printed.
+    /// Blocks until there is text to print. A call also marks the previous text as printed.
     fn next(&self) -> String {
         let mut queue = self.lock();
         queue.printing = false;
@@ -109,7 +109,7 @@ mod tests {
     const DEADLINE: Duration = Duration::from_secs(30);
 
     #[test]
-    fn a_stuck_reader_does_not_block_the_program_and_is_told_how_much_it_missed() {
+    fn a_stuck_reader_does_not_block_printing_and_dropped_lines_are_reported() {
         // Each text needs one permit to be printed.
         let (permit, permits) = channel::<()>();
         let (printed, texts) = sync_channel(16);

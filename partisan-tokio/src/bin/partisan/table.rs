@@ -1,4 +1,4 @@
-//! Formats answers for people.
+//! Formats control socket replies as human-readable text.
 
 mod application;
 
@@ -9,8 +9,8 @@ use partisan_tokio::program::requests::{
     CallRow, ConnectionRow, EventRow, HealthRow, MemberRow, ProcessRow, Reply, TreeRow,
 };
 
-/// Formats a table. Each column is as wide as its widest cell; the last one is not padded. No
-/// cell can control the terminal.
+/// Formats a table. Each column is as wide as its widest cell; the last one is not padded. Control
+/// characters are replaced, so that a cell cannot inject terminal escape sequences.
 fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let rows = rows.into_iter().map(|row| row.map(|cell| harmless(&cell)));
     let rows: Vec<[String; N]> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
@@ -124,12 +124,12 @@ fn yes_or_no(is: Option<bool>) -> String {
     is.map_or("-", |is| if is { "yes" } else { "no" }).into()
 }
 
-/// Formats an event. Texts of other nodes cannot control the terminal.
+/// Formats an event. Control characters are replaced, because the text may come from other nodes.
 fn event(event: &EventRow) -> String {
     format!("{}  {}\n", event.at, harmless(&event.text))
 }
 
-/// Formats an answer. The text ends with a newline.
+/// Formats a reply. The text ends with a newline.
 pub(crate) fn render(reply: &Reply) -> String {
     match reply {
         Reply::Members(rows) => members(rows),

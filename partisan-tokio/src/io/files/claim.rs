@@ -1,4 +1,5 @@
-//! The exclusive use of a stored membership: by one running node, and by the manager that wrote it.
+//! Guards the membership file: a lock file keeps other running nodes out, and a sidecar file
+//! records which membership manager wrote it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -13,18 +14,18 @@ use crate::io::files::disk::Disk;
 use crate::io::files::store::create_directory;
 use crate::types::error::StartError;
 
-/// How long to wait for another node that is just stopping and still holds the lock.
-const PATIENCE: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(20);
-/// Where a stored membership has its checksum. The note beside it names the manager that wrote the
-/// membership with this checksum.
+/// How long to wait for the lock, which a node that is shutting down may still hold.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// The position of the checksum in a membership file. The `.manager` sidecar file repeats the
+/// checksum, to identify the version of the membership that it describes.
 const CHECKSUM: Range<usize> = 10..42;
 
 /// The exclusive right to use a stored membership, until the claim is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Claim {
     /// The file stays locked while it is open. The operating system releases the lock when the
-    /// process ends in any way. Empty while the file cannot be made.
+    /// process exits for any reason. Unset while the lock file cannot be created.
     lock: OnceLock<File>,
     /// The manager of this node; `None` when the application provides its own.
     manager: Option<&'static str>,
@@ -49,21 +50,21 @@ impl Claim {
         if let Some(directory) = file.parent()
             && let Err(error) = create_directory(directory)
         {
-            // If the directory is missing, reading the membership fails the start.
+            // Not fatal here: if the directory is missing, loading the membership fails the start.
             tracing::warn!(%error, "cannot create and sync the state directory");
         }
         let path = file.with_extension("lock");
-        let end = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             match try_lock(&path) {
                 Ok(Some(lock)) => return Ok(Self { lock: lock.into(), manager, disk }),
-                Ok(None) if Instant::now() >= end => {
+                Ok(None) if Instant::now() >= deadline => {
                     let process = fs::read_to_string(&path).ok();
                     let process = process.and_then(|text| text.trim().parse().ok());
                     return Err(StartError::StateInUse { path, process });
                 }
-                Ok(None) => tokio::time::sleep(PAUSE).await,
-                // Storing the membership reports a directory that is not writable.
+                Ok(None) => tokio::time::sleep(LOCK_RETRY_INTERVAL).await,
+                // Not fatal: an unwritable directory is reported when the membership is stored.
                 Err(error) => {
                     let path = path.display();
                     tracing::warn!(%error, %path, "cannot lock; trying again before each write");
@@ -73,25 +74,25 @@ impl Claim {
         }
     }
 
-    /// Takes the lock before a write, if the start could not, for example on a full disk.
+    /// Acquires the lock before a write, if that failed at startup, for example on a full disk.
     ///
     /// # Errors
     /// When another node has taken the lock meanwhile.
-    pub(crate) fn renew(&self, file: &Path) -> io::Result<()> {
+    pub(crate) fn ensure_locked(&self, file: &Path) -> io::Result<()> {
         if self.disk.is_simulated() || self.lock.get().is_some() {
             return Ok(());
         }
         match try_lock(&file.with_extension("lock")) {
             Ok(Some(lock)) => drop(self.lock.set(lock)),
             Ok(None) => return Err(io::Error::other("another node of this name has locked it")),
-            // Some file systems have no locks. The write reports every other cause.
+            // Some file systems do not support locks. Any other error also fails the write.
             Err(_) => {}
         }
         Ok(())
     }
 
-    /// Writes the name of the manager that wrote this membership into a file beside it.
-    pub(crate) fn sign(&self, file: &Path, bytes: &[u8]) {
+    /// Records this node's manager and the checksum of `bytes` in the `.manager` sidecar file.
+    pub(crate) fn record_manager(&self, file: &Path, bytes: &[u8]) {
         let (Some(manager), Some(checksum)) = (self.manager, bytes.get(CHECKSUM)) else {
             return;
         };
@@ -101,16 +102,17 @@ impl Claim {
         }
     }
 
-    /// The name of the manager that wrote this membership, if that is known to be another manager
-    /// than this node's. Without a note, or with the note of an earlier membership, the writer is
-    /// unknown, and the membership counts as this node's.
+    /// Returns the name of the manager that wrote this membership, if it differs from this node's.
+    /// If the sidecar file is missing or has a stale checksum, the writer is unknown, and this node
+    /// may use the membership.
     pub(crate) fn other_writer(&self, file: &Path, bytes: &[u8]) -> Option<String> {
-        let mine = self.manager?;
+        let local_manager = self.manager?;
         let checksum = bytes.get(CHECKSUM)?;
-        let note = self.disk.read_now(&file.with_extension("manager")).ok()?;
-        let note = String::from_utf8(note).ok()?;
-        let (writer, noted) = note.trim().split_once(' ')?;
-        (noted == hexadecimal(checksum) && writer != mine).then(|| writer.to_owned())
+        let sidecar = self.disk.read_now(&file.with_extension("manager")).ok()?;
+        let sidecar = String::from_utf8(sidecar).ok()?;
+        let (writer, recorded_checksum) = sidecar.trim().split_once(' ')?;
+        (recorded_checksum == hexadecimal(checksum) && writer != local_manager)
+            .then(|| writer.to_owned())
     }
 }
 
@@ -163,7 +165,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn of_two_nodes_that_started_without_the_lock_only_one_writes() {
+    async fn only_one_of_two_nodes_that_started_without_the_lock_acquires_it() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
         let obstacle = file.with_extension("lock");
@@ -171,8 +173,8 @@ mod tests {
         let first = Claim::new(Disk::default(), &file, None).await.unwrap();
         let second = Claim::new(Disk::default(), &file, None).await.unwrap();
         fs::remove_dir(&obstacle).unwrap();
-        first.renew(&file).unwrap();
-        assert!(second.renew(&file).unwrap_err().to_string().contains("another node"));
-        first.renew(&file).unwrap();
+        first.ensure_locked(&file).unwrap();
+        assert!(second.ensure_locked(&file).unwrap_err().to_string().contains("another node"));
+        first.ensure_locked(&file).unwrap();
     }
 }

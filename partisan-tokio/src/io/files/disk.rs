@@ -1,5 +1,5 @@
-//! The files of a node's machine: those of the operating system, or simulated ones that lose at a
-//! crash what was not synced.
+//! File access for a node: the real file system, or a simulated disk that loses unsynced data in a
+//! crash.
 
 use std::fs::{self, File, OpenOptions};
 use std::future::pending;
@@ -13,16 +13,15 @@ use partisan_proto::types::{Random, Seed};
 
 use crate::types::sync::Mutex;
 
-/// How long a simulated disk takes to sync at most.
-const SLOWEST_SYNC: Duration = Duration::from_millis(10);
+/// The maximum latency of a sync on a simulated disk.
+const MAX_SYNC_LATENCY: Duration = Duration::from_millis(10);
 
 /// The files of the machine on which a node runs. [`Settings::disk`](crate::Settings::disk) returns
 /// it.
 ///
-/// Usually these are the files of the operating system. In a
-/// [`SimulatedNetwork`](crate::SimulatedNetwork) each node has a disk of its own, without
-/// directories to create. When its machine crashes, what was written since the last sync is lost,
-/// or a part of it.
+/// Usually this is the real file system. In a [`SimulatedNetwork`](crate::SimulatedNetwork) each
+/// node has its own disk, on which directories need not be created. When its machine crashes, some
+/// or all of the data written since the last sync is lost.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -32,8 +31,8 @@ const SLOWEST_SYNC: Duration = Duration::from_millis(10);
 /// # let settings = partisan_tokio::Settings::new(partisan_tokio::NodeName::new("a@b")?);
 /// let (disk, log) = (settings.disk(), directory.join("log"));
 /// disk.append(&log, "first line\n").await?;
-/// disk.sync(&log).await?; // the content of the file
-/// disk.sync(&directory).await?; // that there is a file with this name
+/// disk.sync(&log).await?; // makes the content durable
+/// disk.sync(&directory).await?; // makes the directory entry durable
 /// assert_eq!(disk.read(&log).await?, b"first line\n");
 /// # std::fs::remove_dir_all(&directory)?;
 /// # Ok(())
@@ -42,12 +41,12 @@ const SLOWEST_SYNC: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Option<Simulated>);
 
-/// The disk of a simulated machine, as one run of its programs uses it.
+/// A handle to a simulated disk, valid until the node is killed or its machine crashes.
 #[derive(Clone, Debug)]
 struct Simulated {
     files: Arc<Mutex<Files>>,
-    /// Which run of the machine's programs this is. After its end nothing can be done here.
-    life: u64,
+    /// The disk's generation when this handle was created. Once it is stale, no operation succeeds.
+    generation: u64,
 }
 
 impl Disk {
@@ -61,8 +60,8 @@ impl Disk {
     }
 
     /// Replaces the content of a file, which is created if it is missing. After a crash the old
-    /// content may be lost already, and the new one incomplete. To keep one of both, write and sync
-    /// another file, and rename it.
+    /// content may already be lost and the new content incomplete. To replace a file atomically,
+    /// write and sync a temporary file, and rename it.
     ///
     /// # Errors
     /// Those of the operating system.
@@ -76,7 +75,7 @@ impl Disk {
         self.perform(move |disk| disk.write_now(&path, &content)).await
     }
 
-    /// Adds to the end of a file, which is created if it is missing.
+    /// Appends to a file, which is created if it is missing.
     ///
     /// # Errors
     /// Those of the operating system.
@@ -86,26 +85,26 @@ impl Disk {
         let append = move |disk: &Self| match &disk.0 {
             None => OpenOptions::new().append(true).create(true).open(&path)?.write_all(&more),
             Some(disk) => disk.files(|files| {
-                files.open(&path).lock().now.extend_from_slice(&more);
+                files.open(&path).lock().current.extend_from_slice(&more);
                 Ok(())
             }),
         };
         self.perform(append).await
     }
 
-    /// Waits until the content of a file survives a crash. For a directory: until the names in it
-    /// do, after files were created, renamed or removed.
+    /// Makes a file's content durable, like `fsync`. For a directory, makes the creation, renaming
+    /// and removal of its files durable.
     ///
     /// # Errors
     /// Those of the operating system.
     pub async fn sync(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let path = path.as_ref().to_owned();
         if let Some(disk) = &self.0 {
-            let takes = disk.files.lock().random.up_to(SLOWEST_SYNC);
-            tokio::time::sleep(takes).await;
+            let latency = disk.files.lock().random.up_to(MAX_SYNC_LATENCY);
+            tokio::time::sleep(latency).await;
         }
         let sync = move |disk: &Self| match &disk.0 {
-            // Directories cannot be opened everywhere, and need no sync there.
+            // Windows cannot open a directory as a file, and needs no directory sync.
             None if cfg!(windows) && path.is_dir() => Ok(()),
             None if cfg!(windows) => OpenOptions::new().write(true).open(&path)?.sync_all(),
             None => File::open(&path)?.sync_all(),
@@ -114,7 +113,7 @@ impl Disk {
         self.perform(sync).await
     }
 
-    /// Renames a file. One that has the new name already is replaced.
+    /// Renames a file, replacing any existing file at `to`.
     ///
     /// # Errors
     /// Those of the operating system.
@@ -137,8 +136,8 @@ impl Disk {
         self.perform(remove).await
     }
 
-    /// Runs an operation on a thread that may wait, or on a simulated disk at once. A program that
-    /// was killed gets no answer.
+    /// Runs an operation on tokio's blocking pool, or inline on a simulated disk. If the simulated
+    /// node has been killed, the future never completes.
     pub(super) async fn perform<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
@@ -148,7 +147,7 @@ impl Disk {
                 let disk = self.clone();
                 tokio::task::spawn_blocking(move || work(&disk)).await.map_err(io::Error::other)?
             }
-            Some(disk) if disk.files.lock().life == disk.life => work(self),
+            Some(disk) if disk.files.lock().generation == disk.generation => work(self),
             Some(_) => pending().await,
         }
     }
@@ -162,7 +161,7 @@ impl Disk {
             None => fs::read(path),
             Some(disk) => disk.files(|files| {
                 let content = files.names.get(path).ok_or(ErrorKind::NotFound)?;
-                Ok(content.lock().now.clone())
+                Ok(content.lock().current.clone())
             }),
         }
     }
@@ -171,7 +170,7 @@ impl Disk {
         match &self.0 {
             None => fs::write(path, content),
             Some(disk) => disk.files(|files| {
-                files.open(path).lock().now = content.to_vec();
+                files.open(path).lock().current = content.to_vec();
                 Ok(())
             }),
         }
@@ -188,7 +187,7 @@ impl Disk {
         }
     }
 
-    /// Whether there is a file.
+    /// Whether the file exists.
     pub(crate) fn has(&self, path: &Path) -> io::Result<bool> {
         match &self.0 {
             None => path.try_exists(),
@@ -209,7 +208,7 @@ impl Disk {
 impl Simulated {
     fn files<T>(&self, work: impl FnOnce(&mut Files) -> io::Result<T>) -> io::Result<T> {
         let mut files = self.files.lock();
-        if files.life != self.life {
+        if files.generation != self.generation {
             return Err(io::Error::other("the program was killed"));
         }
         work(&mut files)
@@ -221,30 +220,30 @@ impl Simulated {
 pub(crate) struct SimulatedDisk(Arc<Mutex<Files>>);
 
 impl SimulatedDisk {
-    /// An empty disk. What it loses at a crash follows from the seed.
+    /// Creates an empty disk. The seed determines what it loses in a crash.
     pub(crate) fn new(seed: &Seed) -> Self {
         Self(Arc::new(Mutex::new(Files {
             random: Random::fork(seed, "disk"),
-            life: 0,
+            generation: 0,
             names: OrderedMap::new(),
             synced: OrderedMap::new(),
         })))
     }
 
-    /// The files, until the node is killed or the machine crashes.
+    /// Returns a handle that is valid until the node is killed or the machine crashes.
     pub(crate) fn disk(&self) -> Disk {
-        let life = self.0.lock().life;
-        Disk(Some(Simulated { files: Arc::clone(&self.0), life }))
+        let generation = self.0.lock().generation;
+        Disk(Some(Simulated { files: Arc::clone(&self.0), generation }))
     }
 
-    /// Refuses what the programs of the machine still do after their end.
-    pub(crate) fn end_programs(&self) {
-        self.0.lock().life += 1;
+    /// Invalidates all existing handles, so that leftover tasks of a killed node cannot write.
+    pub(crate) fn invalidate_handles(&self) {
+        self.0.lock().generation += 1;
     }
 
-    /// Loses what was not synced, or a part of it.
+    /// Simulates a power failure, which loses some or all unsynced data.
     pub(crate) fn crash(&self) {
-        self.end_programs();
+        self.invalidate_handles();
         self.0.lock().crash();
     }
 }
@@ -254,15 +253,15 @@ type Names = OrderedMap<PathBuf, Arc<Mutex<Content>>>;
 #[derive(Debug)]
 struct Files {
     random: Random,
-    life: u64,
+    generation: u64,
     names: Names,
-    /// The names that survive a crash.
+    /// The directory entries that survive a crash.
     synced: Names,
 }
 
 #[derive(Debug, Default)]
 struct Content {
-    now: Vec<u8>,
+    current: Vec<u8>,
     /// What survives a crash.
     synced: Vec<u8>,
 }
@@ -279,7 +278,7 @@ impl Files {
     fn sync(&mut self, path: &Path) -> io::Result<()> {
         if let Some(content) = self.names.get(path) {
             let mut content = content.lock();
-            content.synced = content.now.clone();
+            content.synced = content.current.clone();
             return Ok(());
         }
         self.synced.retain(|name, _| !is_in(name, path));
@@ -289,7 +288,7 @@ impl Files {
     }
 
     fn crash(&mut self) {
-        // Of each directory, either all changes are lost or none.
+        // Each directory loses either all of its unsynced changes or none.
         let all = self.names.keys().chain(self.synced.keys());
         let mut directories: Vec<PathBuf> =
             all.filter_map(|name| name.parent()).map(Path::to_owned).collect();
@@ -309,33 +308,33 @@ impl Files {
 }
 
 impl Content {
-    /// Keeps what was synced and a part of what was appended. Of other changes, either nothing is
-    /// kept or the beginning of the new content.
+    /// Simulates a torn write. After appends, the synced content and a random prefix of the rest
+    /// survive. After an overwrite, either the old content or a prefix of the new content does.
     fn crash(&mut self, random: &mut Random) {
-        let kept = if self.now.starts_with(&self.synced) { self.synced.len() } else { 0 };
+        let kept = if self.current.starts_with(&self.synced) { self.synced.len() } else { 0 };
         if kept > 0 || self.synced.is_empty() || random.chance(0.5) {
-            self.now.truncate(kept + random.below(self.now.len() - kept + 1));
-            self.synced = self.now.clone();
+            self.current.truncate(kept + random.below(self.current.len() - kept + 1));
+            self.synced = self.current.clone();
         } else {
-            self.now = self.synced.clone();
+            self.current = self.synced.clone();
         }
     }
 }
 
-/// Whether a file is in a directory. The current directory has no name or the name `.`.
+/// Whether `directory` is the parent of `file`. The empty path and `.` are equivalent.
 fn is_in(file: &Path, directory: &Path) -> bool {
     let plain = |path: &Path| path.strip_prefix(".").unwrap_or(path).to_owned();
     file.parent().is_some_and(|parent| plain(parent) == plain(directory))
 }
 
-/// Reads a file of the real machine, of at most this many MiB. A device or a pipe has no length,
-/// and may never end.
-pub(crate) fn read_bounded(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
-    let max = mib_max << 20;
+/// Reads a real file of at most `max_mib` MiB. The limit applies while reading, because a device
+/// or a pipe has no length and may never end.
+pub(crate) fn read_bounded(path: &Path, max_mib: u64) -> io::Result<Vec<u8>> {
+    let max = max_mib << 20;
     let mut bytes = Vec::new();
     File::open(path)?.take(max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > max {
-        let text = format!("it has more than {mib_max} MiB; is it the right file?");
+        let text = format!("it has more than {max_mib} MiB; is it the right file?");
         return Err(io::Error::new(ErrorKind::FileTooLarge, text));
     }
     Ok(bytes)
@@ -345,7 +344,7 @@ pub(crate) fn read_bounded(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// What a disk has of two files after a crash.
+    /// The contents of a partly synced file and of an unsynced file after a crash.
     async fn after_a_crash(seed: u8) -> [Option<String>; 2] {
         let machine = SimulatedDisk::new(&[seed; 32]);
         let disk = machine.disk();
@@ -364,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_crash_keeps_what_was_synced_and_a_drawn_part_of_the_rest() {
+    async fn a_crash_keeps_synced_data_and_a_random_prefix_of_the_rest() {
         let mut logs = std::collections::BTreeSet::new();
         let mut created = std::collections::BTreeSet::new();
         for seed in 0..50 {
@@ -399,7 +398,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_program_from_before_the_crash_changes_nothing() {
+    async fn a_handle_from_before_a_crash_cannot_write() {
         let machine = SimulatedDisk::new(&[1; 32]);
         let before = machine.disk();
         machine.crash();

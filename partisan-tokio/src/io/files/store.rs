@@ -20,10 +20,10 @@ use crate::io::files::disk::Disk;
 use crate::types::error::StartError;
 use crate::types::watch;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// Longer files are not read. 10,000 members with the longest possible specs fit well.
-const LONGEST_FILE: u64 = 256 << 20;
+const MIN_BACKOFF: Duration = Duration::from_millis(250);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Larger files are not read. This is ample for 10,000 members with specs of the maximum size.
+const MAX_FILE_SIZE: u64 = 256 << 20;
 
 /// A stored membership that could not be used. Its file was renamed and kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Recovered {
     pub error: SnapshotError,
 }
 
-/// The attempts to store the membership that failed.
+/// Failed attempts to store the membership.
 #[derive(Debug, Default)]
 pub(crate) struct StoreFailures {
     pub(crate) count: AtomicU64,
@@ -56,8 +56,8 @@ pub(crate) fn file_of(directory: &Path, node: NodeId) -> PathBuf {
     directory.join(format!("membership-{node}.state"))
 }
 
-/// Reads the membership file. A damaged file is renamed to `<file>.bad-<n>`, and a file that
-/// another membership manager wrote to `<file>.<manager>-<n>`.
+/// Reads the membership file. A corrupt file is renamed to `<file>.bad-<n>`. A file written by a
+/// different membership manager is renamed to `<file>.<manager>-<n>`.
 pub(crate) fn load(file: &Path, claim: &Claim) -> Result<Loaded, StartError> {
     let failed = |error| StartError::State { path: file.to_owned(), error };
     let bytes = match read(file, &claim.disk) {
@@ -83,13 +83,13 @@ pub(crate) fn load(file: &Path, claim: &Claim) -> Result<Loaded, StartError> {
     Ok(Loaded { snapshot: None, incarnation, recovered })
 }
 
-/// The content of a file in a directory that is created when missing; nothing if it is too long.
+/// Reads a file, creating its directory if necessary. An oversized file is returned as empty.
 fn read(file: &Path, disk: &Disk) -> io::Result<Vec<u8>> {
     if !disk.is_simulated() {
         if let Some(directory) = file.parent() {
             create_directory(directory)?;
         }
-        if fs::metadata(file)?.len() > LONGEST_FILE {
+        if fs::metadata(file)?.len() > MAX_FILE_SIZE {
             return Ok(Vec::new());
         }
     }
@@ -126,8 +126,8 @@ pub(super) fn replace(file: &Path, disk: &Disk, bytes: &[u8]) -> io::Result<()> 
     file.parent().map_or(Ok(()), sync_directory)
 }
 
-/// Creates a directory and its missing ancestors, so that they survive a loss of power. Syncing a file and its
-/// directory does not store the entry of that directory in its own parent.
+/// Durably creates a directory and its missing ancestors. Each parent must be synced too, because
+/// syncing a directory does not persist its own entry in its parent.
 pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
     let directory = Path::new(".").join(directory);
     let missing = directory.ancestors().take_while(|path| !path.exists()).count();
@@ -138,7 +138,7 @@ pub(super) fn create_directory(directory: &Path) -> io::Result<()> {
 #[cfg(unix)]
 fn sync_directory(directory: &Path) -> io::Result<()> {
     match File::open(directory).and_then(|directory| directory.sync_all()) {
-        Err(error) if is_refused(&error) => {
+        Err(error) if is_sync_unsupported(&error) => {
             tracing::debug!(%error, "the file system does not sync directories");
             Ok(())
         }
@@ -151,9 +151,9 @@ fn sync_directory(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the file system refuses to sync directories, as some network and shared file systems do.
-/// The content is stored all the same, but a loss of power may bring the previous content back.
-fn is_refused(error: &io::Error) -> bool {
+/// Whether the file system cannot sync directories, as with some network and shared file systems.
+/// The content is still written, but a power failure may roll it back.
+fn is_sync_unsupported(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported)
 }
@@ -163,7 +163,7 @@ fn is_refused(error: &io::Error) -> bool {
 pub(crate) struct Store {
     latest: watch::Sender<Bytes>,
     task: JoinHandle<()>,
-    /// Held while a file is being written, even after the task has ended.
+    /// Held while a file is being written, even if the task has been aborted.
     writing: Arc<Mutex<()>>,
 }
 
@@ -182,7 +182,7 @@ impl Store {
         Self { latest, task: tokio::spawn(writer.in_current_span()), writing }
     }
 
-    /// Replaces what waits to be written.
+    /// Schedules a write of `bytes`, replacing any value that is still pending.
     pub(crate) fn write(&self, bytes: Bytes) {
         self.latest.send_replace(bytes);
     }
@@ -193,8 +193,8 @@ impl Store {
         self.task.await
     }
 
-    /// Begins no further write, and waits for one that has begun. That write could otherwise replace
-    /// the state of the node's next incarnation.
+    /// Cancels pending writes, and waits for one that is in progress. That write could otherwise
+    /// overwrite the state of the node's next incarnation.
     pub(crate) async fn abort(self) {
         self.task.abort();
         let _ = self.task.await;
@@ -215,44 +215,45 @@ async fn write_latest(
     failures: Arc<StoreFailures>,
     on_failure: impl Fn(String),
 ) {
-    let mut pause = FIRST_PAUSE;
-    let mut unwritten = false;
+    let mut backoff = MIN_BACKOFF;
+    let mut needs_retry = false;
     loop {
-        let open = if unwritten {
-            let changed = tokio::time::timeout(pause, latest.changed()).await;
+        let open = if needs_retry {
+            let changed = tokio::time::timeout(backoff, latest.changed()).await;
             changed.is_err() || matches!(changed, Ok(Ok(())))
         } else {
             latest.changed().await.is_ok()
         };
-        // The sender is gone and there is no new value, but the last write may have failed.
-        if open || unwritten {
+        // If the sender is gone and the last write failed, retry it once before returning.
+        if open || needs_retry {
             let bytes = latest.borrow_and_update().clone();
             let target = file.clone();
-            let held = Arc::clone(&writing).lock_owned().await;
+            let guard = Arc::clone(&writing).lock_owned().await;
             let claim = Arc::clone(&claim);
             let is_simulated = claim.disk.is_simulated();
             let write = move || {
-                let result =
-                    claim.renew(&target).and_then(|()| replace(&target, &claim.disk, &bytes));
+                let result = claim
+                    .ensure_locked(&target)
+                    .and_then(|()| replace(&target, &claim.disk, &bytes));
                 if result.is_ok() {
-                    claim.sign(&target, &bytes);
+                    claim.record_manager(&target, &bytes);
                 }
-                drop((claim, held));
+                drop((claim, guard));
                 result
             };
-            // A thread of its own would make simulated runs differ.
+            // A simulation writes inline, because another thread would make it nondeterministic.
             let result =
                 if is_simulated { Ok(write()) } else { tokio::task::spawn_blocking(write).await };
-            unwritten = !matches!(result, Ok(Ok(())));
+            needs_retry = !matches!(result, Ok(Ok(())));
             if let Ok(Err(error)) = result {
                 failures.count.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(%error, file = %file.display(), "the membership cannot be stored");
                 let error = error.to_string();
                 *failures.last.lock() = Some(error.clone());
                 on_failure(error);
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                backoff = (backoff * 2).min(MAX_BACKOFF);
             } else {
-                pause = FIRST_PAUSE;
+                backoff = MIN_BACKOFF;
                 failures.last.lock().take();
             }
         }
@@ -267,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_damaged_file_is_renamed_and_kept() {
+    fn each_corrupt_file_is_renamed_and_kept() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("deep/membership.state");
         assert!(load(&file, &Claim::default()).unwrap().recovered.is_none());
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_end_of_a_write_can_be_awaited_after_its_task_was_aborted() {
+    async fn abort_waits_for_a_write_in_progress() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("membership.state");
         let store = Store::start(file.clone(), Claim::default(), Arc::default(), drop);
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failed_write_is_counted_reported_and_repeated() {
+    async fn a_failed_write_is_counted_reported_and_retried() {
         let directory = tempfile::tempdir().unwrap();
         let parent = directory.path().join("gone");
         let file = parent.join("membership.state");
@@ -339,8 +340,8 @@ mod tests {
     fn a_file_system_that_cannot_sync_directories_is_accepted() {
         // EINVAL, EOPNOTSUPP and ENOSYS are the errors of such file systems; EIO is a real failure.
         for refused in [rustix::io::Errno::INVAL, rustix::io::Errno::OPNOTSUPP] {
-            assert!(is_refused(&refused.into()), "{refused}");
+            assert!(is_sync_unsupported(&refused.into()), "{refused}");
         }
-        assert!(!is_refused(&rustix::io::Errno::IO.into()));
+        assert!(!is_sync_unsupported(&rustix::io::Errno::IO.into()));
     }
 }

@@ -1,5 +1,5 @@
-//! Dials all the addresses of a peer, each a little after the one before, until one answers (RFC
-//! 8305).
+//! Happy Eyeballs (RFC 8305): dials a peer's addresses concurrently, with staggered starts and
+//! alternating address families, and keeps the first connection that succeeds.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -17,21 +17,22 @@ use super::resolve::resolve;
 use super::socket::prepare;
 use crate::types::sync::Mutex;
 
-/// How long the latest dial runs before the next one starts beside it.
-const STAGGER: Duration = Duration::from_millis(250);
-/// The shortest time for one dial. When the first SYN is lost, TCP repeats it after one second.
-const MIN_PATIENCE: Duration = Duration::from_secs(3);
-/// The longest time to look up a name. Dials to other addresses do not wait for it.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(30);
-/// How many records of one name a dial tries at most. The next dial continues with the others.
+/// The delay before the next attempt starts in parallel (RFC 8305's Connection Attempt Delay).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The minimum timeout of one attempt. It allows for a lost SYN, which TCP resends after a second.
+const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout of a DNS lookup. Dials to other addresses do not wait for the lookup.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum number of one name's records that a dial tries. The next dial tries the others.
 const MAX_RECORDS: usize = 64;
-/// For how many records the time of the last dial is remembered.
-const MAX_REMEMBERED: usize = 4096;
+/// The maximum number of targets in the dial history.
+const MAX_HISTORY: usize = 4096;
 
 /// The order in which the records of names were last dialed by this process.
-static DIALED: Mutex<Turns> = Mutex::new(Turns { last: 0, of: OrderedMap::new() });
+static DIAL_HISTORY: Mutex<DialHistory> =
+    Mutex::new(DialHistory { last: 0, last_dialed: OrderedMap::new() });
 
-/// Connects to the first target that answers. On failure returns the error of the last dial.
+/// Connects to the first target that accepts. On failure, returns the error of the last attempt.
 ///
 /// Names are looked up again each time, while other addresses are dialed. Successive dials of one
 /// name start with different records, because the name may stand for several nodes, even for this
@@ -46,7 +47,7 @@ pub(crate) async fn dial(
     Ok(stream)
 }
 
-/// As [`dial`], with these ways to look up a name and to connect.
+/// Like [`dial`], with custom functions to resolve a name and to connect.
 pub(crate) async fn race<S, L, C>(
     addresses: &[Address],
     per_address: Duration,
@@ -58,16 +59,14 @@ where
     L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
     C: Future<Output = io::Result<S>> + Send + 'static,
 {
-    let patience = per_address.max(MIN_PATIENCE);
-    let mut waiting = Waiting::default();
+    let attempt_timeout = per_address.max(MIN_ATTEMPT_TIMEOUT);
+    let mut pending = PendingTargets::default();
     let mut lookups = JoinSet::new();
     let mut dials = JoinSet::new();
     for address in addresses {
         match &address.host {
-            Host::Ip(ip) => waiting.add(SocketAddr::new(*ip, address.port)),
-            Host::Name(_) => {
-                drop(lookups.spawn(timeout(LOOKUP_PATIENCE, look_up(address.clone()))))
-            }
+            Host::Ip(ip) => pending.add(SocketAddr::new(*ip, address.port)),
+            Host::Name(_) => drop(lookups.spawn(timeout(LOOKUP_TIMEOUT, look_up(address.clone())))),
         }
     }
     let mut next = Instant::now();
@@ -80,8 +79,8 @@ where
                 if found.is_empty() {
                     last = OpenError::Unresolved;
                 }
-                DIALED.lock().sort(&mut found);
-                found.into_iter().take(MAX_RECORDS).for_each(|target| waiting.add(target));
+                DIAL_HISTORY.lock().sort(&mut found);
+                found.into_iter().take(MAX_RECORDS).for_each(|target| pending.add(target));
             }
             Some(ended) = dials.join_next(), if !dials.is_empty() => {
                 last = match ended {
@@ -93,12 +92,12 @@ where
                 tracing::debug!(error = %last, "dial failed");
                 next = Instant::now();
             }
-            () = sleep_until(next), if !waiting.targets.is_empty() => {
-                if let Some(target) = waiting.next() {
+            () = sleep_until(next), if !pending.targets.is_empty() => {
+                if let Some(target) = pending.next() {
                     tracing::debug!(%target, "dialing");
-                    dials.spawn(timeout(patience, connect(target)));
+                    dials.spawn(timeout(attempt_timeout, connect(target)));
                 }
-                next = Instant::now() + STAGGER;
+                next = Instant::now() + ATTEMPT_DELAY;
             }
             else => return Err(last),
         }
@@ -118,14 +117,14 @@ fn classify(error: &io::Error) -> OpenError {
 
 /// Targets that are not dialed yet.
 #[derive(Default)]
-struct Waiting {
+struct PendingTargets {
     targets: VecDeque<SocketAddr>,
     seen: Vec<SocketAddr>,
     /// Whether the last dial used IPv6.
     last_v6: Option<bool>,
 }
 
-impl Waiting {
+impl PendingTargets {
     /// Adds a target, unless it was added before. A link-local address without a zone is tried on
     /// every interface.
     fn add(&mut self, target: SocketAddr) {
@@ -142,35 +141,35 @@ impl Waiting {
         }
     }
 
-    /// The next target. It is of the other address family than the last one, if possible.
+    /// Takes the next target, alternating between IPv4 and IPv6 if possible.
     fn next(&mut self) -> Option<SocketAddr> {
         let other = |target: &SocketAddr| self.last_v6.is_some_and(|v6| v6 != target.is_ipv6());
-        let place = self.targets.iter().position(other).unwrap_or(0);
-        let target = self.targets.remove(place)?;
+        let index = self.targets.iter().position(other).unwrap_or(0);
+        let target = self.targets.remove(index)?;
         self.last_v6 = Some(target.is_ipv6());
-        DIALED.lock().note(target);
+        DIAL_HISTORY.lock().record(target);
         Some(target)
     }
 }
 
 /// The order in which targets were last dialed.
-struct Turns {
+struct DialHistory {
     last: u64,
-    of: OrderedMap<SocketAddr, u64>,
+    last_dialed: OrderedMap<SocketAddr, u64>,
 }
 
-impl Turns {
+impl DialHistory {
     /// Sorts the targets by their last dial, the oldest first.
     fn sort(&self, targets: &mut [SocketAddr]) {
-        targets.sort_by_key(|target| self.of.get(target).copied().unwrap_or(0));
+        targets.sort_by_key(|target| self.last_dialed.get(target).copied().unwrap_or(0));
     }
 
-    fn note(&mut self, target: SocketAddr) {
-        if self.of.len() >= MAX_REMEMBERED {
-            self.of.clear();
+    fn record(&mut self, target: SocketAddr) {
+        if self.last_dialed.len() >= MAX_HISTORY {
+            self.last_dialed.clear();
         }
         self.last += 1;
-        self.of.insert(target, self.last);
+        self.last_dialed.insert(target, self.last);
     }
 }
 
@@ -192,14 +191,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dead_first_address_does_not_matter() {
+    async fn a_dial_falls_back_to_the_second_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let open = listener.local_addr().unwrap().to_string();
         try_dial(&[closed_port().await, open]).await.unwrap();
     }
 
     #[tokio::test]
-    async fn names_are_resolved_and_both_families_dialled() {
+    async fn names_are_resolved_and_both_families_dialed() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         try_dial(&[format!("localhost:{port}")]).await.unwrap();
@@ -219,9 +218,9 @@ mod tests {
         assert!(matches!(error, OpenError::Unresolved | OpenError::TimedOut));
     }
 
-    /// Dials in a simulated network, in virtual time. The last number of a target's IPv4 address is
-    /// the time in tenths of a second after which it answers. Returns the target that answered
-    /// first, and the time that this took.
+    /// Dials fake targets in virtual time. The last octet of a target's IPv4 address is its connect
+    /// latency, in tenths of a second. Returns the target that connected first, and the elapsed
+    /// time.
     async fn race_in(
         addresses: &[&str],
         lookup: Duration,
@@ -244,8 +243,8 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_syn_costs_time_and_not_the_connection() {
-        // The second SYN goes after a second.
+    async fn a_dial_survives_a_lost_syn() {
+        // A latency of 1.1 s models a SYN that is retransmitted after one second.
         let (result, took) = race_in(&["10.7.0.11:1"], Duration::ZERO, &[]).await;
         assert_eq!(result, Ok("10.7.0.11:1".parse().unwrap()));
         assert!(took < Duration::from_millis(1200), "{took:?}");
@@ -254,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_target_delays_the_next_by_a_moment() {
+    async fn an_unresponsive_target_delays_the_next_only_by_the_attempt_delay() {
         let silent = ["10.7.1.200:1", "10.7.1.201:1", "10.7.1.0:1"];
         let (result, took) = race_in(&silent, Duration::ZERO, &[]).await;
         assert_eq!(result, Ok("10.7.1.0:1".parse().unwrap()));
@@ -262,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_lookup_takes_no_time_from_the_dial_and_holds_up_no_other_address() {
+    async fn a_slow_lookup_neither_shortens_the_dial_timeout_nor_delays_other_addresses() {
         let slow = Duration::from_secs(10);
         let (result, _) = race_in(&["store:1"], slow, &["10.7.2.200:1", "10.7.2.9:1"]).await;
         assert_eq!(result, Ok("10.7.2.9:1".parse().unwrap()));
@@ -284,12 +283,12 @@ mod tests {
     }
 
     #[test]
-    fn families_take_turns() {
-        let mut waiting = Waiting::default();
+    fn address_families_alternate() {
+        let mut pending = PendingTargets::default();
         let all = ["10.9.9.1:1", "10.9.9.2:1", "[fd99::1]:1", "[fd99::2]:1", "10.9.9.1:1"];
-        all.iter().for_each(|text| waiting.add(text.parse().unwrap()));
+        all.iter().for_each(|text| pending.add(text.parse().unwrap()));
         let order: Vec<String> =
-            std::iter::from_fn(|| waiting.next()).map(|target| target.to_string()).collect();
+            std::iter::from_fn(|| pending.next()).map(|target| target.to_string()).collect();
         assert_eq!(order, ["10.9.9.1:1", "[fd99::1]:1", "10.9.9.2:1", "[fd99::2]:1"]);
     }
 }

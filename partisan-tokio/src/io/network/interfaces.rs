@@ -1,13 +1,13 @@
-//! The network interfaces of this machine: its addresses to advertise, and the ways to link-local
-//! peers.
+//! The local network interfaces: which addresses to advertise, and which scope IDs to try for
+//! link-local peers.
 
 use std::net::IpAddr;
 
 /// An address of an interface that is up and not the loopback interface.
 #[derive(Clone, Debug)]
-struct Own {
+struct LocalAddress {
     interface: String,
-    /// The number of the interface.
+    /// The interface index, which is also the IPv6 scope ID.
     index: Option<u32>,
     ip: IpAddr,
 }
@@ -16,47 +16,52 @@ struct Own {
 /// to the interface with the default route, or else to the only interface. Empty when there are
 /// several interfaces and no default route.
 pub(crate) fn reachable() -> Vec<IpAddr> {
-    choose(&own(), default_interface().as_deref())
+    choose(&local(), default_interface().as_deref())
 }
 
-/// The numbers (scopes) of the interfaces to try for a link-local address without a zone.
+/// The scope IDs of the interfaces to try for a link-local address without a zone.
 pub(super) fn scopes() -> Vec<u32> {
-    let scope = |own: Own| match own.ip {
-        IpAddr::V6(ip) if ip.is_unicast_link_local() => own.index,
+    let scope = |local: LocalAddress| match local.ip {
+        IpAddr::V6(ip) if ip.is_unicast_link_local() => local.index,
         _ => None,
     };
-    let mut scopes: Vec<u32> = own().into_iter().filter_map(scope).collect();
+    let mut scopes: Vec<u32> = local().into_iter().filter_map(scope).collect();
     scopes.sort_unstable();
     scopes.dedup();
     scopes
 }
 
-fn choose(own: &[Own], default: Option<&str>) -> Vec<IpAddr> {
-    let routable = |own: &&Own| match own.ip {
+fn choose(local: &[LocalAddress], default: Option<&str>) -> Vec<IpAddr> {
+    let routable = |local: &&LocalAddress| match local.ip {
         IpAddr::V4(ip) => !ip.is_link_local(),
         IpAddr::V6(ip) => !ip.is_unicast_link_local(),
     };
-    let all: Vec<&Own> = own.iter().filter(routable).collect();
-    let only = all.first().filter(|first| all.iter().all(|own| own.interface == first.interface));
-    let Some(chosen) = default.or_else(|| only.map(|own| &*own.interface)) else {
+    let all: Vec<&LocalAddress> = local.iter().filter(routable).collect();
+    let only =
+        all.first().filter(|first| all.iter().all(|local| local.interface == first.interface));
+    let Some(chosen) = default.or_else(|| only.map(|local| &*local.interface)) else {
         return Vec::new();
     };
-    let here = || all.iter().filter(|own| own.interface == chosen).map(|own| own.ip);
+    let here = || all.iter().filter(|local| local.interface == chosen).map(|local| local.ip);
     here().find(IpAddr::is_ipv4).into_iter().chain(here().find(IpAddr::is_ipv6)).collect()
 }
 
 #[cfg(unix)]
-fn own() -> Vec<Own> {
+fn local() -> Vec<LocalAddress> {
     let all = if_addrs::get_if_addrs().unwrap_or_default();
     // The loopback interface can have other addresses too, such as that of a load balancer.
     let is_loopback = |index| all.iter().any(|found| found.index == index && found.is_loopback());
     let used = all.iter().filter(|found| found.is_oper_up() && !is_loopback(found.index));
-    used.map(|found| Own { interface: found.name.clone(), index: found.index, ip: found.ip() })
-        .collect()
+    used.map(|found| LocalAddress {
+        interface: found.name.clone(),
+        index: found.index,
+        ip: found.ip(),
+    })
+    .collect()
 }
 
 #[cfg(not(unix))]
-fn own() -> Vec<Own> {
+fn local() -> Vec<LocalAddress> {
     Vec::new()
 }
 
@@ -81,8 +86,8 @@ fn default_route(table: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn own(interface: &str, ip: &str) -> Own {
-        Own { interface: interface.into(), index: None, ip: ip.parse().unwrap() }
+    fn local(interface: &str, ip: &str) -> LocalAddress {
+        LocalAddress { interface: interface.into(), index: None, ip: ip.parse().unwrap() }
     }
 
     #[test]
@@ -93,14 +98,15 @@ mod tests {
                      eth0\t0002000A\t00000000\t0001\t0\t0\t100\t00FFFFFF\t0\n";
         assert_eq!(default_route(table).as_deref(), Some("eth0"));
         let all = [
-            own("docker0", "172.17.0.1"),
-            own("eth0", "fe80::1"),
-            own("eth0", "10.0.2.15"),
-            own("eth0", "2001:db8::5"),
+            local("docker0", "172.17.0.1"),
+            local("eth0", "fe80::1"),
+            local("eth0", "10.0.2.15"),
+            local("eth0", "2001:db8::5"),
         ];
-        let told: Vec<IpAddr> = ["10.0.2.15", "2001:db8::5"].map(|ip| ip.parse().unwrap()).into();
-        assert_eq!(choose(&all, Some("eth0")), told);
-        assert_eq!(choose(&all[1..], None), told);
+        let advertised: Vec<IpAddr> =
+            ["10.0.2.15", "2001:db8::5"].map(|ip| ip.parse().unwrap()).into();
+        assert_eq!(choose(&all, Some("eth0")), advertised);
+        assert_eq!(choose(&all[1..], None), advertised);
         assert!(
             choose(&all, None).is_empty(),
             "two interfaces without a default route are ambiguous"

@@ -13,7 +13,7 @@ use crate::types::error::StartError;
 /// How many ports are tried to find one that is free for all records of a name.
 const MAX_PORTS_TRIED: usize = 32;
 
-/// Listens at all these addresses. For a name, listens at all its addresses on this machine, on the
+/// Listens on all these addresses. For a host name, listens on all of its local addresses, with the
 /// same port.
 pub(crate) async fn bind(
     addresses: &[Address],
@@ -47,7 +47,7 @@ pub(crate) async fn bind(
     Ok(listeners)
 }
 
-/// Listens on one port at all targets that belong to this machine, at least at one.
+/// Binds all local `targets` to the same port. Fails if none can be bound or the port is in use.
 fn bind_group(
     targets: &[SocketAddr],
     others: &[SocketAddr],
@@ -64,7 +64,7 @@ fn bind_group(
             if free_port && let Some(first) = listeners.first() {
                 target.set_port(first.local_addr()?.port());
             }
-            // An IPv6 socket also takes the port for IPv4, unless it is told not to.
+            // An IPv6 socket also occupies the IPv4 port, unless `IPV6_V6ONLY` is set.
             let port = |other: &SocketAddr| other.port() == target.port() || free_port;
             let only_v6 = others.iter().any(|other| other.is_ipv4() && port(other));
             match bind_socket(target, only_v6, backlog) {

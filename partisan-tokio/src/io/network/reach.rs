@@ -8,7 +8,7 @@ use crate::io::network::interfaces;
 use crate::io::network::resolve::resolve;
 use crate::types::error::StartError;
 
-/// The addresses at which other nodes reach a node that listens at these.
+/// The addresses to advertise for a node that listens on `bound`.
 pub(crate) async fn advertised(
     name: &NodeName,
     bound: Vec<Address>,
@@ -19,7 +19,7 @@ pub(crate) async fn advertised(
             advertised.push(address);
             continue;
         }
-        let found = of_every_interface(name, &address).await;
+        let found = for_wildcard(name, &address).await;
         if found.is_empty() {
             return Err(StartError::NothingToAdvertise { address });
         }
@@ -28,12 +28,12 @@ pub(crate) async fn advertised(
     Ok(advertised)
 }
 
-/// The addresses to advertise for one that means every interface: the host part of the node's name,
-/// if it resolves, or else the addresses at which other machines reach this one.
-async fn of_every_interface(name: &NodeName, bound: &Address) -> Vec<Address> {
+/// The addresses to advertise for a wildcard address such as 0.0.0.0: the host part of the node's
+/// name if it resolves, or else this machine's externally reachable addresses.
+async fn for_wildcard(name: &NodeName, bound: &Address) -> Vec<Address> {
     let port = bound.port;
     let mut found = Vec::new();
-    let mut only_here = false;
+    let mut is_loopback_only = false;
     if let Some(host) = name.host() {
         let host = host.parse().map_or_else(|_| Host::Name(host.into()), Host::Ip);
         let address = Address { host, port };
@@ -42,15 +42,15 @@ async fn of_every_interface(name: &NodeName, bound: &Address) -> Vec<Address> {
             // Many systems resolve their own host name to the loopback interface, and other
             // machines may not be able to resolve it at all. So the addresses of this machine are
             // added.
-            only_here = matches!(&address.host, Host::Name(name) if &**name != "localhost")
+            is_loopback_only = matches!(&address.host, Host::Name(name) if &**name != "localhost")
                 && records.iter().all(|record| record.ip().is_loopback());
             found.extend((!records.is_empty()).then_some(address));
         }
     }
-    if found.is_empty() || only_here {
-        let v4_alone = matches!(bound.host, Host::Ip(IpAddr::V4(_)));
-        let own = interfaces::reachable().into_iter().filter(|ip| ip.is_ipv4() || !v4_alone);
-        found.extend(own.map(|ip| Address { host: Host::Ip(ip), port }));
+    if found.is_empty() || is_loopback_only {
+        let is_ipv4_only = matches!(bound.host, Host::Ip(IpAddr::V4(_)));
+        let local = interfaces::reachable().into_iter().filter(|ip| ip.is_ipv4() || !is_ipv4_only);
+        found.extend(local.map(|ip| Address { host: Host::Ip(ip), port }));
     }
     found
 }

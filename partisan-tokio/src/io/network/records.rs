@@ -1,4 +1,4 @@
-//! The names in the domain name system under which nodes can be found.
+//! The DNS records through which nodes can be discovered.
 
 use hickory_resolver::proto::rr::Name;
 use partisan_proto::{Address, Host};

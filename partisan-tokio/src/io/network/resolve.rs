@@ -7,12 +7,12 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use partisan_proto::{Address, Host};
 use tokio::sync::{Semaphore, oneshot};
 
-/// How many lookups run at a time in this process. Others wait.
-static ROOM: Semaphore = Semaphore::const_new(64);
+/// Limits the number of concurrent lookups in this process.
+static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(64);
 
 /// All socket addresses for an address, in the order of the resolver and without duplicates.
 ///
-/// When the caller stops waiting, the lookup goes on in its thread, because a call to the resolver
+/// When the caller stops waiting, the lookup continues on its thread, because a resolver call
 /// cannot be canceled. It does not use tokio's blocking threads, because the runtime waits for
 /// those when it shuts down.
 ///
@@ -25,7 +25,7 @@ pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
         Host::Name(name) => name,
     };
     // The semaphore is never closed.
-    let place = ROOM.acquire().await.map_err(io::Error::other)?;
+    let permit = LOOKUP_PERMITS.acquire().await.map_err(io::Error::other)?;
     let (sender, found) = oneshot::channel();
     let lookup = move || {
         let found = (&*name, port).to_socket_addrs().map(|all| {
@@ -37,8 +37,8 @@ pub(crate) async fn resolve(address: Address) -> io::Result<Vec<SocketAddr>> {
             }
             targets
         });
-        drop(place);
-        // The caller may have given up.
+        drop(permit);
+        // The caller may have stopped waiting.
         let _ = sender.send(found);
     };
     std::thread::Builder::new().name("partisan-lookup".into()).spawn(lookup)?;

@@ -8,8 +8,8 @@ use tokio::net::TcpStream;
 /// Sets the options that every connection needs. An error is only logged, since the protocol has
 /// its own keep-alive.
 ///
-/// `TCP_USER_TIMEOUT` is not set: it would also end a connection whose peer is alive but has no
-/// room for more data.
+/// `TCP_USER_TIMEOUT` is not set, because it would also close a connection whose peer is alive but
+/// has a full receive window.
 pub(super) fn prepare(stream: &TcpStream, timeout: Duration) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "TCP_NODELAY refused");

@@ -13,9 +13,9 @@ use super::socket::prepare;
 use super::tcp::Tcp;
 use crate::io::simulated::{SimulatedListener, SimulatedStream};
 
-/// The pause after the first failure to accept. It doubles with each further one.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The backoff after the first failed accept. It doubles with each further failure.
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A connection to another node.
 #[derive(Debug)]
@@ -25,8 +25,8 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Aligned buffers speed up the kernel's copies. But their sizes depend on heap addresses, which
-    /// would make a simulation unrepeatable.
+    /// Whether to align read buffers, which speeds up the kernel's copies. A simulation must not,
+    /// because read sizes would then depend on heap addresses and be nondeterministic.
     pub(crate) const fn prefers_aligned_reads(&self) -> bool {
         matches!(self, Self::Tcp(_))
     }
@@ -53,7 +53,7 @@ impl Stream {
         }
     }
 
-    /// Waits for bytes, and copies them without taking them.
+    /// Waits for bytes, and copies them without consuming them.
     pub(super) async fn peek(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.peek(into).await,
@@ -85,12 +85,12 @@ impl Listener {
         }
     }
 
-    /// The next connection. `tcp_timeout` is the time of silence after which the system probes it.
+    /// Accepts a connection. `tcp_timeout` is the idle time before TCP keep-alive probes begin.
     ///
     /// Errors, such as too many open files or a connection that is closed already, are counted in
-    /// `errors`. The listener pauses after each, and tries again.
+    /// `errors`. The listener then retries with exponential backoff.
     pub(crate) async fn accept(&mut self, tcp_timeout: Duration, errors: &AtomicU64) -> Stream {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = MIN_BACKOFF;
         loop {
             match self.try_accept(tcp_timeout).await {
                 Ok(stream) => return stream,
@@ -99,8 +99,8 @@ impl Listener {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 

@@ -1,4 +1,5 @@
-//! TCP sockets that the [helper thread](crate::io::priority) can use while their runtime is too busy to poll them.
+//! TCP sockets that the [helper thread](crate::io::priority) can use while their runtime is too
+//! busy to poll them.
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::pin::Pin;
@@ -15,13 +16,14 @@ const MAX_DIRECT_READ: usize = 4 << 10;
 
 /// A [`TcpStream`], or one half of it.
 ///
-/// Tokio makes no system call until its runtime has seen that the socket is ready. The helper thread makes the
-/// call anyway. At worst the runtime then reports a readiness that is used up, which tokio tolerates.
+/// Tokio makes no system call until its runtime has seen that the socket is ready. The helper
+/// thread makes the call anyway. At worst the runtime then reports a spurious readiness event,
+/// which tokio tolerates.
 #[derive(Debug)]
 pub(crate) struct Tcp<S = TcpStream>(pub(in crate::io) S);
 
 impl<S: AsRef<TcpStream>> Tcp<S> {
-    /// Makes a system call, which never blocks. Returns `None` if it has to be repeated later.
+    /// Makes a nonblocking system call. Returns `None` if it must be retried later.
     #[cold]
     fn call<T>(&self, call: impl FnOnce(SockRef<'_>) -> io::Result<T>) -> Option<io::Result<T>> {
         match call(SockRef::from(self.0.as_ref())) {

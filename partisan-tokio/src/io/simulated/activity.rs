@@ -1,8 +1,8 @@
 //! What happens within the nodes of a simulation, for the report of a failed run.
 //!
-//! The bytes on the network do not tell a run whole: a call within one node, a timeout and the kind
-//! of a process never appear there. So the driver gives these to its `Machine`. The price on a real
-//! machine is one branch for each of them.
+//! Network traffic alone does not explain a run: node-local calls, timeouts and the type of a
+//! process never appear in it. So the driver reports these to its `Machine`. On a real machine each
+//! report costs one branch.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,29 +16,29 @@ use partisan_proto::{Config, ExitReason, Incarnation, NodeId, ProcessId, Process
 
 use super::{SimulatedNetwork, State, TaskKind};
 
-/// What a node does, or what strikes it: see [`SimulatedNetwork::observe_nodes`].
+/// An event inside a node, or a fault that affects it: see [`SimulatedNetwork::observe_nodes`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum NodeActivity<'a> {
     /// The node starts in this incarnation.
     Started(Incarnation, &'a Config),
-    /// The node that started in this incarnation has ended, in any way.
+    /// The node that started in this incarnation has stopped, for any reason.
     Stopped(Incarnation),
-    /// The machine loses its power. [`NodeActivity::Killed`] follows.
+    /// The machine loses power. [`NodeActivity::Killed`] follows.
     LostPower,
     /// The programs of the machine are killed.
     Killed,
-    /// A disturbance is in effect. It may have been before.
+    /// A fault is active. It may already have been active.
     Disturbed(Disturbance),
-    /// A disturbance is not in effect. It may not have been before.
+    /// A fault is inactive. It may already have been inactive.
     Healed(Disturbance),
     /// The connections to this node break.
     Reset(NodeId),
     /// An actor is about to start.
     Spawned(ProcessId, &'a dyn Actor),
-    /// A name belongs to this process from now on, or to none.
+    /// A name is registered to this process, or unregistered if `None`.
     Named(&'a ProcessName, Option<Serial>),
-    /// A process has ended.
+    /// A process has exited.
     Ended(ProcessId, &'a ExitReason),
     /// The node has sent a message to itself.
     Message {
@@ -49,17 +49,18 @@ pub enum NodeActivity<'a> {
         /// The content.
         payload: &'a [u8],
     },
-    /// A request of any node has reached its server.
+    /// A request from any node has reached its server on this node.
     Request(&'a Request),
-    /// A call of this node has ended.
+    /// A call made by this node has completed.
     Outcome(ReplyTo, &'a Result<Bytes, CallError>),
 }
 
-/// A fault that lasts.
+/// A fault that stays active until it is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(alias = "fault")]
 #[non_exhaustive]
 pub enum Disturbance {
-    /// Nothing passes to this node.
+    /// The link to this node is partitioned.
     Cut(NodeId),
     /// The link to this node is slow.
     Slow(NodeId),
@@ -80,9 +81,8 @@ impl fmt::Debug for NodeObserver {
 }
 
 impl SimulatedNetwork {
-    /// Calls a function for all that the nodes do within themselves from now on, and for the faults
-    /// that strike them. It gets the time since the beginning of the network, and must not use the
-    /// network.
+    /// Registers a callback for all activity inside the nodes, and for the faults that affect them.
+    /// It receives the time since the network was created, and must not use the network.
     pub fn observe_nodes(
         &self,
         observer: impl FnMut(Duration, NodeId, NodeActivity<'_>) + Send + 'static,

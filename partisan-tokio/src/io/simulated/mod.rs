@@ -1,4 +1,9 @@
-//! A network within one process, for tests in virtual time.
+//! An in-process network for deterministic tests in virtual time.
+//!
+//! Each node has a simulated machine with an IP address, a disk and clocks. A connection is a pair
+//! of FIFO pipes, and each write arrives after a seeded random latency. A partition holds data back
+//! rather than dropping it, as TCP retransmission would. Every write is hashed into a fingerprint,
+//! so that two runs of one seed can be compared.
 
 mod activity;
 mod pause;
@@ -36,12 +41,12 @@ use crate::types::sync::Mutex;
 const FIRST_ADDRESS: u32 = 0x0a00_0001;
 /// The first port that is chosen for port 0.
 const FIRST_PORT: u16 = 49_152;
-/// The time between two attempts to reach a node through a cut.
-const REPEAT: Duration = Duration::from_secs(1);
+/// How often a dial retries while its target is partitioned or powered off.
+const DIAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A network within one process. Nodes that are started with it run as they do on TCP, with the
-/// same code, but no byte leaves the process, and all randomness follows from one seed. On a tokio
-/// runtime with one thread and paused time, nobody waits for a timeout, and a run can be repeated.
+/// An in-process network. Nodes on it run the same code as on TCP, but no byte leaves the process,
+/// and all randomness derives from one seed. On a single-threaded tokio runtime with paused time,
+/// timeouts take no real time and runs are deterministic.
 ///
 /// ```
 /// use std::time::Duration;
@@ -65,11 +70,11 @@ const REPEAT: Duration = Duration::from_secs(1);
 /// # }
 /// ```
 ///
-/// In a test, `#[tokio::test(start_paused = true)]` makes such a runtime. Each node has an address
-/// of its own, and only the ports of [`Settings::listen`](crate::Settings) count. The host part of
-/// a node's name leads to that node. Connections are not encrypted. A run repeats exactly as long
-/// as the application takes time and randomness from tokio and from seeds, and writes `biased;`
-/// into its `select!`.
+/// In a test, `#[tokio::test(start_paused = true)]` creates such a runtime. Each node has its own
+/// IP address, so only the ports of [`Settings::listen`](crate::Settings) matter. The host part of
+/// a node's name resolves to that node. Connections are not encrypted. A run is deterministic as
+/// long as the application gets its time from tokio and its randomness from seeds, and uses
+/// `biased;` in each `select!`.
 #[derive(Clone, Debug)]
 pub struct SimulatedNetwork(Arc<Mutex<State>>);
 
@@ -81,19 +86,19 @@ struct State {
     began: Instant,
     _thread: SimulatedThread,
     traffic: DefaultHasher,
-    /// The fingerprint at the end of each time at which something was sent.
+    /// The fingerprint after each instant at which something was sent.
     history: Vec<(Duration, u64)>,
     starts: u64,
     hosts: Vec<SimulatedHost>,
     last_port: u16,
     listeners: OrderedMap<SocketAddr, mpsc::UnboundedSender<SimulatedStream>>,
-    /// From and to where nothing passes. A pair is there once for each cut.
+    /// The partitioned links, as (from, to). A link appears once for each overlapping cut.
     cuts: Vec<(IpAddr, IpAddr)>,
-    /// Links that are slow, in bytes per second.
+    /// The bandwidth limits of throttled links, in bytes per second.
     slow: OrderedMap<(IpAddr, IpAddr), u64>,
-    /// How many directions of connections there were.
-    numbers: u64,
-    /// One direction of each connection.
+    /// The ID of the next pipe. Each connection uses two.
+    next_pipe_id: u64,
+    /// The pipes of all connections, one for each direction.
     pipes: Vec<Weak<Mutex<Pipe>>>,
     observers: Vec<Observer>,
     node_observers: Vec<NodeObserver>,
@@ -108,7 +113,7 @@ struct SimulatedHost {
     programs: Vec<Arc<dyn Program>>,
     pauses: Arc<Mutex<Pauses>>,
     suspends: Suspends,
-    /// How many milliseconds its wall clock is ahead.
+    /// How far its wall clock is ahead, in milliseconds.
     clock_offset: i64,
     is_off: bool,
     disk: SimulatedDisk,
@@ -122,8 +127,8 @@ impl fmt::Debug for Observer {
     }
 }
 
-/// What [`SimulatedNetwork::observe`] tells of. Each connection has two directions with a number
-/// each.
+/// An event that [`SimulatedNetwork::observe`] reports. Each direction of a connection has its own
+/// ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NetworkEvent<'a> {
@@ -133,7 +138,7 @@ pub enum NetworkEvent<'a> {
     Stopped(&'a NodeName),
     /// A node sends bytes.
     Sent {
-        /// The direction of a connection.
+        /// The ID of this direction of the connection.
         direction: u64,
         /// The sender.
         from: NodeId,
@@ -144,7 +149,7 @@ pub enum NetworkEvent<'a> {
     },
     /// A node reads the next bytes of a connection.
     Received {
-        /// The direction of a connection.
+        /// The ID of this direction of the connection.
         direction: u64,
         /// How many bytes.
         length: usize,
@@ -180,14 +185,14 @@ impl SimulatedNetwork {
             listeners: OrderedMap::new(),
             cuts: Vec::new(),
             slow: OrderedMap::new(),
-            numbers: 0,
+            next_pipe_id: 0,
             pipes: Vec::new(),
             observers: Vec::new(),
             node_observers: Vec::new(),
         })))
     }
 
-    /// Sets how long a message takes at least and at most.
+    /// Sets the minimum and maximum one-way latency.
     #[must_use]
     pub fn latency(self, min: Duration, max: Duration) -> Self {
         self.0.lock().latency = (min, max.max(min));
@@ -200,8 +205,9 @@ impl SimulatedNetwork {
         self.0.lock().hosts.iter().filter_map(|host| host.name.clone()).collect()
     }
 
-    /// Stops all traffic between two nodes, as a broken cable does. Connections stay open at first.
-    /// What is on its way arrives after [`SimulatedNetwork::heal`].
+    /// Partitions two nodes from each other, like a broken cable. Connections stay open at first.
+    /// Data in flight arrives after [`SimulatedNetwork::heal`].
+    #[doc(alias = "partition")]
     pub fn cut(&self, one: NodeId, other: NodeId) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
@@ -215,7 +221,7 @@ impl SimulatedNetwork {
         state.on_disturbance(from, Disturbance::Cut(to), true);
     }
 
-    /// Ends one cut from one node to another. If there were several, the others go on.
+    /// Heals one cut from one node to another. Any overlapping cuts stay in effect.
     pub fn heal_one_way(&self, from: NodeId, to: NodeId) {
         let mut state = self.0.lock();
         let cut = (state.address(from), state.address(to));
@@ -229,7 +235,8 @@ impl SimulatedNetwork {
         self.wake();
     }
 
-    /// Limits what passes from one node to another to so many bytes per second, or ends that limit.
+    /// Limits the bandwidth from one node to another, or removes the limit if given `None`.
+    #[doc(alias = "throttle")]
     pub fn slow(&self, from: NodeId, to: NodeId, bytes_per_second: Option<u64>) {
         let mut state = self.0.lock();
         let link = (state.address(from), state.address(to));
@@ -240,7 +247,7 @@ impl SimulatedNetwork {
         state.on_disturbance(from, Disturbance::Slow(to), bytes_per_second.is_some());
     }
 
-    /// Ends all cuts, and makes slow links fast again.
+    /// Heals all partitions, and removes all bandwidth limits.
     pub fn heal(&self) {
         let mut state = self.0.lock();
         let cuts = std::mem::take(&mut state.cuts);
@@ -256,8 +263,9 @@ impl SimulatedNetwork {
         self.wake();
     }
 
-    /// Lets all bytes that are on their way arrive now. Otherwise bytes that were sent on a slow
-    /// link keep its speed, and may block their connection long after the link is fast again.
+    /// Delivers all data in flight now. Otherwise data that was sent on a throttled link keeps its
+    /// arrival time, and may block its connection long after the limit is removed.
+    #[doc(alias = "flush")]
     pub fn hasten(&self) {
         self.pipes().iter().for_each(|pipe| pipe.lock().hasten());
     }
@@ -277,8 +285,8 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Ends a node as a loss of power does. Its peers are not told: their connections to it are
-    /// silent, and break when the node starts again. Its [`Disk`] keeps what was synced.
+    /// Simulates a power failure of a node's machine. Its peers are not notified: their connections
+    /// go silent, and are reset when the node restarts. Its [`Disk`] keeps what was synced.
     pub fn crash(&self, node: NodeId) {
         let mut state = self.0.lock();
         let address = state.address(node);
@@ -294,14 +302,14 @@ impl SimulatedNetwork {
         self.kill(node);
     }
 
-    /// Ends a node as the end of its process does: its peers are told at once, and its files stay
-    /// as they are.
+    /// Simulates killing a node's OS process: its connections close immediately, and its files are
+    /// unaffected.
     pub fn kill(&self, node: NodeId) {
         let mut state = self.0.lock();
         let address = state.address(node);
         state.listeners.retain(|at, _| at.ip() != address);
         let host = state.host(node);
-        host.disk.end_programs();
+        host.disk.invalidate_handles();
         let programs = std::mem::take(&mut host.programs);
         let name = host.name.clone();
         if let Some(name) = &name {
@@ -310,26 +318,26 @@ impl SimulatedNetwork {
         }
         drop(state);
         programs.iter().for_each(|program| program.abort());
-        // The event loop must run to end.
+        // Clear all pauses, because the event loop must run in order to exit.
         self.change_pauses(node, |pauses| (pauses.of_machine, pauses.of_receivers) = (0, 0));
     }
 
-    /// The files of a node's machine. What is returned works until the node is killed or crashes.
+    /// The disk of a node's machine. The handle is valid until the node is killed or crashes.
     #[must_use]
     pub fn disk(&self, node: NodeId) -> Disk {
         self.0.lock().host(node).disk.disk()
     }
 
-    /// A number that follows from all traffic so far: every byte, and when it was sent. Run a seed
-    /// twice: if the numbers differ, the application takes time, randomness or an order from
-    /// elsewhere, and its failures may not repeat.
+    /// A hash of all traffic so far: every byte, and when it was sent. Run a seed twice to check
+    /// for determinism. If the hashes differ, the application has another source of time,
+    /// randomness or ordering, and its failures may not be reproducible.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
         self.0.lock().traffic.finish()
     }
 
-    /// How long after its beginning the traffic of this network differs from that of another one.
-    /// `None` if it is the same.
+    /// The virtual time at which this network's traffic first diverges from that of `other`, or
+    /// `None` if it never does.
     #[must_use]
     pub fn first_difference(&self, other: &Self) -> Option<Duration> {
         let [one, other] = [self, other].map(|network| network.0.lock().history.clone());
@@ -338,8 +346,8 @@ impl SimulatedNetwork {
         next.map(|(at, _)| *at).min()
     }
 
-    /// Calls a function for everything that happens in the network from now on, with the time since
-    /// its beginning. The function must not use the network.
+    /// Registers a callback for every network event. It receives the time since the network was
+    /// created, and must not use the network.
     pub fn observe(&self, observer: impl FnMut(Duration, NetworkEvent<'_>) + Send + 'static) {
         self.0.lock().observers.push(Observer(Box::new(observer)));
     }
@@ -348,7 +356,7 @@ impl SimulatedNetwork {
         self.0.lock().pipes.iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Lets the ends of all connections look again.
+    /// Wakes both ends of every connection, so that they recheck for partitions and pauses.
     fn wake(&self) {
         self.pipes().iter().for_each(|pipe| pipe.lock().wake());
     }
@@ -365,8 +373,8 @@ impl SimulatedNetwork {
         self.0.lock().host_at(machine).is_some_and(|host| host.pauses.lock().of_machine > 0)
     }
 
-    /// Whether a machine gets an answer from another one, if only a refusal.
-    fn answers(&self, here: IpAddr, there: IpAddr) -> bool {
+    /// Whether a SYN from one machine gets a response from the other, even if only a refusal.
+    fn is_reachable(&self, here: IpAddr, there: IpAddr) -> bool {
         let is_off = self.0.lock().host_at(there).is_some_and(|host| host.is_off);
         !is_off && !self.is_cut(here, there) && !self.is_cut(there, here)
     }
@@ -375,7 +383,7 @@ impl SimulatedNetwork {
         self.0.lock().delay()
     }
 
-    /// Notes what a node sends. Returns when it arrives, which is not before `earliest`.
+    /// Records a write, and returns its arrival time, which is never before `earliest`.
     fn send(
         &self,
         direction: u64,
@@ -398,7 +406,7 @@ impl SimulatedNetwork {
         (Instant::now() + state.delay()).max(earliest) + transfer
     }
 
-    /// Notes what a node sends on a connection whose other end has lost its power.
+    /// Records a write that is lost because the other end of the connection has lost power.
     fn lose(&self, direction: u64, link: (IpAddr, IpAddr), data: &[u8]) {
         self.0.lock().emit_sent(direction, link, data);
     }
@@ -415,7 +423,7 @@ impl SimulatedNetwork {
         seed
     }
 
-    /// Starts the machine of a node, which listens at the ports of these addresses.
+    /// Boots a node's machine, and listens on the ports of these addresses.
     pub(in crate::io) fn bind(
         &self,
         node: &NodeName,
@@ -452,16 +460,16 @@ impl SimulatedNetwork {
         Ok(listeners)
     }
 
-    /// Where a host name leads: to the node with this host that listens at the port.
+    /// Resolves a host name to a node with that host, preferring one that listens on the port.
     pub(in crate::io) async fn look_up(self, address: Address) -> io::Result<Vec<SocketAddr>> {
         let state = self.0.lock();
         let Host::Name(wanted) = &address.host else { return Err(ErrorKind::NotFound.into()) };
         let is_wanted =
             |host: &SimulatedHost| host.name.as_ref().and_then(NodeName::host) == Some(&**wanted);
         let hosts = state.hosts.iter().zip(0..).filter(|(host, _)| is_wanted(host));
-        let places = hosts.map(|(_, number)| SocketAddr::new(ip(number), address.port));
+        let candidates = hosts.map(|(_, number)| SocketAddr::new(ip(number), address.port));
         let listens = |at: &SocketAddr| state.listeners.contains_key(at);
-        let place = places.clone().find(listens).or_else(|| places.clone().next());
+        let place = candidates.clone().find(listens).or_else(|| candidates.clone().next());
         place.map(|place| vec![place]).ok_or_else(|| ErrorKind::NotFound.into())
     }
 
@@ -473,24 +481,24 @@ impl SimulatedNetwork {
     ) -> io::Result<SimulatedStream> {
         let here = self.0.lock().address(from);
         sleep(self.delay()).await;
-        while !self.answers(here, to.ip()) {
-            sleep(REPEAT).await;
+        while !self.is_reachable(here, to.ip()) {
+            sleep(DIAL_RETRY_INTERVAL).await;
         }
         let listener = self.0.lock().listeners.get(&to).cloned();
-        let (near, far) = self.connection(here, to.ip());
-        let accepted = listener.is_some_and(|listener| listener.send(far).is_ok());
+        let (client, server) = self.connection(here, to.ip());
+        let accepted = listener.is_some_and(|listener| listener.send(server).is_ok());
         sleep(self.delay()).await;
-        if accepted { Ok(near) } else { Err(ErrorKind::ConnectionRefused.into()) }
+        if accepted { Ok(client) } else { Err(ErrorKind::ConnectionRefused.into()) }
     }
 
     /// Both ends of a new connection.
     fn connection(&self, one: IpAddr, other: IpAddr) -> (SimulatedStream, SimulatedStream) {
         let mut state = self.0.lock();
-        let (near, far) = connection(self, state.numbers, one, other);
-        state.numbers += 2;
+        let (client, server) = connection(self, state.next_pipe_id, one, other);
+        state.next_pipe_id += 2;
         state.pipes.retain(|pipe| pipe.strong_count() > 0);
-        state.pipes.extend(near.pipes().map(Arc::downgrade));
-        (near, far)
+        state.pipes.extend(client.pipes().map(Arc::downgrade));
+        (client, server)
     }
 }
 

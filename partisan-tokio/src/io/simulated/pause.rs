@@ -36,7 +36,7 @@ pub(super) struct Pauses {
 }
 
 impl Pauses {
-    fn holds(&self, kind: TaskKind) -> bool {
+    fn applies_to(&self, kind: TaskKind) -> bool {
         let is_receiver = match kind {
             TaskKind::Node => false,
             TaskKind::Process(serial) => self.receivers.contains(&serial),
@@ -58,7 +58,7 @@ impl<F: Future> Future for Pausable<F> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let mut pauses = self.pauses.lock();
-        if !pauses.holds(self.kind) {
+        if !pauses.applies_to(self.kind) {
             let outer = pauses.running.replace(self.kind);
             drop(pauses);
             let polled = self.task.as_mut().poll(cx);
@@ -77,13 +77,13 @@ impl SimulatedNetwork {
         self.change_pauses(node, |pauses| pauses.of_machine += 1);
     }
 
-    /// Ends one pause or suspend of a node. Its tasks go on in an order that follows from the seed.
+    /// Ends one pause or suspend of a node. Its tasks resume in an order determined by the seed.
     pub fn resume(&self, node: NodeId) {
         self.change_pauses(node, |pauses| pauses.of_machine = pauses.of_machine.saturating_sub(1));
         self.wake();
     }
 
-    /// Begins a pause of the receivers of a node, among which are these processes.
+    /// Pauses a node's receivers: the given processes, and the application's pausable tasks.
     pub(crate) fn pause_processes(&self, node: NodeId, processes: Vec<Serial>) {
         self.change_pauses(node, |pauses| {
             pauses.of_receivers += 1;
@@ -98,8 +98,8 @@ impl SimulatedNetwork {
         });
     }
 
-    /// Makes a future of the application pause with a node, and with its receivers. Use it for what
-    /// the application gives to `tokio::spawn`.
+    /// Wraps an application future so that it pauses whenever the node or its receivers do. Use it
+    /// for futures that the application passes to `tokio::spawn`.
     pub fn pausable<F: Future>(
         &self,
         node: NodeId,
@@ -119,7 +119,7 @@ impl SimulatedNetwork {
         Pausable { pauses, kind, task: Box::pin(task) }
     }
 
-    /// Changes the pauses of a machine, and lets its waiting tasks look again.
+    /// Changes a machine's pauses, and wakes its waiting tasks in random order to recheck them.
     pub(super) fn change_pauses(&self, node: NodeId, change: impl FnOnce(&mut Pauses)) {
         let mut state = self.0.lock();
         let pauses = Arc::clone(&state.host(node).pauses);

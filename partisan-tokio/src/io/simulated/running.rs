@@ -11,17 +11,17 @@ use tokio::task::AbortHandle;
 use super::{SimulatedNetwork, State};
 
 /// The wall-clock time at which every simulated network begins, in milliseconds.
-const BEGIN: u64 = 1_700_000_000_000;
+const START_MILLIS: u64 = 1_700_000_000_000;
 
-/// A node that runs on a machine. This value must not keep it running.
+/// A handle with which the simulator aborts a node. The handle must not keep the node running.
 pub(crate) trait Program: Any + Debug + Send + Sync {
-    /// Ends the node without waiting for its end.
+    /// Aborts the node without waiting for it to stop.
     fn abort(&self);
 
     fn has_ended(&self) -> bool;
 }
 
-/// A node that ends with one task.
+/// For a node that stops when a single task is aborted.
 impl Program for AbortHandle {
     fn abort(&self) {
         Self::abort(self);
@@ -40,9 +40,9 @@ impl SimulatedNetwork {
         UNIX_EPOCH + Duration::from_millis(self.0.lock().wall_millis(node))
     }
 
-    /// Sets the wall clock of a node's machine. It runs on from there, also after a restart. A node
-    /// reads it at its start, for its incarnation. Timers are not affected. Leases treat a forward jump
-    /// as a [suspend](SimulatedNetwork::suspend).
+    /// Sets the wall clock of a node's machine. It keeps running from that time, across restarts
+    /// too. A node reads it at startup to choose its incarnation. Timers are not affected. Leases
+    /// treat a forward jump as a [suspend](SimulatedNetwork::suspend).
     pub fn set_wall_clock(&self, node: NodeId, time: SystemTime) {
         let wanted = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let mut state = self.0.lock();
@@ -59,9 +59,9 @@ impl SimulatedNetwork {
         state.wall_millis(node) + state.starts
     }
 
-    /// Notes a program that runs on a node's machine from now on.
+    /// Registers a program that has started on a node's machine.
     pub(in crate::io) fn on_start(&self, node: NodeId, program: Arc<dyn Program>) {
-        // A program may use the network, so it is asked without the lock.
+        // Call `has_ended` without holding the lock, because a program may use the network.
         let mut programs = self.programs(node);
         programs.retain(|program| !program.has_ended());
         programs.push(program);
@@ -76,7 +76,7 @@ impl SimulatedNetwork {
 
 impl State {
     pub(super) fn wall_millis(&mut self, node: NodeId) -> u64 {
-        let now = BEGIN + self.began.elapsed().as_millis() as u64;
+        let now = START_MILLIS + self.began.elapsed().as_millis() as u64;
         now.saturating_add_signed(self.host(node).clock_offset).min(i64::MAX as u64)
     }
 }

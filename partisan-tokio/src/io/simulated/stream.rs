@@ -16,11 +16,11 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::SimulatedNetwork;
 use crate::types::sync::Mutex;
 
-/// How many bytes may be on their way on one connection, in each direction.
+/// The maximum number of bytes in flight on one connection, in each direction.
 const CAPACITY: usize = 256 << 10;
-/// The bytes of one write arrive together. On a slow link a write takes at most this many, so that both
-/// ends see the link make progress, as with packets.
-const SLOW_PIECE: usize = 16 << 10;
+/// The maximum size of one write on a throttled link. The bytes of a write arrive together, so
+/// small writes let both ends see steady progress, as packets would.
+const MAX_THROTTLED_WRITE: usize = 16 << 10;
 
 /// Accepts the connections to one address.
 #[derive(Debug)]
@@ -38,30 +38,30 @@ impl SimulatedListener {
 /// One direction of a connection.
 #[derive(Debug)]
 pub(super) struct Pipe {
-    number: u64,
+    id: u64,
     pub(super) from: IpAddr,
     pub(super) to: IpAddr,
-    /// What is on its way, and when it arrives.
-    flying: VecDeque<(Instant, Bytes)>,
+    /// The writes in flight, each with its arrival time.
+    in_flight: VecDeque<(Instant, Bytes)>,
     bytes: usize,
-    /// The sender sends nothing more.
+    /// The sender has shut down its write side.
     is_shut: bool,
-    /// The receiver reads nothing more.
+    /// The receiver has dropped its end.
     is_closed: bool,
     pub(super) is_reset: bool,
-    /// The machine at one end has lost its power. The other end is not told.
+    /// The machine at one end has lost power. The other end is not notified.
     pub(super) is_lost: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
 impl Pipe {
-    const fn new(number: u64, from: IpAddr, to: IpAddr) -> Self {
+    const fn new(id: u64, from: IpAddr, to: IpAddr) -> Self {
         Self {
-            number,
+            id,
             from,
             to,
-            flying: VecDeque::new(),
+            in_flight: VecDeque::new(),
             bytes: 0,
             is_shut: false,
             is_closed: false,
@@ -81,14 +81,14 @@ impl Pipe {
         self.from == host || self.to == host
     }
 
-    /// Lets what is on its way arrive now.
+    /// Delivers all data in flight now.
     pub(super) fn hasten(&mut self) {
         let now = Instant::now();
-        self.flying.iter_mut().for_each(|(at, _)| *at = now.min(*at));
+        self.in_flight.iter_mut().for_each(|(at, _)| *at = now.min(*at));
         self.wake();
     }
 
-    /// Breaks the connection. Both ends are told.
+    /// Resets the connection, so that both ends get an error.
     pub(super) fn reset(&mut self) {
         self.is_reset = true;
         self.wake();
@@ -101,32 +101,32 @@ pub(crate) struct SimulatedStream {
     network: SimulatedNetwork,
     incoming: Arc<Mutex<Pipe>>,
     outgoing: Arc<Mutex<Pipe>>,
-    /// Ends when the next bytes arrive.
+    /// Fires when the next bytes arrive.
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
-/// Both ends of a new connection. Its two directions have this number and the next one.
+/// Creates both ends of a connection. Its two pipes get the IDs `id` and `id + 1`.
 pub(super) fn connection(
     network: &SimulatedNetwork,
-    number: u64,
+    id: u64,
     one: IpAddr,
     other: IpAddr,
 ) -> (SimulatedStream, SimulatedStream) {
-    let there = Arc::new(Mutex::new(Pipe::new(number, one, other)));
-    let back = Arc::new(Mutex::new(Pipe::new(number + 1, other, one)));
+    let forward = Arc::new(Mutex::new(Pipe::new(id, one, other)));
+    let backward = Arc::new(Mutex::new(Pipe::new(id + 1, other, one)));
     let end = |incoming: &Arc<_>, outgoing: &Arc<_>| SimulatedStream {
         network: network.clone(),
         incoming: Arc::clone(incoming),
         outgoing: Arc::clone(outgoing),
         sleep: None,
     };
-    (end(&back, &there), end(&there, &back))
+    (end(&backward, &forward), end(&forward, &backward))
 }
 
-/// Whether a read takes the bytes that it returns.
+/// Whether a read consumes the bytes that it returns.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
-    Take,
+    Consume,
     Peek,
 }
 
@@ -135,7 +135,7 @@ impl SimulatedStream {
         [&self.outgoing, &self.incoming]
     }
 
-    /// Waits for bytes, and copies them without taking them.
+    /// Waits for bytes, and copies them without consuming them.
     pub(crate) async fn peek(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut into = ReadBuf::new(into);
         poll_fn(|cx| self.poll_bytes(cx, &mut into, Access::Peek)).await?;
@@ -163,7 +163,8 @@ impl SimulatedStream {
         }
     }
 
-    /// Reads what has arrived, or returns when to look again. `None`: when woken.
+    /// Reads the data that has arrived. If there is none, returns `Err` with the time at which to
+    /// retry, or `Err(None)` to wait for a wake-up.
     fn read(
         &self,
         cx: &Context<'_>,
@@ -179,23 +180,23 @@ impl SimulatedStream {
             return Err(None);
         }
         let has_ended = pipe.is_shut && !pipe.is_lost;
-        match pipe.flying.front_mut() {
+        match pipe.in_flight.front_mut() {
             None if has_ended => Ok(Ok(())),
             None => Err(None),
             Some((at, _)) if *at > Instant::now() => Err(Some(*at)),
             Some((_, bytes)) => {
-                let fits = bytes.len().min(into.remaining());
-                into.put_slice(&bytes[..fits]);
+                let length = bytes.len().min(into.remaining());
+                into.put_slice(&bytes[..length]);
                 if access == Access::Peek {
                     return Ok(Ok(()));
                 }
-                bytes.advance(fits);
+                bytes.advance(length);
                 if bytes.is_empty() {
-                    pipe.flying.pop_front();
+                    pipe.in_flight.pop_front();
                 }
-                pipe.bytes -= fits;
+                pipe.bytes -= length;
                 pipe.writer.take().into_iter().for_each(Waker::wake);
-                self.network.received(pipe.number, fits);
+                self.network.received(pipe.id, length);
                 Ok(Ok(()))
             }
         }
@@ -208,7 +209,7 @@ impl AsyncRead for SimulatedStream {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.poll_bytes(cx, into, Access::Take)
+        self.poll_bytes(cx, into, Access::Consume)
     }
 }
 
@@ -222,24 +223,25 @@ impl AsyncWrite for SimulatedStream {
         if pipe.is_reset || pipe.is_shut || (pipe.is_closed && !pipe.is_lost) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
-        let piece = if self.network.is_slow((pipe.from, pipe.to)) { SLOW_PIECE } else { CAPACITY };
-        let fits = data.len().min(piece).min(CAPACITY - pipe.bytes);
-        if (fits == 0 && !data.is_empty()) || self.network.is_paused(pipe.from) {
+        let max_write =
+            if self.network.is_slow((pipe.from, pipe.to)) { MAX_THROTTLED_WRITE } else { CAPACITY };
+        let length = data.len().min(max_write).min(CAPACITY - pipe.bytes);
+        if (length == 0 && !data.is_empty()) || self.network.is_paused(pipe.from) {
             pipe.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        pipe.bytes += fits;
-        let data = &data[..fits];
+        pipe.bytes += length;
+        let data = &data[..length];
         if pipe.is_lost {
-            self.network.lose(pipe.number, (pipe.from, pipe.to), data);
-            return Poll::Ready(Ok(fits));
+            self.network.lose(pipe.id, (pipe.from, pipe.to), data);
+            return Poll::Ready(Ok(length));
         }
-        // Bytes do not overtake each other.
-        let earliest = pipe.flying.back().map_or_else(Instant::now, |(last, _)| *last);
-        let at = self.network.send(pipe.number, (pipe.from, pipe.to), data, earliest);
-        pipe.flying.push_back((at, Bytes::copy_from_slice(data)));
+        // Keep the stream FIFO: this write must not arrive before the previous one.
+        let earliest = pipe.in_flight.backward().map_or_else(Instant::now, |(last, _)| *last);
+        let at = self.network.send(pipe.id, (pipe.from, pipe.to), data, earliest);
+        pipe.in_flight.push_back((at, Bytes::copy_from_slice(data)));
         pipe.reader.take().into_iter().for_each(Waker::wake);
-        Poll::Ready(Ok(fits))
+        Poll::Ready(Ok(length))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

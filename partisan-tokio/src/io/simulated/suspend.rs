@@ -1,4 +1,4 @@
-//! Suspends of a simulated machine: pauses during which its monotonic clock stands still.
+//! Suspends of a simulated machine: pauses during which its monotonic clock stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,11 +34,12 @@ impl Suspends {
 }
 
 impl SimulatedNetwork {
-    /// Suspends the machine of a node, as a hypervisor or the lid of a laptop does, until
-    /// [`SimulatedNetwork::resume`]. Unlike in a [pause](SimulatedNetwork::pause), the node's monotonic clock
-    /// stands still, so only its wall clock shows how much time has passed.
+    /// Suspends a node's machine, as a hypervisor or a closed laptop does, until
+    /// [`SimulatedNetwork::resume`]. Unlike in a [pause](SimulatedNetwork::pause), the node's
+    /// monotonic clock stops, so only its wall clock shows how much time has passed.
     ///
-    /// All machines share tokio's clock, so a `tokio::time::sleep` of the application still counts that time.
+    /// All machines share tokio's clock, so the application's `tokio::time::sleep` still counts the
+    /// suspended time.
     #[doc(alias("hibernate", "freeze"))]
     pub fn suspend(&self, node: NodeId) {
         self.pause(node);

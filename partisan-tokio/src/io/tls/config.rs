@@ -19,26 +19,27 @@ use crate::types::error::StartError;
 pub struct TlsConfig {
     /// Whether connections are encrypted.
     pub encryption: EncryptionMode,
-    /// A file with the certificate of this node, and then those of intermediate authorities, in
-    /// PEM or DER. Needs `key`.
+    /// A file with this node's certificate, followed by any intermediate CA certificates, in PEM or
+    /// DER. Requires `key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate: Option<PathBuf>,
     /// A file with the private key of the certificate, in PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
-    /// A file with the certificates of the authorities of the cluster, in PEM or DER. If it is set,
-    /// each peer must show a certificate that one of them has signed, and that names the peer. Needs
-    /// `certificate`.
+    /// A file with the cluster's CA certificates, in PEM or DER. If it is set, each peer must
+    /// present a certificate that one of these CAs has signed and that identifies the peer.
+    /// Requires `certificate`.
     ///
-    /// A certificate names a node by its host, the part of the node's name behind the `@`, as a DNS
-    /// name or an IP address, or by its whole name, as the URI `partisan:NAME`.
+    /// A certificate identifies a node either by its host (the part of its name after the `@`), as
+    /// a DNS name or an IP address, or by its full name, as the URI `partisan:NAME`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authority: Option<PathBuf>,
-    /// A file with revocation lists (CRLs) of the authorities: any number, in PEM or DER. The node
-    /// refuses the certificates in them, and closes their connections. Needs `authority`.
+    /// A file with any number of certificate revocation lists (CRLs), in PEM or DER. The node
+    /// rejects revoked certificates, and closes the connections that use them. Requires
+    /// `authority`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revocation_list: Option<PathBuf>,
-    /// How often the files are read again. Default 5 s.
+    /// How often the files are reloaded. Default 5 s.
     #[serde(with = "duration_text")]
     pub reload_interval: Duration,
 }
@@ -62,8 +63,8 @@ impl Default for TlsConfig {
 pub enum EncryptionMode {
     /// The node refuses peers that do not encrypt.
     Required,
-    /// The node encrypts where the peer can do so, too. Nodes of 0.1.0 cannot. With an
-    /// authority and without a secret, this means the same as `Required`.
+    /// The node encrypts if the peer supports it, which version 0.1.0 does not. With a CA and no
+    /// secret, this is the same as `Required`.
     #[default]
     Preferred,
     /// The node does not encrypt.
@@ -71,7 +72,7 @@ pub enum EncryptionMode {
 }
 
 impl TlsConfig {
-    /// The certificate, key and authority in these files.
+    /// Sets the paths of the certificate, the private key and the CA certificates.
     #[must_use]
     pub fn with_files(
         mut self,
@@ -85,26 +86,26 @@ impl TlsConfig {
         self
     }
 
-    /// Refuses the certificates that the lists in this file revoke.
+    /// Rejects the certificates that the CRLs in this file revoke.
     #[must_use]
     pub fn with_revocation_list(mut self, path: impl Into<PathBuf>) -> Self {
         self.revocation_list = Some(path.into());
         self
     }
 
-    /// Connections are encrypted in this way.
+    /// Sets the encryption mode.
     #[must_use]
     pub const fn encryption(mut self, mode: EncryptionMode) -> Self {
         self.encryption = mode;
         self
     }
 
-    /// Whether the node encrypts where its peers can.
+    /// Whether the node encrypts connections to peers that support it.
     pub(crate) fn encrypts(&self, has_secret: bool) -> bool {
         (has_secret || self.authority.is_some()) && self.encryption != EncryptionMode::Off
     }
 
-    /// Checks that the settings fit together.
+    /// Checks that the settings are consistent.
     pub(crate) fn validate(&self, has_secret: bool) -> Result<(), StartError> {
         if self.reload_interval.is_zero() {
             return Err(ConfigError::Zero { key: "tls.reload_interval" }.into());

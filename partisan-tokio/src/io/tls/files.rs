@@ -1,4 +1,4 @@
-//! The files with certificates, keys and revocation lists, as they were at one moment.
+//! A snapshot of the certificate, key, CA and CRL files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,14 +9,14 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::config::TlsConfig;
-use super::parts::{Kind, Part, Place, parts};
+use super::parts::{Item, Kind, Position, items};
 use super::x509::RevocationList;
 use crate::io::files::disk::read_bounded;
 use crate::types::error::StartError;
 use crate::types::excerpt::path_of_secret;
 
-/// The longest file, in MiB. A revocation list of this size has about 300,000 entries.
-const MIB_MAX: u64 = 16;
+/// The maximum file size, in MiB. A CRL of this size has about 300,000 entries.
+const MAX_FILE_MIB: u64 = 16;
 
 /// The files of an identity.
 #[derive(Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Files {
         Some(Self { certificate, key, authority, revocation_list })
     }
 
-    /// Names each part of the files that the node does not use. One file may serve several settings.
+    /// Returns a warning for each unused item in the files. One file may serve several settings.
     pub(super) fn unused(&self) -> Result<Vec<String>, StartError> {
         type IsWanted = fn(Kind) -> bool;
         let is_certificate: IsWanted = |kind| kind == Kind::Certificate;
@@ -53,29 +53,29 @@ impl Files {
         ];
         let mut used = OrderedSet::new();
         let mut others = Vec::new();
-        for (file, is_wanted, mut room) in settings {
+        for (file, is_wanted, mut remaining) in settings {
             let Some(file) = file else { continue };
-            for part in file.parts()? {
-                if is_wanted(part.kind) && room > 0 {
-                    room -= 1;
-                    used.insert(part.der);
+            for item in file.items()? {
+                if is_wanted(item.kind) && remaining > 0 {
+                    remaining -= 1;
+                    used.insert(item.der);
                 } else {
-                    others.push((file, part));
+                    others.push((file, item));
                 }
             }
         }
-        others.retain(|(_, part)| !used.contains(&part.der));
+        others.retain(|(_, item)| !used.contains(&item.der));
         Ok(others
             .iter()
-            .map(|(file, part)| file.remark(part.place, why_unused(part.kind)))
+            .map(|(file, item)| file.warning(item.position, why_unused(item.kind)))
             .collect())
     }
 
-    /// These files with some parts of older ones, those with the fewest old parts first. The parts are
-    /// the certificate with its key, the authorities, and the revocation lists.
+    /// Yields every mix of these files and the `old` ones, those with the fewest old files first.
+    /// The three bits select the old certificate and key, the old CAs and the old CRLs.
     pub(super) fn mixed_with(&self, old: &Self) -> impl Iterator<Item = Self> {
         [0b100, 0b010, 0b001, 0b110, 0b101, 0b011].into_iter().map(move |old_parts: u8| {
-            let from = |part: u8| if old_parts & part == 0 { self } else { old };
+            let from = |item: u8| if old_parts & item == 0 { self } else { old };
             Self {
                 certificate: from(0b100).certificate.clone(),
                 key: from(0b100).key.clone(),
@@ -86,8 +86,8 @@ impl Files {
     }
 }
 
-/// One file. Its errors never repeat its content: the errors of the PEM reader do, and a line of any
-/// of the files may be a private key.
+/// One file. Unlike the errors of the PEM reader, its errors never quote the content, because any
+/// of the files may contain a private key.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct File {
     /// The key of `[tls]` that names the file.
@@ -98,48 +98,50 @@ pub(super) struct File {
 
 impl File {
     fn read(setting: &'static str, path: &Path) -> Self {
-        let content = read_bounded(path, MIB_MAX).map(Arc::from);
+        let content = read_bounded(path, MAX_FILE_MIB).map(Arc::from);
         let content = content.map_err(|error| (error.kind(), error.to_string()));
-        // A certificate and its key may be written in one text where the path belongs.
+        // Redact the path if the user has pasted PEM into the setting, because it may hold a key.
         let is_content = path.to_string_lossy().contains("-----BEGIN");
         let path = if is_content { path_of_secret(path) } else { path.to_owned() };
         Self { setting, path, content }
     }
 
-    /// The certificates in the file, at least one, and their places.
+    /// The certificates in the file and their positions. Fails if there are none.
     pub(super) fn certificates(
         &self,
-    ) -> Result<(Vec<CertificateDer<'static>>, Vec<Place>), StartError> {
+    ) -> Result<(Vec<CertificateDer<'static>>, Vec<Position>), StartError> {
         let all = self.all(Kind::Certificate, "it contains no certificate in PEM or DER")?;
-        Ok(all.into_iter().map(|part| (part.der.into(), part.place)).unzip())
+        Ok(all.into_iter().map(|item| (item.der.into(), item.position)).unzip())
     }
 
     /// The first key in the file.
     pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, StartError> {
-        let parts = self.parts()?;
-        let is_locked = parts.iter().any(|part| part.kind == Kind::LockedKey);
-        let key = parts.into_iter().find_map(|part| match part.kind {
-            Kind::Key(format) => PrivateKeyDer::from_pem(format, part.der),
+        let items = self.items()?;
+        let is_encrypted = items.iter().any(|item| item.kind == Kind::EncryptedKey);
+        let key = items.into_iter().find_map(|item| match item.kind {
+            Kind::Key(format) => PrivateKeyDer::from_pem(format, item.der),
             _ => None,
         });
         key.ok_or_else(|| {
-            self.unusable(match is_locked {
+            self.unusable(match is_encrypted {
                 true => "the key has a password; remove it: openssl pkey -in OLD -out NEW",
                 false => "it contains no private key in PEM",
             })
         })
     }
 
-    /// The revocation lists in the file, at least one, and their places.
-    pub(super) fn revocation_lists(&self) -> Result<(Vec<RevocationList>, Vec<Place>), StartError> {
+    /// The CRLs in the file and their positions. Fails if there are none.
+    pub(super) fn revocation_lists(
+        &self,
+    ) -> Result<(Vec<RevocationList>, Vec<Position>), StartError> {
         let all = self.all(Kind::RevocationList, "it contains no revocation list in PEM or DER")?;
-        let read = |part: &Part| Some((RevocationList::read(&part.der)?, part.place));
+        let read = |item: &Item| Some((RevocationList::read(&item.der)?, item.position));
         Ok(all.iter().filter_map(read).unzip())
     }
 
-    /// A warning about a part of this file.
-    pub(super) fn remark(&self, place: Place, text: &str) -> String {
-        format!("`tls.{}`: {}, {place}: {text}", self.setting, self.path.display())
+    /// Formats a warning about the item at `position` in this file.
+    pub(super) fn warning(&self, position: Position, text: &str) -> String {
+        format!("`tls.{}`: {}, {position}: {text}", self.setting, self.path.display())
     }
 
     /// The error that says why this file cannot be used.
@@ -147,16 +149,17 @@ impl File {
         self.error(io::ErrorKind::Other, why.into())
     }
 
-    /// The parts of one kind. Fails with this text if there is none.
-    fn all(&self, kind: Kind, missing: &str) -> Result<Vec<Part>, StartError> {
-        let mut all = self.parts()?;
-        all.retain(|part| part.kind == kind);
+    /// All items of one kind. Fails with the message `missing` if there are none.
+    fn all(&self, kind: Kind, missing: &str) -> Result<Vec<Item>, StartError> {
+        let mut all = self.items()?;
+        all.retain(|item| item.kind == kind);
         if all.is_empty() { Err(self.unusable(missing)) } else { Ok(all) }
     }
 
-    fn parts(&self) -> Result<Vec<Part>, StartError> {
-        let damaged = |place| self.unusable(format!("the part at {place} is damaged or cut off"));
-        parts(self.bytes()?).map_err(damaged)
+    fn items(&self) -> Result<Vec<Item>, StartError> {
+        let damaged =
+            |position| self.unusable(format!("the part at {position} is damaged or cut off"));
+        items(self.bytes()?).map_err(damaged)
     }
 
     fn bytes(&self) -> Result<&[u8], StartError> {
@@ -168,7 +171,7 @@ impl File {
     }
 }
 
-/// What to do about a part in a file where it does not count.
+/// The warning for an unused item of this kind, with advice on how to fix it.
 fn why_unused(kind: Kind) -> &'static str {
     match kind {
         Kind::Certificate => {
@@ -177,7 +180,7 @@ fn why_unused(kind: Kind) -> &'static str {
         Kind::RevocationList => {
             "this revocation list is not used; move it to `tls.revocation_list`"
         }
-        Kind::Key(_) | Kind::LockedKey => {
+        Kind::Key(_) | Kind::EncryptedKey => {
             "this private key is not used, since only the first one in `tls.key` is; remove it"
         }
         Kind::Unknown => {

@@ -1,4 +1,4 @@
-//! The certificate and key with which a node identifies itself, and the authorities that it trusts.
+//! A node's TLS identity: its certificate and key, and the CAs that it trusts.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -13,57 +13,59 @@ use rustls::sign::CertifiedKey;
 use webpki::{KeyUsage, anchor_from_trusted_cert};
 
 use super::files::{File, Files};
-use super::parts::Place;
-use super::revocation::{Doubt, Signers};
+use super::parts::Position;
+use super::revocation::{CrlProblem, Signers};
 use super::trust::Trust;
 use super::x509::Certificate;
 use crate::types::error::StartError;
 
-/// What to use in place of an algorithm that is not supported.
+/// The advice that errors give for an unsupported algorithm.
 const SUPPORTED: &str =
     "use P-256, P-384, Ed25519 or RSA of 2048 to 4096 bits, with SHA-256 or SHA-384";
 
-/// The most warnings about parts of the files.
-const UNUSED_MAX: usize = 8;
+/// The maximum number of warnings about unused items in the files.
+const MAX_UNUSED_WARNINGS: usize = 8;
 
-/// The certificate and key of a node, and the authorities that it trusts.
+/// A node's certificate and key, and the CAs that it trusts.
 #[derive(Debug)]
 pub(super) struct Identity {
     pub(super) own: Arc<CertifiedKey>,
-    /// When the certificate is valid, in seconds since 1970. `None` for an anonymous identity.
+    /// The certificate's validity period, in Unix seconds. `None` for an anonymous identity.
     pub(super) validity: Option<RangeInclusive<u64>>,
-    /// Whether the node's own revocation lists have the certificate.
+    /// Whether the node's own CRLs revoke its certificate.
     pub(super) is_revoked: bool,
-    /// `None` if the node checks no certificates.
+    /// `None` if the node does not verify certificates.
     pub(super) trust: Option<Arc<Trust>>,
-    /// A warning for each part of the files that does not count.
+    /// A warning for each item in the files that is ignored.
     pub(super) unused: Vec<String>,
 }
 
 impl Identity {
-    /// A key and a certificate that say nothing of the node. They serve nodes that prove a secret.
+    /// Generates an anonymous key and certificate, for nodes that authenticate by shared secret.
     pub(super) fn anonymous(provider: &CryptoProvider) -> Result<Self, StartError> {
         let own = anonymous_key(provider);
         let own = own.map_err(|error| StartError::NoTlsKey { error: error.to_string() })?;
         Ok(Self { own, validity: None, is_revoked: false, trust: None, unused: Vec::new() })
     }
 
-    /// The identity in these files. Fails if they do not fit together, or if peers with the same
-    /// authority would refuse it. A list that revokes the node itself is no reason to fail: it may
-    /// revoke others, too. Nor are the lists of the files `in_use`, which must not block a new
-    /// certificate or authority.
+    /// Loads the identity from `files`. Fails if they are inconsistent, or if peers with the same
+    /// CA would reject the certificate.
+    ///
+    /// A CRL that revokes this node is accepted, because it may revoke other nodes too. So is an
+    /// unusable CRL file that is unchanged from `in_use`, because it must not block a new
+    /// certificate or CA.
     pub(super) fn new(
         files: &Files,
         in_use: Option<&Files>,
         name: Option<&NodeName>,
         provider: &CryptoProvider,
     ) -> Result<Self, StartError> {
-        let (chain, places) = files.certificate.certificates()?;
+        let (chain, positions) = files.certificate.certificates()?;
         let own = Arc::new(certified_key(chain, files, provider)?);
         let chain = read_all(&own.cert);
         let algorithms = provider.signature_verification_algorithms;
         let mut unused = files.unused()?;
-        unused.extend(strays(&chain, &places, &files.certificate, algorithms));
+        unused.extend(unused_chain_warnings(&chain, &positions, &files.certificate, algorithms));
         let mut periods = chain.iter().map(|certificate| certificate.validity.clone());
         let Some(authority) = &files.authority else {
             let own = Arc::clone(&own);
@@ -74,12 +76,12 @@ impl Identity {
         let check = |trust: &Trust, usage| {
             trust.check(&own.cert[0], &own.cert[1..], name, usage, UnixTime::now())
         };
-        let (certificates, places) = authority.certificates()?;
+        let (certificates, positions) = authority.certificates()?;
         let mut trust = trust(&certificates, authority, provider)?;
         let end = check(&trust, KeyUsage::server_auth())
             .and_then(|_| check(&trust, KeyUsage::client_auth()))
             .map_err(|error| {
-                files.certificate.unusable(refusal(error, &own.cert, &certificates, name))
+                files.certificate.unusable(explain_rejection(error, &own.cert, &certificates, name))
             })?;
         let authorities = &read_all(&certificates);
         let signers = Signers { algorithms, authorities, intermediates: &chain[1..] };
@@ -87,13 +89,14 @@ impl Identity {
             let is_new = in_use.is_none_or(|old| old.revocation_list != files.revocation_list);
             unused.extend(add_lists(&mut trust, file, is_new, &signers)?);
         }
-        for ((certificate, anchor), place) in authorities.iter().zip(&trust.authorities).zip(places)
+        for ((certificate, anchor), position) in
+            authorities.iter().zip(&trust.authorities).zip(positions)
         {
             if trust.revoked.contains(anchor) {
-                unused.push(authority.remark(place, "this authority is revoked; remove it"));
+                unused.push(authority.warning(position, "this authority is revoked; remove it"));
             } else if !certificate.can_sign(algorithms) {
                 let text = format!("this authority is not used, because of its key; {SUPPORTED}");
-                unused.push(authority.remark(place, &text));
+                unused.push(authority.warning(position, &text));
             }
         }
         let is_revoked = check(&trust, KeyUsage::server_auth()) == Err(TlsError::Revoked);
@@ -109,59 +112,68 @@ impl Identity {
     }
 }
 
-/// Reads certificates of a [`File`], which has checked that all can be read.
+/// Parses certificates from a [`File`], which has already checked that they are well-formed.
 fn read_all<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<Certificate<'a>> {
     certificates.iter().filter_map(|der| Certificate::read(der)).collect()
 }
 
-/// Names the certificates behind the first one that have issued no other, such as an appended renewal.
-fn strays(
+/// Warns of each certificate after the first that has issued no other one in the chain, such as a
+/// renewed certificate that was appended by mistake.
+fn unused_chain_warnings(
     chain: &[Certificate<'_>],
-    places: &[Place],
+    positions: &[Position],
     file: &File,
     algorithms: WebPkiSupportedAlgorithms,
 ) -> Vec<String> {
     let text = "this certificate is not used: the first one is the node's, and only its \
                 intermediates may follow; remove it, or put it first";
-    let is_stray = |at: &usize| !chain.iter().any(|other| chain[*at].has_issued(other, algorithms));
-    (1..chain.len()).filter(is_stray).map(|at| file.remark(places[at], text)).collect()
+    let is_unused =
+        |at: &usize| !chain.iter().any(|other| chain[*at].has_issued(other, algorithms));
+    (1..chain.len()).filter(is_unused).map(|at| file.warning(positions[at], text)).collect()
 }
 
-/// Lets the lists of a file count, and names those that may not. A new file fails if none can count.
+/// Adds a file's CRLs to `trust`, and returns warnings for those that may not apply. A new file is
+/// an error if none of its CRLs can apply.
 fn add_lists(
     trust: &mut Trust,
     file: &File,
     is_new: bool,
     signers: &Signers<'_>,
 ) -> Result<Vec<String>, StartError> {
-    let (lists, places) = file.revocation_lists()?;
-    let doubts: Vec<_> = lists.iter().map(|list| signers.doubt(list)).collect();
-    if let Some(first) = doubts[0]
+    let (lists, positions) = file.revocation_lists()?;
+    let problems: Vec<_> = lists.iter().map(|list| signers.problem(list)).collect();
+    if let Some(first) = problems[0]
         && is_new
-        && doubts.iter().all(|doubt| doubt.is_some_and(Doubt::is_final))
+        && problems.iter().all(|problem| problem.is_some_and(CrlProblem::is_fatal))
     {
         return Err(file.unusable(format!(
             "no authority has signed a list in it that the node can check; the first list {}",
             first.describe(&lists[0])
         )));
     }
-    let remarks = doubts.iter().zip(&lists).zip(places).filter_map(|((doubt, list), place)| {
-        Some(file.remark(place, &format!("this revocation list {}", (*doubt)?.describe(list))))
-    });
-    let remarks = remarks.collect();
-    let judged = trust.authorities.iter().zip(signers.revoked(&lists));
-    // An authority may have a second certificate for the same key, which is not revoked.
-    let (revoked, sound): (Vec<_>, Vec<_>) = judged.partition(|(_, is_revoked)| *is_revoked);
-    let revoked = revoked.into_iter().filter(|(anchor, _)| !sound.contains(&(anchor, false)));
+    let warnings =
+        problems.iter().zip(&lists).zip(positions).filter_map(|((problem, list), position)| {
+            Some(
+                file.warning(
+                    position,
+                    &format!("this revocation list {}", (*problem)?.describe(list)),
+                ),
+            )
+        });
+    let warnings = warnings.collect();
+    let statuses = trust.authorities.iter().zip(signers.revoked(&lists));
+    // A CA stays trusted if it has a second, unrevoked certificate for the same key.
+    let (revoked, unrevoked): (Vec<_>, Vec<_>) = statuses.partition(|(_, is_revoked)| *is_revoked);
+    let revoked = revoked.into_iter().filter(|(anchor, _)| !unrevoked.contains(&(anchor, false)));
     trust.revoked = revoked.map(|(anchor, _)| anchor.clone()).collect();
     trust.lists = lists;
-    Ok(remarks)
+    Ok(warnings)
 }
 
-/// Replaces the warnings over the limit with their number.
+/// Truncates the warnings to the limit, and appends how many were omitted.
 fn bounded(mut warnings: Vec<String>) -> Vec<String> {
-    if let Some(more @ 1..) = warnings.len().checked_sub(UNUSED_MAX) {
-        warnings.truncate(UNUSED_MAX);
+    if let Some(more @ 1..) = warnings.len().checked_sub(MAX_UNUSED_WARNINGS) {
+        warnings.truncate(MAX_UNUSED_WARNINGS);
         warnings.push(format!("{more} more parts of the files of `[tls]` are not used"));
     }
     warnings
@@ -199,8 +211,8 @@ fn trust(
     Ok(Trust::new(authorities, provider.signature_verification_algorithms))
 }
 
-/// Says why other nodes would refuse this node's own certificate.
-fn refusal(
+/// Explains why other nodes would reject this node's certificate.
+fn explain_rejection(
     error: TlsError,
     chain: &[CertificateDer<'_>],
     authorities: &[CertificateDer<'_>],
@@ -231,7 +243,7 @@ fn refusal(
     format!("other nodes would refuse it: this node's certificate {why}")
 }
 
-/// The name of an unsupported key of an issuer in the chain, or of an unsupported signature.
+/// Names the first unsupported issuer key type or signature algorithm in the chain.
 fn unsupported(
     chain: &[CertificateDer<'_>],
     authorities: &[CertificateDer<'_>],

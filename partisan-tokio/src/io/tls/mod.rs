@@ -1,8 +1,7 @@
-//! Encryption of connections by TLS 1.3, certificates and shared secrets.
+//! TLS 1.3 encryption, authenticated by certificates or shared secrets.
 //!
-//! [`partisan_proto::connections::tls`] has the rules of the handshake. Nodes with a secret need no
-//! certificates. This module adds those of a configured authority: their files, their checks and
-//! their renewal.
+//! [`partisan_proto::connections::tls`] implements the handshake rules. Nodes with a secret need no
+//! certificates. This module adds CA-issued certificates: it loads, verifies and reloads them.
 
 mod config;
 mod files;
@@ -31,11 +30,11 @@ use partisan_proto::{Config, NodeName};
 use super::Machine;
 use crate::types::error::StartError;
 
-/// What a node needs to encrypt its connections: the terms for the core, and the driver's part.
+/// What a node needs to encrypt connections: the core's settings and the driver's TLS state.
 pub(crate) type Security = (Encryption, Arc<Tls>);
 
-/// Reads the files of the node's identity, and stretches its secrets. `None` if the node does not
-/// encrypt.
+/// Loads the node's TLS identity, and derives keys from its secrets. Returns `None` if the node
+/// does not encrypt.
 pub(crate) async fn prepare(
     machine: &Machine,
     name: &NodeName,
@@ -54,8 +53,8 @@ pub(crate) async fn prepare(
     Ok(Some((Encryption::new(required, keys), Arc::new(tls))))
 }
 
-/// As [`prepare`], for a protocol in which no peer says its name before TLS. Certificates may have
-/// any name.
+/// Like [`prepare`], for a protocol in which peers do not send their names before the TLS
+/// handshake. Certificates may therefore have any name.
 pub(crate) fn prepare_unnamed(
     machine: &Machine,
     tls: &TlsConfig,

@@ -1,8 +1,8 @@
-//! Divides a file into its certificates, keys and revocation lists, and accounts for all else in it.
+//! Splits a file into certificates, keys and CRLs, and reports anything that it does not recognize.
 //!
-//! The PEM reader of rustls skips what it does not recognize, such as a block behind a byte order
-//! mark. A skipped revocation list lets a revoked peer in. So this reader finds the parts, and
-//! rustls only decodes them.
+//! The PEM reader of rustls silently skips what it does not recognize, such as a block after a byte
+//! order mark. A skipped CRL would admit a revoked peer. So this module finds the items, and rustls
+//! only decodes them.
 
 use std::fmt;
 
@@ -11,27 +11,27 @@ use rustls::pki_types::pem::{PemObject, SectionKind};
 use super::x509::{Certificate, RevocationList, Signed};
 
 const DASHES: &[u8] = b"-----";
-/// What remains of the first or last line of a block whose dashes were changed.
+/// Fragments that identify a BEGIN or END line whose dashes have been mangled.
 const MARKERS: [&[u8]; 4] = [b"-BEGIN ", b"-END ", b"BEGIN CERTIFICATE", b"BEGIN X509"];
-/// The shortest word that counts as a line of Base64. PEM has 64 characters in a line.
-const BASE64_LINE_MIN: usize = 48;
+/// The minimum length of a word that is treated as Base64. A PEM line has 64 characters.
+const MIN_BASE64_LINE: usize = 48;
 
-/// One thing that a file holds.
+/// One item in a file, such as a certificate or a key.
 #[derive(Debug, PartialEq)]
-pub(super) struct Part {
-    pub(super) place: Place,
+pub(super) struct Item {
+    pub(super) position: Position,
     pub(super) kind: Kind,
     pub(super) der: Vec<u8>,
 }
 
-/// Where a part begins. Both count from 1.
+/// Where an item begins. Lines and bytes are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Place {
+pub(super) enum Position {
     Line(usize),
     Byte(usize),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(line) => write!(f, "line {line}"),
@@ -46,51 +46,55 @@ pub(super) enum Kind {
     RevocationList,
     /// A private key in this format.
     Key(SectionKind),
-    /// A private key with a password.
-    LockedKey,
+    /// A password-protected private key.
+    EncryptedKey,
     /// Another kind of PEM block, the rest of a broken one, or binary data.
     Unknown,
 }
 
-/// The parts of a file with PEM and DER in any order. The text may be in UTF-16, and blocks may be
-/// indented or lack line breaks. Comments between the parts are left out. The error is the place of a
-/// part that is damaged or cut off.
-pub(super) fn parts(file: &[u8]) -> Result<Vec<Part>, Place> {
-    let mut parts = Vec::<Part>::new();
+/// Parses a file that mixes PEM and DER in any order. The text may be UTF-16, and blocks may be
+/// indented or lack line breaks. Comments between items are skipped. The error is the position of a
+/// corrupt or truncated item.
+pub(super) fn items(file: &[u8]) -> Result<Vec<Item>, Position> {
+    let mut items = Vec::<Item>::new();
     let mut rest = file;
     let mut line = 1;
     while let [first, after_first @ ..] = rest {
         let after = if is_blank(*first) {
             after_first
         } else if Signed::may_begin(rest) {
-            let place = Place::Byte(file.len() - rest.len() + 1);
-            let (part, after) = signed(rest, place).ok_or(place)?;
-            parts.push(part);
+            let position = Position::Byte(file.len() - rest.len() + 1);
+            let (item, after) = signed(rest, position).ok_or(position)?;
+            items.push(item);
             after
         } else if let Some(block) = strip(rest, b"-----BEGIN ") {
-            read_block(block, Place::Line(line), &mut parts).ok_or(Place::Line(line))?
+            read_block(block, Position::Line(line), &mut items).ok_or(Position::Line(line))?
         } else {
             let end = rest.iter().position(|byte| b"\r\n".contains(byte)).unwrap_or(rest.len());
-            let continues = parts.last().is_some_and(|last| last.kind == Kind::Unknown);
+            let continues = items.last().is_some_and(|last| last.kind == Kind::Unknown);
             if !continues && !is_comment(&rest[..end]) {
-                parts.push(Part { place: Place::Line(line), kind: Kind::Unknown, der: Vec::new() });
+                items.push(Item {
+                    position: Position::Line(line),
+                    kind: Kind::Unknown,
+                    der: Vec::new(),
+                });
             }
             &rest[end..]
         };
         line += rest[..rest.len() - after.len()].iter().filter(|byte| **byte == b'\n').count();
         rest = after;
     }
-    Ok(parts)
+    Ok(items)
 }
 
-/// Reads a PEM block from its label on, and returns what follows it.
-fn read_block<'a>(block: &'a [u8], place: Place, parts: &mut Vec<Part>) -> Option<&'a [u8]> {
+/// Reads a PEM block, starting at its label, and returns the remaining input.
+fn read_block<'a>(block: &'a [u8], position: Position, items: &mut Vec<Item>) -> Option<&'a [u8]> {
     let (label, rest) = until_dashes(block)?;
     let (mut body, rest) = until_dashes(rest)?;
     let rest = strip(rest, &[b"END ", &label[..], DASHES].concat())?;
-    let mut add = |kind, der| parts.push(Part { place, kind, der });
+    let mut add = |kind, der| items.push(Item { position, kind, der });
     if label.starts_with(b"ENCRYPTED") || contains(&body, b"4,ENCRYPTED") {
-        add(Kind::LockedKey, Vec::new());
+        add(Kind::EncryptedKey, Vec::new());
         return Some(rest);
     }
     body.retain(|byte| !byte.is_ascii_whitespace());
@@ -98,12 +102,12 @@ fn read_block<'a>(block: &'a [u8], place: Place, parts: &mut Vec<Part>) -> Optio
     let decode = || <(SectionKind, Vec<u8>)>::from_pem_slice(&pem.concat()).ok();
     match &label[..] {
         b"CERTIFICATE" | b"X509 CRL" => {
-            // The Base64 of a file with several values in DER has them all in one block.
+            // One block may hold several DER values, if a concatenated file was Base64-encoded.
             let (_, der) = decode().filter(|(_, der)| !der.is_empty())?;
             let mut values = &der[..];
             while !values.is_empty() {
-                let (part, after) = signed(values, place)?;
-                parts.push(part);
+                let (item, after) = signed(values, position)?;
+                items.push(item);
                 values = after;
             }
         }
@@ -118,15 +122,15 @@ fn read_block<'a>(block: &'a [u8], place: Place, parts: &mut Vec<Part>) -> Optio
     Some(rest)
 }
 
-/// Reads a certificate or a revocation list in DER, and returns what follows it.
-fn signed(bytes: &[u8], place: Place) -> Option<(Part, &[u8])> {
+/// Reads a DER certificate or CRL, and returns it with the remaining input.
+fn signed(bytes: &[u8], position: Position) -> Option<(Item, &[u8])> {
     let (_, rest) = Signed::read(bytes)?;
     let der = &bytes[..bytes.len() - rest.len()];
     let kind = match Certificate::read(der) {
         Some(_) => Kind::Certificate,
         None => RevocationList::read(der).map(|_| Kind::RevocationList)?,
     };
-    Some((Part { place, kind, der: der.to_vec() }, rest))
+    Some((Item { position, kind, der: der.to_vec() }, rest))
 }
 
 /// White space, the zero bytes of UTF-16, and the bytes of all byte order marks.
@@ -134,13 +138,13 @@ fn is_blank(byte: u8) -> bool {
     byte.is_ascii_whitespace() || matches!(byte, 0 | 0xef | 0xbb | 0xbf | 0xfe | 0xff)
 }
 
-/// Whether a line outside all blocks is text for people, such as that of `openssl x509 -text`.
+/// Whether a line outside any block is a comment, such as the output of `openssl x509 -text`.
 fn is_comment(line: &[u8]) -> bool {
     let line: Vec<u8> = line.iter().copied().filter(|byte| *byte != 0).collect();
     let is_binary = line.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t');
     let is_base64 = |word: &[u8]| {
         let has = |class: fn(&u8) -> bool| word.iter().any(class);
-        word.len() >= BASE64_LINE_MIN && has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase)
+        word.len() >= MIN_BASE64_LINE && has(u8::is_ascii_uppercase) && has(u8::is_ascii_lowercase)
     };
     let mut words = line.split(|byte| !byte.is_ascii_alphanumeric() && !b"+/".contains(byte));
     let has_marker = MARKERS.iter().any(|marker| contains(&line, marker));
@@ -162,7 +166,7 @@ fn strip<'a>(bytes: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
 }
 
 fn contains(bytes: &[u8], text: &[u8]) -> bool {
-    bytes.windows(text.len()).any(|part| part == text)
+    bytes.windows(text.len()).any(|item| item == text)
 }
 
 #[cfg(test)]
@@ -203,12 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn both_parts_are_found_in_any_two_forms_that_are_joined() {
+    fn concatenated_certificates_are_found_in_any_two_encodings() {
         let [one, other] = two();
         for (first, start) in forms(&one).iter().enumerate() {
             for (second, end) in forms(&other).iter().enumerate() {
-                let found = parts(&[&start[..], end].concat()).unwrap();
-                let found: Vec<_> = found.iter().map(|part| (part.kind, &part.der)).collect();
+                let found = items(&[&start[..], end].concat()).unwrap();
+                let found: Vec<_> = found.iter().map(|item| (item.kind, &item.der)).collect();
                 let expected = [(Kind::Certificate, &one.1), (Kind::Certificate, &other.1)];
                 assert_eq!(found, expected, "forms {first} and {second}");
             }
@@ -216,10 +220,10 @@ mod tests {
     }
 
     #[test]
-    fn a_block_that_cannot_be_read_is_accounted_for_with_its_line() {
+    fn an_unreadable_block_is_reported_with_its_line() {
         let [(good, _), (pem, _)] = two();
-        let place = Place::Line(good.lines().count() + 1);
-        let after_good = |text: &str| parts(format!("{good}{text}").as_bytes());
+        let position = Position::Line(good.lines().count() + 1);
+        let after_good = |text: &str| items(format!("{good}{text}").as_bytes());
         for text in [
             format!("#{pem}"),
             pem.lines().map(|line| format!("# {line}\n")).collect(),
@@ -229,7 +233,7 @@ mod tests {
             pem.lines().filter(|line| !line.starts_with('-')).collect(),
             "PK\x03\x04".into(),
         ] {
-            let unknown = Part { place, kind: Kind::Unknown, der: Vec::new() };
+            let unknown = Item { position, kind: Kind::Unknown, der: Vec::new() };
             assert_eq!(after_good(&text).unwrap()[1..], [unknown], "{text}");
         }
         for text in [
@@ -238,17 +242,17 @@ mod tests {
             pem.replacen("\nM", "\n?", 1),
             pem.replacen("\nM", "\nA", 1),
         ] {
-            assert_eq!(after_good(&text), Err(place), "{text}");
+            assert_eq!(after_good(&text), Err(position), "{text}");
         }
     }
 
     #[test]
-    fn no_file_that_is_cut_off_passes_for_a_whole_one() {
+    fn a_truncated_file_is_rejected() {
         let [(good, _), (pem, der)] = two();
-        // The first bytes of either form are harmless text.
+        // A cut within the first `harmless` bytes leaves something that looks like a comment.
         for (last, harmless) in [(pem.trim().as_bytes(), 10), (&der, 1)] {
             for length in harmless + 1..last.len() {
-                let found = parts(&[good.as_bytes(), &last[..length]].concat());
+                let found = items(&[good.as_bytes(), &last[..length]].concat());
                 assert!(found.is_err(), "{length}: {found:?}");
             }
         }

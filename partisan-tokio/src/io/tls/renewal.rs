@@ -1,4 +1,4 @@
-//! Reads the files of a node's identity again while the node runs, and warns of what needs attention.
+//! Hot-reloads a node's TLS files, and warns of problems such as an expiring certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,25 +11,26 @@ use super::identity::Identity;
 use super::session::Tls;
 use crate::types::error::StartError;
 
-/// How long changed files must stay the same before they count. A file of authorities that is half
-/// written would end the connections of the missing ones.
-const SETTLE: Duration = Duration::from_millis(100);
+/// How long changed files must stay unchanged before they are used. A half-written CA file would
+/// otherwise close the connections to peers whose CA is still missing from it.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
 
-/// Uses new certificates, keys, authorities and revocation lists soon after their files have changed.
-/// Calls `warn` once for each thing that needs attention.
+/// Polls the files, and applies new certificates, keys, CAs and CRLs. Calls `warn` once for each
+/// problem.
 pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
     let mut last_error = None;
     let mut reported = Vec::new();
     while tls.files.lock().is_some() {
-        let concerns = tls.concerns();
-        for (_, text) in concerns.iter().filter(|(concern, _)| !reported.contains(concern)) {
+        let problems = tls.problems();
+        for (_, text) in problems.iter().filter(|(problem, _)| !reported.contains(problem)) {
             warn(text.clone());
         }
-        reported = concerns.into_iter().map(|(concern, _)| concern).collect();
+        reported = problems.into_iter().map(|(problem, _)| problem).collect();
         sleep(tls.config.reload_interval).await;
         let Some(result) = reload(&tls).await else { continue };
         let error = result.err().map(|error| error.to_string());
-        // The files may be replaced one after the other, so the first error may be early.
+        // Report an error only when it occurs twice in a row, because a reload may race with a tool
+        // that replaces the files one at a time.
         if error.is_none() || error == last_error {
             tls.failure.lock().clone_from(&error);
         }
@@ -37,7 +38,7 @@ pub(crate) async fn renew(tls: Arc<Tls>, warn: impl Fn(String)) {
     }
 }
 
-/// Uses the files if they have changed. `None` while they are being written.
+/// Applies the files if they have changed. Returns `None` while they are being written.
 async fn reload(tls: &Arc<Tls>) -> Option<Result<(), StartError>> {
     let read = async || {
         let tls = Arc::clone(tls);
@@ -48,7 +49,7 @@ async fn reload(tls: &Arc<Tls>) -> Option<Result<(), StartError>> {
     if old == new {
         return Some(Ok(()));
     }
-    sleep(SETTLE.min(tls.config.reload_interval)).await;
+    sleep(SETTLE_TIME.min(tls.config.reload_interval)).await;
     if read().await? != new {
         return None;
     }
@@ -57,8 +58,8 @@ async fn reload(tls: &Arc<Tls>) -> Option<Result<(), StartError>> {
 }
 
 impl Tls {
-    /// Uses the new files, or as many of their parts as fit together. So a broken certificate delays
-    /// no revocation, and a broken revocation list delays no renewal.
+    /// Applies the new files or, if that fails, the largest consistent subset of them. So a broken
+    /// certificate does not delay a revocation, and a broken CRL does not delay a renewal.
     fn replace(&self, old: &Files, new: &Files) -> Result<(), StartError> {
         let adopt = |files: Files| {
             let identity = Identity::new(&files, Some(old), self.name.as_ref(), &self.provider)?;

@@ -1,43 +1,43 @@
-//! What the revocation lists mean for the authorities of a node, and which lists cannot count.
+//! Works out which CAs the CRLs revoke, and which CRLs cannot be applied.
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 
 use super::x509::{Certificate, RevocationList};
 
-/// The certificates whose keys a node knows before it meets a peer.
+/// The potential CRL signers that a node knows before any peer presents a chain.
 pub(super) struct Signers<'a> {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) authorities: &'a [Certificate<'a>],
-    /// Those behind the node's own certificate.
+    /// The intermediates in the node's own certificate chain.
     pub(super) intermediates: &'a [Certificate<'a>],
 }
 
-/// Why a list may not count.
+/// Why a CRL may not apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
-    /// No node can check its signature.
+pub(super) enum CrlProblem {
+    /// Its signature algorithm is not supported.
     Unsupported,
-    /// It has the name of a root, and another key has signed it.
+    /// Its issuer name is that of a trusted root, but a different key has signed it.
     OtherKey,
-    /// It counts only if a peer shows its signer as an intermediate.
+    /// Its signer is unknown, so it applies only to peers whose chain includes that signer.
     UnknownSigner,
-    /// It has entries for certificates of other issuers, which do not count.
+    /// It is an indirect CRL. Its entries for other issuers' certificates are ignored.
     Indirect,
 }
 
 impl Signers<'_> {
-    /// `None` if the whole list counts.
-    pub(super) fn doubt(&self, list: &RevocationList) -> Option<Doubt> {
+    /// Checks a CRL's signer and scope. Returns `None` if the whole CRL applies.
+    pub(super) fn problem(&self, list: &RevocationList) -> Option<CrlProblem> {
         let mut named = self.all().filter(|signer| signer.subject == list.issuer);
         let is_its_root = |it: &Certificate<'_>| it.subject == list.issuer && it.is_root();
-        if named.any(|signer| list.signed().is_by(signer.public_key, self.algorithms)) {
-            list.is_indirect.then_some(Doubt::Indirect)
+        if named.any(|signer| list.signed().is_signed_by(signer.public_key, self.algorithms)) {
+            list.is_indirect.then_some(CrlProblem::Indirect)
         } else if !list.signed().is_supported(self.algorithms) {
-            Some(Doubt::Unsupported)
+            Some(CrlProblem::Unsupported)
         } else if self.authorities.iter().any(is_its_root) {
-            Some(Doubt::OtherKey)
+            Some(CrlProblem::OtherKey)
         } else {
-            Some(Doubt::UnknownSigner)
+            Some(CrlProblem::UnknownSigner)
         }
     }
 
@@ -71,9 +71,9 @@ impl Signers<'_> {
     }
 }
 
-impl Doubt {
-    /// Whether the list can revoke nothing.
-    pub(super) fn is_final(self) -> bool {
+impl CrlProblem {
+    /// Whether the CRL can never revoke anything.
+    pub(super) fn is_fatal(self) -> bool {
         matches!(self, Self::Unsupported | Self::OtherKey)
     }
 

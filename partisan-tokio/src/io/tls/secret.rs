@@ -1,4 +1,4 @@
-//! Shared secrets: making one, and stretching it into a key.
+//! Key stretching for shared secrets, at startup and when a secret is rotated.
 
 use partisan_proto::config::{Encryption, Secret, StretchedKey};
 use partisan_proto::connections::tls::stretch;
@@ -7,8 +7,8 @@ use partisan_proto::{ClusterName, ConfigError};
 use super::config::EncryptionMode;
 use super::session::Tls;
 
-/// Derives the key of each secret. This takes a part of a second, on a thread of its own. `None` if the
-/// runtime is shutting down.
+/// Derives a key from each secret, on the blocking pool because that takes a fraction of a second.
+/// Returns `None` if the runtime is shutting down.
 pub(super) async fn stretch_all(
     secrets: Vec<Secret>,
     cluster: ClusterName,
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_runtime_that_has_stopped_gives_no_keys_instead_of_an_empty_list() {
+    fn stretching_on_a_stopped_runtime_returns_none() {
         let stopped =
             tokio::runtime::Builder::new_current_thread().build().unwrap().handle().clone();
         let keys = stretch_all(vec![Secret("a shared secret!".into())], "c".parse().unwrap());

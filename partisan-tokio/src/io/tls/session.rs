@@ -1,4 +1,4 @@
-//! Turns connections to TLS 1.3.
+//! Upgrades connections to TLS 1.3.
 
 use std::io;
 use std::sync::Arc;
@@ -20,23 +20,23 @@ use crate::types::error::StartError;
 use crate::types::sync::Mutex;
 use crate::types::watch;
 
-/// How much is read from a socket at once. `rustls` alone asks for 4 KiB, and a record may have four
-/// times as much.
+/// The size of the read buffer. Without it `rustls` reads only 4 KiB at a time, while a TLS record
+/// can be 16 KiB.
 const READ_CHUNK: usize = 32 << 10;
 
 /// An encrypted connection.
 pub(crate) type Encrypted = TlsStream<BufReader<Tcp>>;
 
-/// Turns the connections of a node to TLS.
+/// Upgrades a node's connections to TLS.
 pub(crate) struct Tls {
     pub(super) provider: Arc<CryptoProvider>,
-    /// The name that the node's own certificate must have. `None` if certificates may have any name.
+    /// The name that the node's own certificate must have. `None` if any name is allowed.
     pub(super) name: Option<NodeName>,
     pub(super) config: TlsConfig,
     pub(super) identities: watch::Sender<Arc<Identity>>,
     /// The files from which the identity was read.
     pub(super) files: Mutex<Option<Files>>,
-    /// Why the present files are not in use.
+    /// Why the files on disk could not be applied, if the last reloads failed.
     pub(super) failure: Mutex<Option<String>>,
 }
 
@@ -69,8 +69,8 @@ impl Tls {
         Arc::clone(&self.identities.borrow())
     }
 
-    /// Turns a connection that this node dialed to TLS. Without a greeting the peer's certificate may
-    /// have any name.
+    /// Runs the client handshake on a connection that this node dialed. Without a greeting, the
+    /// peer's certificate may have any name.
     pub(crate) async fn connect(
         &self,
         stream: Stream,
@@ -84,7 +84,7 @@ impl Tls {
         self.session(stream.into(), &identity, greeting)
     }
 
-    /// Turns a connection that this node accepted to TLS. `greeting` is the same.
+    /// Runs the server handshake on an accepted connection. `greeting` is as in [`Tls::connect`].
     pub(crate) async fn accept(
         &self,
         stream: Stream,
@@ -103,7 +103,7 @@ impl Tls {
         Credentials { provider, own, check: identity.trust.clone().map(|trust| trust as _) }
     }
 
-    /// What a handshake with this identity has shown.
+    /// Captures the result of a completed handshake: the channel binding and the certificates.
     fn session(
         &self,
         stream: Encrypted,
@@ -119,7 +119,7 @@ impl Tls {
             binding: binding.map_err(io::Error::other)?,
             role,
             peer: greeting.map(|greeting| greeting.peer().clone()),
-            takes_renewals: state.alpn_protocol().is_some(),
+            supports_renewals: state.alpn_protocol().is_some(),
             identities: self.identities.subscribe(),
             own: Arc::clone(&identity.own),
             chain: state.peer_certificates().unwrap_or_default().to_vec(),
@@ -128,7 +128,7 @@ impl Tls {
     }
 }
 
-/// Why a connection ended with this error.
+/// Maps an I/O error on a connection to its close reason.
 pub(crate) fn close_reason(error: &io::Error) -> CloseReason {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(error) => CloseReason::Tls(tls::cause(error)),

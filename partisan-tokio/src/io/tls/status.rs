@@ -1,4 +1,4 @@
-//! What an operator should know about the certificate of a node, and about its encryption.
+//! The status of a node's certificate, and the warnings about it for operators.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,10 +8,10 @@ use rustls::pki_types::UnixTime;
 use super::session::Tls;
 
 const DAY: u64 = 24 * 60 * 60;
-/// The first warning comes no earlier than this many seconds before the expiry.
-const NOTICE_MAX: u64 = 30 * DAY;
-/// The shortest time between two warnings of the expiry, in seconds.
-const NOTICE_MIN: u64 = 10;
+/// How long before the expiry the first warning may come at the earliest, in seconds.
+const MAX_NOTICE: u64 = 30 * DAY;
+/// The minimum interval between two expiry warnings, in seconds.
+const MIN_NOTICE: u64 = 10;
 
 /// The state of the certificate that a node uses, as [`Node::certificate`](crate::Node::certificate)
 /// reports it.
@@ -20,16 +20,16 @@ const NOTICE_MIN: u64 = 10;
 pub struct CertificateStatus {
     /// When the certificate expires, or an intermediate certificate if that is earlier.
     pub expires: SystemTime,
-    /// Whether the files have changed and cannot be used, so that earlier ones stay in use.
+    /// Whether the files have changed but cannot be used, so that the previous ones stay in use.
     pub renewal_failed: bool,
-    /// What needs attention now, and what to do. Empty if all is well.
+    /// The current problems, each with advice on how to fix it. Empty if there are none.
     pub warnings: Vec<String>,
 }
 
-/// Something that needs attention. The node warns once of each value.
+/// A certificate problem. The node warns once for each distinct value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Concern {
-    /// Holds how often the remaining time has halved since the first warning.
+pub(super) enum Problem {
+    /// Counts how often the remaining time has halved. Each halving triggers a new warning.
     ExpiresSoon(u32),
     Expired,
     Revoked,
@@ -42,66 +42,67 @@ impl Tls {
     /// The state of the node's certificate. `None` if it uses none.
     pub(crate) fn status(&self) -> Option<CertificateStatus> {
         let end = *self.identity().validity.as_ref()?.end();
-        let concerns = self.concerns();
+        let problems = self.problems();
         Some(CertificateStatus {
             expires: UNIX_EPOCH.checked_add(Duration::from_secs(end))?,
-            renewal_failed: concerns.iter().any(|(it, _)| matches!(it, Concern::NotRenewed(_))),
-            warnings: concerns.into_iter().map(|(_, text)| text).collect(),
+            renewal_failed: problems.iter().any(|(it, _)| matches!(it, Problem::NotRenewed(_))),
+            warnings: problems.into_iter().map(|(_, text)| text).collect(),
         })
     }
 
-    /// What needs attention now, each with its text.
-    pub(super) fn concerns(&self) -> Vec<(Concern, String)> {
+    /// The current problems, each with its warning text.
+    pub(super) fn problems(&self) -> Vec<(Problem, String)> {
         let identity = self.identity();
         let now = UnixTime::now().as_secs();
         let mut all = Vec::from_iter(identity.validity.as_ref().and_then(|it| expiry(it, now)));
         if identity.is_revoked {
             let text =
                 "this node's certificate is revoked, so other nodes refuse it; issue a new one";
-            all.push((Concern::Revoked, text.into()));
+            all.push((Problem::Revoked, text.into()));
         }
         if let Some(error) = self.failure.lock().clone() {
             let text = format!("the old certificates stay in use: {error}");
-            all.push((Concern::NotRenewed(error), text));
+            all.push((Problem::NotRenewed(error), text));
         }
         let mut lists = identity.trust.iter().flat_map(|trust| &trust.lists);
         if lists.any(|list| list.next_update.is_some_and(|next| next < now)) {
             let text = "a list in `tls.revocation_list` is past its next update, and stays in use; \
                         get the present one from the authority";
-            all.push((Concern::StaleList, text.into()));
+            all.push((Problem::StaleList, text.into()));
         }
         all.extend(
-            identity.unused.iter().map(|text| (Concern::Unused(text.clone()), text.clone())),
+            identity.unused.iter().map(|text| (Problem::Unused(text.clone()), text.clone())),
         );
         all
     }
 }
 
-/// Warns in the last quarter of a certificate's life. Most tools renew before its last third.
-fn expiry(validity: &RangeInclusive<u64>, now: u64) -> Option<(Concern, String)> {
+/// Warns during the last quarter of a certificate's lifetime. By then a renewal is overdue, because
+/// most tools renew before the last third.
+fn expiry(validity: &RangeInclusive<u64>, now: u64) -> Option<(Problem, String)> {
     let Some(left) = validity.end().checked_sub(now) else {
         let text = "this node's certificate has expired, so other nodes refuse it; renew it";
-        return Some((Concern::Expired, text.into()));
+        return Some((Problem::Expired, text.into()));
     };
-    let notice = (validity.end().saturating_sub(*validity.start()) / 4).min(NOTICE_MAX);
+    let notice = (validity.end().saturating_sub(*validity.start()) / 4).min(MAX_NOTICE);
     if left > notice {
         return None;
     }
-    let halvings = (notice / left.max(NOTICE_MIN)).checked_ilog2().unwrap_or(0);
+    let halvings = (notice / left.max(MIN_NOTICE)).checked_ilog2().unwrap_or(0);
     let units = [(DAY, "days"), (60 * 60, "hours"), (60, "minutes")];
     let (unit, name) = units.into_iter().find(|(unit, _)| left >= 2 * unit).unwrap_or((1, "s"));
     let text = format!(
         "this node's certificate expires in {} {name}, and other nodes refuse it then; renew it",
         left / unit
     );
-    Some((Concern::ExpiresSoon(halvings), text))
+    Some((Problem::ExpiresSoon(halvings), text))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The warnings during the life of a certificate, each when it is new.
+    /// The distinct warnings over a certificate's lifetime, checked every `step` seconds.
     fn warnings(life: u64, step: usize) -> Vec<String> {
         let times = (0..=life + step as u64).step_by(step);
         let mut all: Vec<_> = times.filter_map(|now| expiry(&(0..=life), now)).collect();
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_expiry_is_told_in_good_time_and_again_when_the_rest_has_halved() {
+    fn the_expiry_warning_comes_early_and_repeats_when_the_remaining_time_halves() {
         let [first, second, last] = &warnings(120, 1)[..] else { panic!() };
         assert!(first.contains("in 30 s") && second.contains("in 15 s"), "{first}, {second}");
         assert!(last.contains("has expired"));

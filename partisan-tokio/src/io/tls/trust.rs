@@ -1,4 +1,4 @@
-//! The authorities that a node trusts, and the certificates that they have revoked.
+//! Certificate verification against the trusted CAs and their CRLs.
 
 use partisan_proto::NodeName;
 use partisan_proto::connections::tls::CertificateCheck;
@@ -10,7 +10,7 @@ use webpki::{EndEntityCert, Error, KeyUsage, VerifiedPath, spki_for_anchor};
 
 use super::x509::{Certificate, RevocationList};
 
-/// How a certificate names a node by its whole name, in a URI.
+/// The URI scheme with which a certificate identifies a node by its full name.
 const SCHEME: &str = "partisan:";
 
 /// Decides whether a certificate is valid.
@@ -18,7 +18,7 @@ const SCHEME: &str = "partisan:";
 pub(super) struct Trust {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) authorities: Vec<TrustAnchor<'static>>,
-    /// Those of them that are revoked. They stay in `authorities`, so that a refusal names this cause.
+    /// The revoked CAs. They stay in `authorities`, so that the error says "revoked", not "unknown".
     pub(super) revoked: Vec<TrustAnchor<'static>>,
     pub(super) lists: Vec<RevocationList>,
 }
@@ -41,7 +41,7 @@ impl CertificateCheck for Trust {
 }
 
 impl Trust {
-    /// Trusts these authorities, without revocation lists.
+    /// Trusts these CAs, without any CRLs.
     pub(super) fn new(
         authorities: Vec<TrustAnchor<'static>>,
         algorithms: WebPkiSupportedAlgorithms,
@@ -49,8 +49,8 @@ impl Trust {
         Self { algorithms, authorities, revoked: Vec::new(), lists: Vec::new() }
     }
 
-    /// Checks a certificate, which must name `node` if that is given. Returns the last second in which
-    /// it and its intermediates are valid.
+    /// Verifies a certificate, which must identify `node` if that is given. Returns the earliest
+    /// expiry of the certificate and its intermediates, in Unix seconds.
     pub(super) fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -66,11 +66,21 @@ impl Trust {
             true => Err(Error::CertRevoked),
             false => Ok(()),
         };
-        let more: Option<&dyn Fn(&VerifiedPath<'_>) -> _> = Some(&not_revoked);
+        // `webpki` gets no CRLs, because the `not_revoked` callback checks them instead.
+        let revocation = None;
+        let verify_path: Option<&dyn Fn(&VerifiedPath<'_>) -> _> = Some(&not_revoked);
         let path = certificate
-            .verify_for_usage(algorithms, authorities, intermediates, now, usage, None, more)
+            .verify_for_usage(
+                algorithms,
+                authorities,
+                intermediates,
+                now,
+                usage,
+                revocation,
+                verify_path,
+            )
             .map_err(cause)?;
-        if node.is_some_and(|node| !names(&certificate, node)) {
+        if node.is_some_and(|node| !identifies_node(&certificate, node)) {
             return Err(TlsError::WrongName);
         }
         let used = path.intermediate_certificates().chain([&*certificate]);
@@ -78,7 +88,7 @@ impl Trust {
         ends.min().flatten().ok_or(TlsError::BadCertificate)
     }
 
-    /// Whether the authority of a path is revoked, or the issuer of a certificate on it lists that.
+    /// Whether the path's trust anchor is revoked, or a certificate on it is in its issuer's CRL.
     fn revokes(&self, path: &VerifiedPath<'_>) -> bool {
         let certificates = [&**path.end_entity()].into_iter();
         let keys = path.intermediate_certificates().map(|it| it.subject_public_key_info());
@@ -93,8 +103,8 @@ impl Trust {
     }
 }
 
-/// Whether a certificate names a node: by its whole name, or by its host.
-fn names(certificate: &EndEntityCert<'_>, node: &NodeName) -> bool {
+/// Whether a certificate identifies a node, by its full name or by its host.
+fn identifies_node(certificate: &EndEntityCert<'_>, node: &NodeName) -> bool {
     let is_name = |uri: &str| uri.strip_prefix(SCHEME) == Some(node.as_str());
     let host = ServerName::try_from(node.host().unwrap_or(node.as_str()));
     let has_host = |host| certificate.verify_is_valid_for_subject_name(&host).is_ok();

@@ -1,10 +1,11 @@
-//! Keeps an encrypted connection open only while the peer's certificate is valid, and shows renewed
-//! certificates on it.
+//! Closes an encrypted connection once the peer's certificate is no longer valid, and exchanges
+//! renewed certificates in-band.
 //!
-//! A renewed certificate is shown within each open connection, signed for that TLS session. A new
-//! session would fire monitors and lose plain messages, and trust by name would keep the connection of
-//! a stolen key open. The price is one control message that only drivers understand, and one task for
-//! each connection with certificates.
+//! A node presents its renewed certificate on each open connection, with a signature over that TLS
+//! session's channel binding. The alternatives are worse: reconnecting would fire monitors and lose
+//! plain messages, and trusting the peer's name would keep a stolen key's connection open. The cost
+//! is one control message that only drivers understand, and one task for each connection with
+//! certificates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +24,10 @@ use super::identity::Identity;
 use super::trust::Trust;
 use crate::types::watch;
 
-/// The longest wait before the clock is read again. It may have jumped.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+/// The maximum sleep between two reads of the wall clock, which may jump.
+const MAX_CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The schemes of TLS 1.3 with which a key signs a renewal.
+/// The TLS 1.3 signature schemes with which a renewal may be signed.
 const SCHEMES: [SignatureScheme; 4] = [
     SignatureScheme::ED25519,
     SignatureScheme::ECDSA_NISTP256_SHA256,
@@ -39,32 +40,33 @@ pub(crate) type Renewal = Option<Box<RenewedCertificate>>;
 
 type Chain = Vec<CertificateDer<'static>>;
 
-/// What the two sides of one TLS session have shown.
+/// The certificates that both sides of one TLS session have presented.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) binding: TlsBinding,
-    /// The side of this node.
+    /// Whether this node dialed or accepted the connection.
     pub(super) role: Role,
     /// The name that the peer's certificate must have.
     pub(super) peer: Option<NodeName>,
     /// Whether the peer understands renewals.
-    pub(super) takes_renewals: bool,
+    pub(super) supports_renewals: bool,
     pub(super) identities: watch::Receiver<Arc<Identity>>,
-    /// The certificate that this node showed last.
+    /// The certificate that this node presented most recently.
     pub(super) own: Arc<CertifiedKey>,
     /// The peer's certificate and its intermediates.
     pub(super) chain: Chain,
 }
 
 impl Session {
-    /// Whether this node has a certificate from files. Otherwise there is nothing to watch.
+    /// Whether this node has a configured certificate. Otherwise there is nothing to monitor.
     pub(crate) fn is_certified(&self) -> bool {
         let identity = self.identities.borrow();
         identity.trust.is_some() || identity.validity.is_some()
     }
 
-    /// Waits until the peer's certificate has expired, is revoked, or its authority is dropped. The
-    /// connection must end then. Meanwhile sends this node's renewals, and takes those of the peer.
+    /// Returns once the peer's certificate has expired, is revoked, or its CA is no longer trusted.
+    /// The caller must then close the connection. Until then, this sends the local node's renewals
+    /// and applies the peer's.
     pub(crate) async fn until_invalid(
         mut self,
         renewals: Option<watch::Receiver<Renewal>>,
@@ -73,30 +75,30 @@ impl Session {
         let mut renewals = renewals.unwrap_or_else(|| watch::channel(None).1);
         loop {
             let identity = Arc::clone(&self.identities.borrow_and_update());
-            if self.takes_renewals && identity.own.cert != self.own.cert {
+            if self.supports_renewals && identity.own.cert != self.own.cert {
                 self.own = Arc::clone(&identity.own);
                 self.sign().into_iter().for_each(&mut send);
             }
             let renewal = renewals.borrow_and_update().clone();
-            let end = match &identity.trust {
+            let expiry = match &identity.trust {
                 Some(trust) => self.check(trust, renewal.as_deref()),
                 None => Ok(u64::MAX),
             };
-            let end = match end {
-                Ok(end) => end,
+            let expiry = match expiry {
+                Ok(expiry) => expiry,
                 Err(error) => return error,
             };
             tokio::select! {
                 biased;
                 Ok(()) = self.identities.changed() => {}
                 Ok(()) = renewals.changed() => {}
-                () = after(end) => {}
+                () = sleep_past(expiry) => {}
             }
         }
     }
 
-    /// Returns the last second in which the peer's certificate is valid. A renewal that is refused now
-    /// is tried again each time: this node's clock or its authorities may be behind those of the peer.
+    /// Returns the expiry of the peer's certificate, in Unix seconds. A rejected renewal is retried
+    /// on each call, because this node's clock or CA file may lag behind the peer's.
     fn check(
         &mut self,
         trust: &Trust,
@@ -111,19 +113,19 @@ impl Session {
                 chain.split_first().ok_or(TlsError::NoCertificate)?;
             trust.check(certificate, intermediates, self.peer.as_ref(), usage, UnixTime::now())
         };
-        let Some(renewed) = renewal.and_then(|renewal| self.proven_chain(trust, renewal)) else {
+        let Some(renewed) = renewal.and_then(|renewal| self.verified_chain(trust, renewal)) else {
             return check(&self.chain);
         };
-        let end = check(&renewed);
-        if end.is_err() {
-            return check(&self.chain).or(end);
+        let expiry = check(&renewed);
+        if expiry.is_err() {
+            return check(&self.chain).or(expiry);
         }
         self.chain = renewed;
-        end
+        expiry
     }
 
-    /// The certificates of a renewal, if the peer has signed it with their key for this connection.
-    fn proven_chain(&self, trust: &Trust, renewal: &RenewedCertificate) -> Option<Chain> {
+    /// Returns a renewal's chain, if the peer signed it with the new key and for this connection.
+    fn verified_chain(&self, trust: &Trust, renewal: &RenewedCertificate) -> Option<Chain> {
         let chain: Chain = renewal.chain.iter().map(|der| der.to_vec().into()).collect();
         let sender = match self.role {
             Role::Connector => Role::Acceptor,
@@ -137,8 +139,9 @@ impl Session {
         Some(chain)
     }
 
-    /// Shows the present certificate. The peer refuses one that is too long for the message. Then the
-    /// connection ends with the earlier certificate, and the next one shows the new one.
+    /// Builds a renewal with the current certificate. A chain that exceeds the message's bounds is
+    /// truncated, so the peer rejects it. The connection then closes when the old certificate
+    /// expires, and the next handshake presents the new one.
     fn sign(&self) -> Option<RenewedCertificate> {
         let CertifiedKey { cert: chain, key, .. } = &*self.own;
         let signer = key.choose_scheme(&SCHEMES)?;
@@ -152,10 +155,13 @@ impl Session {
     }
 }
 
-/// Waits until this second of the wall clock is over.
-async fn after(second: u64) {
+/// Waits until the wall clock is past this Unix timestamp.
+async fn sleep_past(second: u64) {
     while let Some(left) = second.checked_sub(UnixTime::now().as_secs()) {
-        sleep(Duration::from_secs(left).clamp(CLOCK_INTERVAL / 100, CLOCK_INTERVAL)).await;
+        sleep(
+            Duration::from_secs(left).clamp(MAX_CLOCK_POLL_INTERVAL / 100, MAX_CLOCK_POLL_INTERVAL),
+        )
+        .await;
     }
 }
 
@@ -165,7 +171,7 @@ mod tests {
     use rustls::crypto::ring;
 
     #[test]
-    fn a_renewal_counts_only_with_its_key_in_its_session_and_in_its_direction() {
+    fn a_renewal_is_bound_to_its_key_session_and_direction() {
         #[allow(deprecated, reason = "as in `Tls::new`")]
         let provider = ring::default_provider();
         let session = |role, binding| {
@@ -174,17 +180,17 @@ mod tests {
             let identities = watch::channel(identity).1;
             let binding = TlsBinding([binding; 32]);
             let chain = Vec::new();
-            Session { binding, role, peer: None, takes_renewals: true, identities, own, chain }
+            Session { binding, role, peer: None, supports_renewals: true, identities, own, chain }
         };
         let algorithms = provider.signature_verification_algorithms;
         let trust = Trust::new(Vec::new(), algorithms);
         let sender = session(Role::Connector, 1);
         let receiver = session(Role::Acceptor, 1);
         let renewal = sender.sign().unwrap();
-        assert_eq!(receiver.proven_chain(&trust, &renewal), Some(sender.own.cert.clone()));
-        assert_eq!(session(Role::Acceptor, 2).proven_chain(&trust, &renewal), None);
-        assert_eq!(sender.proven_chain(&trust, &renewal), None);
+        assert_eq!(receiver.verified_chain(&trust, &renewal), Some(sender.own.cert.clone()));
+        assert_eq!(session(Role::Acceptor, 2).verified_chain(&trust, &renewal), None);
+        assert_eq!(sender.verified_chain(&trust, &renewal), None);
         let copied = RenewedCertificate { chain: receiver.sign().unwrap().chain, ..renewal };
-        assert_eq!(receiver.proven_chain(&trust, &copied), None);
+        assert_eq!(receiver.verified_chain(&trust, &copied), None);
     }
 }

@@ -1,5 +1,5 @@
-//! Reads the fields of certificates and revocation lists (RFC 5280) that `webpki` does not show.
-//! Nothing here decides whether a certificate is to be trusted.
+//! Parses the fields of certificates and CRLs (RFC 5280) that `webpki` does not expose. This module
+//! makes no trust decisions.
 
 use std::ops::RangeInclusive;
 
@@ -15,10 +15,10 @@ const GENERALIZED_TIME: u8 = 0x18;
 const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 const EXTENSIONS: u8 = 0xa0;
-/// The identifier of the extension that gives an entry of a list another issuer, in DER.
+/// The DER-encoded OID of the `certificateIssuer` entry extension, which marks an indirect CRL.
 const CERTIFICATE_ISSUER: &[u8] = b"\x06\x03\x55\x1d\x1d";
 
-/// The outer form of certificates and of revocation lists. Algorithms are the content of an
+/// The signed envelope that certificates and CRLs share. `algorithm` is the content of an
 /// `AlgorithmIdentifier`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Signed<'a> {
@@ -29,7 +29,7 @@ pub(super) struct Signed<'a> {
 }
 
 impl<'a> Signed<'a> {
-    /// Whether bytes begin as such a value does, and as no text does. It may be cut off.
+    /// Whether `bytes` begin like a DER envelope, possibly a truncated one, rather than like text.
     pub(super) fn may_begin(bytes: &[u8]) -> bool {
         match bytes {
             [SEQUENCE, long @ 0x81..=0x84, rest @ ..] => {
@@ -39,7 +39,7 @@ impl<'a> Signed<'a> {
         }
     }
 
-    /// Reads the first value, and returns what follows it.
+    /// Reads the first envelope, and returns it with the remaining input.
     pub(super) fn read(der: &'a [u8]) -> Option<(Self, &'a [u8])> {
         let mut rest = Der(der);
         let mut parts = Der(rest.take(SEQUENCE)?);
@@ -50,7 +50,7 @@ impl<'a> Signed<'a> {
     }
 
     /// Whether the key in this `SubjectPublicKeyInfo` has made the signature.
-    pub(super) fn is_by(&self, key: &[u8], algorithms: WebPkiSupportedAlgorithms) -> bool {
+    pub(super) fn is_signed_by(&self, key: &[u8], algorithms: WebPkiSupportedAlgorithms) -> bool {
         RawPublicKeyEntity::try_from(&SubjectPublicKeyInfoDer::from(key)).is_ok_and(|key| {
             let mut all = algorithms.all.iter();
             all.any(|with| key.verify_signature(*with, self.covered, self.signature).is_ok())
@@ -61,7 +61,7 @@ impl<'a> Signed<'a> {
         algorithms.all.iter().any(|known| *known.signature_alg_id() == *self.algorithm)
     }
 
-    /// The name of the algorithm, if it is a well-known one that nodes cannot check.
+    /// The name of the signature algorithm, if it is well known but unsupported.
     pub(super) fn unsupported_algorithm(&self) -> Option<&'static str> {
         Some(match Der(self.algorithm).take(IDENTIFIER)? {
             b"\x2a\x86\x48\xce\x3d\x04\x03\x04" => "ECDSA with SHA-512",
@@ -88,7 +88,7 @@ pub(super) struct Certificate<'a> {
     pub(super) subject: &'a [u8],
     /// In seconds since 1970.
     pub(super) validity: RangeInclusive<u64>,
-    /// The whole `SubjectPublicKeyInfo`, of which the next two are parts.
+    /// The whole `SubjectPublicKeyInfo`, which contains `key_algorithm` and `key`.
     pub(super) public_key: &'a [u8],
     key_algorithm: &'a [u8],
     key: &'a [u8],
@@ -116,21 +116,21 @@ impl<'a> Certificate<'a> {
         self.issuer == self.subject
     }
 
-    /// Whether this one's key has signed a certificate for another key. The name decides where the
-    /// signature cannot be checked.
+    /// Whether this certificate issued `other`, which must have a different key. If the signature
+    /// algorithm is unsupported, a matching issuer name is enough.
     pub(super) fn has_issued(&self, other: &Self, algorithms: WebPkiSupportedAlgorithms) -> bool {
         let is_by_name = !other.is_root() && !other.signed.is_supported(algorithms);
         self.subject == other.issuer
             && self.public_key != other.public_key
-            && (is_by_name || other.signed.is_by(self.public_key, algorithms))
+            && (is_by_name || other.signed.is_signed_by(self.public_key, algorithms))
     }
 
-    /// Whether nodes can check signatures of this kind of key.
+    /// Whether signatures by this type of key can be verified.
     pub(super) fn can_sign(&self, algorithms: WebPkiSupportedAlgorithms) -> bool {
         algorithms.all.iter().any(|known| *known.public_key_alg_id() == *self.key_algorithm)
     }
 
-    /// The name of the certificate's kind of key, if nodes cannot sign with it.
+    /// The name of the certificate's key type, if it is unsupported.
     pub(super) fn unsupported_key(&self) -> Option<&'static str> {
         let mut fields = Der(self.key_algorithm);
         Some(match (fields.take(IDENTIFIER)?, fields.take(IDENTIFIER)) {
@@ -151,12 +151,12 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// A revocation list of version 1 or 2. `openssl ca` writes version 1 by default, which `webpki`
-/// refuses. Extensions are ignored, so every entry revokes.
+/// A CRL of version 1 or 2. `openssl ca` writes version 1 by default, which `webpki` rejects.
+/// Extensions are ignored, so every entry counts as a revocation.
 #[derive(Debug)]
 pub(super) struct RevocationList {
     pub(super) issuer: Vec<u8>,
-    /// When the authority publishes the next list at the latest, in seconds since 1970.
+    /// The time by which the CA will publish the next CRL, in Unix seconds.
     pub(super) next_update: Option<u64>,
     /// Whether some entries are for certificates of another issuer.
     pub(super) is_indirect: bool,
@@ -184,7 +184,7 @@ impl RevocationList {
             let mut entry = Der(entries.take(SEQUENCE)?);
             serials.push(entry.take(INTEGER)?.to_vec());
             let mut rest = entry.0.windows(CERTIFICATE_ISSUER.len());
-            is_indirect |= rest.any(|part| part == CERTIFICATE_ISSUER);
+            is_indirect |= rest.any(|item| item == CERTIFICATE_ISSUER);
         }
         serials.sort_unstable();
         let signed = [signed.covered, signed.algorithm, signed.signature].map(<[u8]>::to_vec);
@@ -196,8 +196,8 @@ impl RevocationList {
         Signed { covered, algorithm, signature }
     }
 
-    /// Whether this is a list of the issuer with this name and key, and has the serial number. The
-    /// key tells apart an old and a new authority of the same name.
+    /// Whether this CRL is from the issuer with this name and key, and lists the serial number. The
+    /// key distinguishes an old and a new CA of the same name.
     pub(super) fn revokes(
         &self,
         issuer: &[u8],
@@ -205,7 +205,9 @@ impl RevocationList {
         key: &[u8],
         algorithms: WebPkiSupportedAlgorithms,
     ) -> bool {
-        self.issuer == issuer && self.contains(serial) && self.signed().is_by(key, algorithms)
+        self.issuer == issuer
+            && self.contains(serial)
+            && self.signed().is_signed_by(key, algorithms)
     }
 
     fn contains(&self, serial: &[u8]) -> bool {
@@ -213,7 +215,7 @@ impl RevocationList {
     }
 }
 
-/// Values in DER that are not read yet.
+/// A cursor over the DER values that have not been read yet.
 struct Der<'a>(&'a [u8]);
 
 impl<'a> Der<'a> {
@@ -233,14 +235,14 @@ impl<'a> Der<'a> {
         Some(content)
     }
 
-    /// As [`Der::take`], and returns the value with its tag and length.
+    /// Like [`Der::take`], but the result includes the tag and the length.
     fn take_whole(&mut self, tag: u8) -> Option<&'a [u8]> {
         let start = self.0;
         self.take(tag)?;
         Some(&start[..start.len() - self.0.len()])
     }
 
-    /// Takes the next value if it is a time, in seconds since 1970. Earlier times become 0.
+    /// Takes the next value if it is a time, as Unix seconds. Times before 1970 become 0.
     fn time(&mut self) -> Option<u64> {
         let text = self.take(UTC_TIME).or_else(|| self.take(GENERALIZED_TIME))?;
         let digits = text.strip_suffix(b"Z").filter(|text| text.iter().all(u8::is_ascii_digit))?;
@@ -257,7 +259,7 @@ impl<'a> Der<'a> {
         else {
             return None;
         };
-        // In years that begin with March, the leap day is the last day.
+        // Count years from March, so that the leap day is the last day of the year.
         let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
         let leap_days = year / 4 - year / 100 + year / 400;
         let days = year * 365 + leap_days + (153 * month + 2) / 5 + day - 719_469;
@@ -271,7 +273,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     #[test]
-    fn times_are_read_in_both_forms_and_on_all_days() {
+    fn utc_time_and_generalized_time_are_parsed() {
         let key = KeyPair::generate().unwrap();
         for (year, month, day) in [(1970, 1, 1), (2024, 2, 29), (2049, 12, 31), (2100, 3, 1)] {
             let mut params = CertificateParams::default();
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_or_cut_certificate_causes_a_panic() {
+    fn corrupt_or_truncated_certificates_do_not_panic() {
         let made = rcgen::generate_simple_self_signed(vec!["a".to_owned()]).unwrap();
         let der = made.cert.der();
         for at in 0..der.len() {
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_version_1_is_read() {
+    fn a_version_1_crl_is_parsed() {
         let value = |tag, parts: &[&[u8]]| {
             let content = parts.concat();
             [&[tag, content.len() as u8], &content[..]].concat()
@@ -320,8 +322,8 @@ mod tests {
             RevocationList::read(&value(SEQUENCE, &[&signed, &empty, &[BIT_STRING, 1, 0]]))
         };
         let extensions = value(SEQUENCE, &[&value(SEQUENCE, &[CERTIFICATE_ISSUER])]);
-        let foreign = value(SEQUENCE, &[&[INTEGER, 1, 3], &time, &extensions]);
-        assert!(with(&value(SEQUENCE, &[&foreign])).unwrap().is_indirect);
+        let indirect_entry = value(SEQUENCE, &[&[INTEGER, 1, 3], &time, &extensions]);
+        assert!(with(&value(SEQUENCE, &[&indirect_entry])).unwrap().is_indirect);
         assert!(with(&[&[INTEGER, 1, 0][..], &entries].concat()).is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! Requests about what the application does: overviews, shards and drains.
+//! Control requests about the application: overviews, shards and drains.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use super::requests::{OverviewRow, ShardRow, ShardsRow};
 use crate::overview::{MAX_KINDS, Overview};
 use crate::{CallError, Failure, KeyedOptions, Node, NodeId, RequestError};
 
-/// How long another node may take to answer.
+/// How long to wait for another node's reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long `drain` waits for the shards to move.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
-/// How many nodes `shards` asks.
+/// The maximum number of nodes that `shards` queries.
 const MAX_NODES: usize = 500;
 
 pub(super) async fn overview(node: &Node, of: NodeId) -> Result<OverviewRow, String> {
@@ -25,14 +25,15 @@ pub(super) async fn overview(node: &Node, of: NodeId) -> Result<OverviewRow, Str
     Ok(OverviewRow { node: name(node, of), concerns: overview.concerns(), overview })
 }
 
-/// The shards of all hosts that this node or its peers know. With a key, only the nodes that have its shard.
+/// Lists the shards of all hosts that this node or its peers know of. Given a server key, lists
+/// only the nodes that have its shard.
 pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
-    let (answers, more) = ask_hosts(node).await;
+    let (replies, skipped) = query_hosts(node).await;
     let shard = key.map(shard_of);
     let mut rows = Vec::new();
     let mut missing = Vec::new();
-    for (id, answer) in answers {
-        let kinds = answer.map_err(|error| missing.push(error)).unwrap_or_default().keyed;
+    for (id, reply) in replies {
+        let kinds = reply.map_err(|error| missing.push(error)).unwrap_or_default().keyed;
         let kinds = kinds.into_iter().filter(|it| shard.is_none_or(|one| it.shards.contains(&one)));
         rows.extend(kinds.map(|keyed| ShardRow {
             kind: keyed.kind,
@@ -46,17 +47,17 @@ pub(super) async fn shards(node: &Node, key: Option<&str>) -> ShardsRow {
             details: keyed.details,
         }));
     }
-    missing.extend((more > 0).then(|| format!("{more} more nodes were not asked")));
+    missing.extend((skipped > 0).then(|| format!("{skipped} more nodes were not asked")));
     rows.sort_by(|a, b| (&a.kind, &a.node).cmp(&(&b.kind, &b.node)));
     ShardsRow { shard, nodes: rows, missing }
 }
 
-/// Asks this node and its peers, and each node whose router an answer names. Returns the answers, and the
-/// number of nodes that were skipped at the limit.
-async fn ask_hosts(node: &Node) -> (Vec<(NodeId, Result<Overview, String>)>, usize) {
+/// Requests the overviews of this node and its peers, and then of every node that a reply lists as
+/// a router. Returns the replies, and the number of nodes skipped because of [`MAX_NODES`].
+async fn query_hosts(node: &Node) -> (Vec<(NodeId, Result<Overview, String>)>, usize) {
     let mut known = OrderedSet::new();
-    let mut asking = FuturesUnordered::new();
-    let mut answers = Vec::new();
+    let mut pending = FuturesUnordered::new();
+    let mut replies = Vec::new();
     let mut found = vec![node.id()];
     found.extend(node.view().routes().peers().map(|peer| peer.instance.node));
     // One deadline covers all steps, because the client of the control socket has one too.
@@ -65,19 +66,19 @@ async fn ask_hosts(node: &Node) -> (Vec<(NodeId, Result<Overview, String>)>, usi
         for id in found {
             if known.insert(id) && known.len() <= MAX_NODES {
                 let timeout = deadline.duration_since(Instant::now());
-                asking.push(async move { (id, ask_within(node, id, timeout).await) });
+                pending.push(async move { (id, fetch_overview_within(node, id, timeout).await) });
             }
         }
-        let Some((id, answer)) = asking.next().await else { break };
-        let kinds = answer.iter().flat_map(|overview| &overview.keyed);
+        let Some((id, reply)) = pending.next().await else { break };
+        let kinds = reply.iter().flat_map(|overview| &overview.keyed);
         found = kinds.flat_map(|keyed| &keyed.routers).map(|router| router.node).collect();
-        answers.push((id, answer));
+        replies.push((id, reply));
     }
-    answers.sort_by_key(|(id, _)| *id);
-    (answers, known.len().saturating_sub(MAX_NODES))
+    replies.sort_by_key(|(id, _)| *id);
+    (replies, known.len().saturating_sub(MAX_NODES))
 }
 
-/// Drains a node of all its kinds of keyed servers, or undoes that.
+/// Drains every kind of keyed server from a node, or undoes the drain.
 pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String, String> {
     let kinds = ask(node, of).await?.keyed;
     let name = name(node, of);
@@ -111,17 +112,21 @@ pub(super) async fn drain(node: &Node, of: NodeId, undo: bool) -> Result<String,
 }
 
 async fn ask(node: &Node, of: NodeId) -> Result<Overview, String> {
-    ask_within(node, of, TIMEOUT).await
+    fetch_overview_within(node, of, TIMEOUT).await
 }
 
-async fn ask_within(node: &Node, of: NodeId, timeout: Duration) -> Result<Overview, String> {
+async fn fetch_overview_within(
+    node: &Node,
+    of: NodeId,
+    timeout: Duration,
+) -> Result<Overview, String> {
     if of == node.id() {
         return Ok(node.overview().await);
     }
-    node.overview_on(of, timeout).await.map_err(|error| refusal(&name(node, of), &error))
+    node.overview_on(of, timeout).await.map_err(|error| describe_error(&name(node, of), &error))
 }
 
-fn refusal(name: &str, error: &RequestError) -> String {
+fn describe_error(name: &str, error: &RequestError) -> String {
     match error {
         RequestError::Call(CallError::Failed(Failure::NoFunction)) => format!(
             "{name} runs an earlier release, which has no overview; upgrade it, or use `processes`"
@@ -156,7 +161,7 @@ mod tests {
         let manager = ManagerConfig::Static(StaticConfig::default());
         let config = Config { manager, on_demand: OnDemandConfig::enabled(), ..Config::default() };
         let cluster = LocalCluster::builder(3).config(config).start().await.unwrap();
-        let [host, client, asker] = cluster.nodes() else { unreachable!() };
+        let [host, client, observer] = cluster.nodes() else { unreachable!() };
         let deadline = Duration::from_secs(60);
         for end in [0, 2] {
             client.join(cluster.contact(end)).await.unwrap();
@@ -168,16 +173,18 @@ mod tests {
         let rooms = Keyed::<Room>::client(client, options).await.unwrap();
         rooms.call_with("lobby", &(), deadline).await.unwrap();
 
-        let found = shards(asker, Some("lobby")).await;
+        let found = shards(observer, Some("lobby")).await;
         let hosts: Vec<_> = found.nodes.iter().map(|row| row.node.as_str()).collect();
         assert_eq!(hosts, [host.name().as_str()], "{:?}", found.missing);
-        assert!(!asker.is_connected(host.id()));
+        assert!(!observer.is_connected(host.id()));
     }
 
     #[test]
-    fn a_node_without_the_function_is_said_to_be_of_an_earlier_release() {
-        let text = refusal("b@h", &CallError::Failed(Failure::NoFunction).into());
+    fn a_missing_overview_function_is_reported_as_an_older_release() {
+        let text = describe_error("b@h", &CallError::Failed(Failure::NoFunction).into());
         assert!(text.starts_with("b@h runs an earlier release"), "{text}");
-        assert!(refusal("b@h", &CallError::Timeout.into()).starts_with("b@h does not answer"));
+        assert!(
+            describe_error("b@h", &CallError::Timeout.into()).starts_with("b@h does not answer")
+        );
     }
 }

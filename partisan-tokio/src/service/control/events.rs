@@ -1,11 +1,11 @@
-//! The events of a node in words, for its console and for `partisan ctl monitor`.
+//! Formats a node's events for its console and for `partisan ctl monitor`.
 
 use crate::{Node, NodeEvent, NodeId, NodeName, Notification};
 
-/// An event in words.
+/// A human-readable description of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// A sign for the kind of event, before the text on the console.
+    /// A symbol for the kind of event, which the console prints before the text.
     pub mark: char,
     /// The kind of event, for scripts.
     pub kind: &'static str,
@@ -14,13 +14,13 @@ pub struct Described {
     pub text: String,
 }
 
-/// Describes an event. Channels and lanes are left to the command `connections`.
+/// Describes an event. Channel and lane events are skipped, because `connections` covers them.
 pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
     let warning = |kind, text| Described { mark: '!', kind, node: None, text };
     Some(match event {
         NodeEvent::Notification(notification) if notification.is_repetition() => return None,
         NodeEvent::Notification(notification) => {
-            let (mark, kind, about) = sort(notification)?;
+            let (mark, kind, about) = classify(notification)?;
             let manager = &node.config().manager;
             let text = notification.describe_under(manager, |id| node.name_of(id)).to_string();
             Described { mark, kind, node: about, text }
@@ -54,8 +54,8 @@ pub fn describe(node: &Node, event: &NodeEvent) -> Option<Described> {
     })
 }
 
-/// The mark and the kind of a notification, and the node that it is about.
-fn sort(notification: &Notification) -> Option<(char, &'static str, Option<NodeId>)> {
+/// Returns a notification's console symbol, its kind and the node that it concerns.
+fn classify(notification: &Notification) -> Option<(char, &'static str, Option<NodeId>)> {
     Some(match notification {
         Notification::MemberJoined { spec, .. } => ('+', "member-joined", Some(spec.id())),
         Notification::MemberLeft { node } => ('-', "member-left", Some(*node)),

@@ -1,4 +1,4 @@
-//! The node's side of `partisan ctl`: the requests, and the socket by which they come.
+//! The server side of `partisan ctl`: the control socket and its request handlers.
 
 mod application;
 #[doc(hidden)]
@@ -23,21 +23,23 @@ use tokio_util::sync::CancellationToken;
 use super::operator::Operator;
 use crate::api::Node;
 
-/// A running node, and what requests need beside it.
+/// A running node, with the service state that control requests need.
 #[derive(Clone, Debug)]
 pub struct Host {
     pub(super) node: Node,
-    /// Canceled when the node is to stop.
+    /// Canceled to request a shutdown.
     pub(super) stop: CancellationToken,
     /// Whether the node leaves its cluster when it stops.
     pub(super) is_retiring: Arc<AtomicBool>,
-    pub(super) ends: partitions::Ends,
+    pub(super) heal_deadlines: partitions::HealDeadlines,
     pub(super) operator: Arc<dyn Operator>,
 }
 
 impl Host {
     pub(super) fn new(node: Node, operator: Arc<dyn Operator>) -> Self {
-        let (stop, is_retiring, ends) = Default::default();
-        Self { node, stop, is_retiring, ends, operator }
+        let stop = CancellationToken::default();
+        let is_retiring = Arc::default();
+        let heal_deadlines = partitions::HealDeadlines::default();
+        Self { node, stop, is_retiring, heal_deadlines, operator }
     }
 }

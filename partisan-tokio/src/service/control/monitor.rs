@@ -10,8 +10,8 @@ use super::requests::{EventRow, Reply};
 use crate::Node;
 use crate::service::text::time;
 
-/// Sends events until the client closes the connection or the node has stopped. A slow client misses
-/// the oldest events and is told how many.
+/// Streams events until the client disconnects or the node stops. A slow client loses the oldest
+/// events, and receives a count of them instead.
 pub(crate) async fn monitor(
     node: &Node,
     reader: &mut (impl AsyncRead + Unpin),
@@ -36,7 +36,7 @@ pub(crate) async fn monitor(
     tokio::select! {
         biased;
         ended = watching => ended,
-        // The client sends nothing more. So this ends when the client does.
+        // The client sends nothing after its request, so this read completes when it disconnects.
         _ = reader.read_u8() => Ok(()),
     }
 }

@@ -5,18 +5,18 @@ use std::time::Duration;
 use super::requests::{TreeRow, ViewRow};
 use crate::{Node, NodeId, NodeName};
 
-/// The broadcast handler for texts.
+/// The broadcast handler on which text messages are sent.
 pub const HANDLER: &str = "default";
 
-/// How long a broadcast waits for room.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a broadcast may wait under backpressure.
+const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether the node knows every member of its cluster. Then a name that it does not know is wrong.
-pub(super) fn knows_all(node: &Node) -> bool {
+/// Whether the node knows every member of its cluster, so that an unknown name must be a mistake.
+pub(super) fn knows_all_members(node: &Node) -> bool {
     node.config().manager.is_full_mesh()
 }
 
-/// The name of a node, or its identifier if this node has never met it.
+/// A node's name, or its ID if this node does not know the name.
 pub fn name(node: &Node, id: NodeId) -> String {
     node.name_of(id).map_or_else(|| format!("node {id}"), |name| name.to_string())
 }
@@ -49,7 +49,7 @@ pub(super) async fn tree(node: &Node, root: &NodeName) -> Result<TreeRow, String
 }
 
 pub(super) async fn broadcast(node: &Node, text: &str) -> Result<String, String> {
-    let sent = tokio::time::timeout(PATIENCE, node.broadcast(HANDLER, text)).await;
+    let sent = tokio::time::timeout(BROADCAST_TIMEOUT, node.broadcast(HANDLER, text)).await;
     let sent = sent.map_err(|_| "no neighbor has room for the broadcast; try again later")?;
     sent.map_err(|error| error.to_string())?;
     let neighbors = match node.neighbors().len() {

@@ -1,4 +1,4 @@
-//! Injected partitions: listing them, ending them after a time, and reminding of those that last.
+//! Injected partitions: listing them, healing them on a timer, and warning while they are active.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,20 +10,20 @@ use super::overlay::names;
 use super::requests::PartitionRow;
 use crate::{Node, PartitionId};
 
-/// How often the node reminds of partitions that last.
-pub(crate) const REMINDER: Duration = Duration::from_secs(30);
+/// How often the node reminds the operator of active partitions.
+pub(crate) const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The end times of partitions that were injected by a request with a time limit.
+/// When each partition that was injected with a time limit is due to heal.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ends(Arc<Mutex<OrderedMap<PartitionId, Instant>>>);
+pub(crate) struct HealDeadlines(Arc<Mutex<OrderedMap<PartitionId, Instant>>>);
 
-impl Ends {
+impl HealDeadlines {
     fn lock(&self) -> MutexGuard<'_, OrderedMap<PartitionId, Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ends all these partitions now. Once this node has stopped, no other node would end them.
-    pub(crate) async fn end_all(&self, node: &Node) {
+    /// Heals all timed partitions now, because no other node would do so once this one has stopped.
+    pub(crate) async fn heal_all(&self, node: &Node) {
         let ids = std::mem::take(&mut *self.lock());
         for id in ids.into_keys() {
             // The node may have stopped already.
@@ -32,45 +32,46 @@ impl Ends {
     }
 }
 
-pub(super) fn list(node: &Node, ends: &Ends) -> Vec<PartitionRow> {
+pub(super) fn list(node: &Node, heal_deadlines: &HealDeadlines) -> Vec<PartitionRow> {
     let mut rows = OrderedMap::<PartitionId, Vec<_>>::new();
-    for (id, silent) in node.partitions().iter() {
-        rows.entry(*id).or_default().push(*silent);
+    for (id, blocked) in node.partitions().iter() {
+        rows.entry(*id).or_default().push(*blocked);
     }
-    let ends = ends.lock();
-    let left = |id| ends.get(&id).map(|end| end.saturating_duration_since(Instant::now()));
-    let row = |(id, silent): (PartitionId, _)| PartitionRow {
+    let heal_deadlines = heal_deadlines.lock();
+    let left =
+        |id| heal_deadlines.get(&id).map(|end| end.saturating_duration_since(Instant::now()));
+    let row = |(id, blocked): (PartitionId, _)| PartitionRow {
         id: id.to_string(),
-        nothing_to: names(node, silent),
+        nothing_to: names(node, blocked),
         ends_in_ms: left(id).map(|left| left.as_millis() as u64),
     };
     rows.into_iter().map(row).collect()
 }
 
-/// Injects a partition. It ends by itself after `lasting`.
+/// Injects a partition, which heals automatically after `duration` if that is given.
 pub(super) async fn inject(
     node: &Node,
-    ends: &Ends,
+    heal_deadlines: &HealDeadlines,
     ttl: u8,
-    lasting: Option<Duration>,
+    duration: Option<Duration>,
 ) -> Result<String, String> {
-    let end = lasting.map(|lasting| Instant::now().checked_add(lasting));
+    let end = duration.map(|duration| Instant::now().checked_add(duration));
     let end = match end {
         Some(None) => return Err("that is centuries; leave the end out".into()),
         end => end.flatten(),
     };
     let id = node.inject_partition(ttl).await.map_err(|error| error.to_string())?;
     if let Some(end) = end {
-        ends.lock().insert(id, end);
+        heal_deadlines.lock().insert(id, end);
         let node = node.clone();
-        let ends = ends.clone();
+        let heal_deadlines = heal_deadlines.clone();
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(end.into()) => {}
                 () = node.stopped() => return,
             }
-            if ends.lock().remove(&id).is_some() {
+            if heal_deadlines.lock().remove(&id).is_some() {
                 // The node may be stopping.
                 let _ = node.resolve_partition(id).await;
             }
@@ -79,25 +80,34 @@ pub(super) async fn inject(
     Ok(format!("injected {id}"))
 }
 
-pub(super) async fn resolve(node: &Node, ends: &Ends, id: &str) -> Result<String, String> {
+pub(super) async fn resolve(
+    node: &Node,
+    heal_deadlines: &HealDeadlines,
+    id: &str,
+) -> Result<String, String> {
     let partitions = node.partitions();
     let found = partitions.iter().find(|(known, _)| known.to_string() == id);
     let (id, _) = found
         .ok_or_else(|| format!("this node is in no partition called `{id}`; see `partitions`"))?;
     node.resolve_partition(*id).await.map_err(|error| error.to_string())?;
-    ends.lock().remove(id);
+    heal_deadlines.lock().remove(id);
     Ok(format!("resolved {id}"))
 }
 
-/// Tells the partitions that last, once in each interval, until the node has stopped.
-pub(crate) async fn remind(node: Node, ends: Ends, every: Duration, tell: impl Fn(&str)) {
+/// Reports the active partitions once per interval, until the node stops.
+pub(crate) async fn remind(
+    node: Node,
+    heal_deadlines: HealDeadlines,
+    interval: Duration,
+    notify: impl Fn(&str),
+) {
     loop {
         tokio::select! {
             biased;
-            () = tokio::time::sleep(every) => {}
+            () = tokio::time::sleep(interval) => {}
             () = node.stopped() => return,
         }
-        for PartitionRow { id, nothing_to, ends_in_ms } in list(&node, &ends) {
+        for PartitionRow { id, nothing_to, ends_in_ms } in list(&node, &heal_deadlines) {
             let end = match ends_in_ms {
                 Some(left) => format!(
                     "it ends in {}",
@@ -105,8 +115,8 @@ pub(crate) async fn remind(node: Node, ends: Ends, every: Duration, tell: impl F
                 ),
                 None => format!("`resolve {id}` ends it"),
             };
-            let silent = nothing_to.join(", ");
-            tell(&format!("! partition {id} lasts: nothing is sent to {silent}; {end}"));
+            let blocked = nothing_to.join(", ");
+            notify(&format!("! partition {id} lasts: nothing is sent to {blocked}; {end}"));
         }
     }
 }
@@ -119,30 +129,37 @@ mod tests {
     const DEADLINE: Duration = Duration::from_secs(30);
 
     #[tokio::test]
-    async fn a_partition_is_reported_while_it_lasts_and_ends_on_time() {
+    async fn a_partition_is_reported_while_active_and_heals_on_time() {
         let cluster = LocalCluster::start(2).await.unwrap();
         cluster.join_all(DEADLINE).await.unwrap();
         let node = cluster.node(0);
-        let ends = Ends::default();
-        let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
-        let tell = move |text: &str| drop(tell.send(text.to_owned()));
-        tokio::spawn(remind(node.clone(), ends.clone(), Duration::from_millis(5), tell));
+        let heal_deadlines = HealDeadlines::default();
+        let (notify, mut notices) = tokio::sync::mpsc::unbounded_channel();
+        let notify = move |text: &str| drop(notify.send(text.to_owned()));
+        tokio::spawn(remind(
+            node.clone(),
+            heal_deadlines.clone(),
+            Duration::from_millis(5),
+            notify,
+        ));
 
-        inject(node, &ends, 0, None).await.unwrap();
-        let text = told.recv().await.unwrap();
+        let local_only = 0;
+        inject(node, &heal_deadlines, local_only, None).await.unwrap();
+        let text = notices.recv().await.unwrap();
         assert!(text.contains("nothing is sent to n2@127.0.0.1; `resolve "), "{text}");
-        let id = list(node, &ends).remove(0).id;
-        resolve(node, &ends, &id).await.unwrap();
+        let id = list(node, &heal_deadlines).remove(0).id;
+        resolve(node, &heal_deadlines, &id).await.unwrap();
 
-        inject(node, &ends, 0, Some(Duration::from_millis(200))).await.unwrap();
+        inject(node, &heal_deadlines, local_only, Some(Duration::from_millis(200))).await.unwrap();
         let none = |view: &crate::View| view.partitions.is_empty();
         node.wait_until(DEADLINE, |view| !none(view)).await.unwrap();
         node.wait_until(DEADLINE, none).await.unwrap();
-        assert!(ends.lock().is_empty());
+        assert!(heal_deadlines.lock().is_empty());
 
-        inject(node, &ends, 1, Some(DEADLINE * 100)).await.unwrap();
+        let one_hop = 1;
+        inject(node, &heal_deadlines, one_hop, Some(DEADLINE * 100)).await.unwrap();
         cluster.node(1).wait_until(DEADLINE, |view| !none(view)).await.unwrap();
-        ends.end_all(node).await;
+        heal_deadlines.heal_all(node).await;
         cluster.node(1).wait_until(DEADLINE, none).await.unwrap();
         cluster.shutdown().await;
     }

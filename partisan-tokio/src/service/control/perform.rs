@@ -1,4 +1,4 @@
-//! Performs the requests to a node.
+//! Executes control requests.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -14,12 +14,12 @@ use crate::{
     Address, ChannelId, CommandError, Contact, Node, NodeName, SendOptions, SendReliable, Tag,
 };
 
-/// How long the members may take to tell their tags.
-const TAGS_PATIENCE: Duration = Duration::from_secs(1);
+/// How long to wait for the members to report their tags.
+const TAGS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the receiver of a message may take to acknowledge it.
-const SEND_PATIENCE: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Performs a request and returns the answer. For `Shutdown` and `Retire`, the caller has to stop
+/// Executes a request and returns the reply. For `Shutdown` and `Retire`, the caller must then stop
 /// the node.
 pub async fn perform(host: &Host, request: Request) -> Reply {
     let node = &host.node;
@@ -39,7 +39,9 @@ pub async fn perform(host: &Host, request: Request) -> Reply {
         Request::Neighbors => return Reply::Neighbors(overlay::neighbors(node)),
         Request::Views => overlay::views(node).await.map(Reply::Views),
         Request::Tree { root } => tree(node, &root).await.map(Reply::Tree),
-        Request::Partitions => return Reply::Partitions(partitions::list(node, &host.ends)),
+        Request::Partitions => {
+            return Reply::Partitions(partitions::list(node, &host.heal_deadlines));
+        }
         Request::Processes { node: of } => all_processes(node, of).await.map(Reply::Processes),
         Request::Overview { node: of } => overview(node, of).await,
         Request::Shards { key } => {
@@ -56,11 +58,11 @@ pub async fn perform(host: &Host, request: Request) -> Reply {
         Request::Monitor => Err("events need a connection of their own".into()),
         Request::Broadcast { text } => overlay::broadcast(node, &text).await.map(Reply::Done),
         Request::Partition { ttl, for_ms } => {
-            let lasting = for_ms.map(Duration::from_millis);
-            partitions::inject(node, &host.ends, ttl, lasting).await.map(Reply::Done)
+            let duration = for_ms.map(Duration::from_millis);
+            partitions::inject(node, &host.heal_deadlines, ttl, duration).await.map(Reply::Done)
         }
         Request::Resolve { id } => {
-            partitions::resolve(node, &host.ends, &id).await.map(Reply::Done)
+            partitions::resolve(node, &host.heal_deadlines, &id).await.map(Reply::Done)
         }
         Request::Shutdown => Ok(Reply::Done("stopping".into())),
         Request::Retire => {
@@ -76,7 +78,7 @@ async fn health(node: &Node) -> HealthRow {
     let problem = health.as_ref().err().or_else(|| ready.as_ref().err()).map(ToString::to_string);
     let certificate = node.certificate();
     let warnings = certificate.as_ref().map(|status| status.warnings.clone()).unwrap_or_default();
-    // An expired certificate may be why the node is alone.
+    // Append the certificate warnings, because an expired certificate may be why the node is alone.
     let problem = problem.map(|problem| [&[problem], &warnings[..]].concat().join("; "));
     HealthRow {
         healthy: health.is_ok(),
@@ -88,10 +90,10 @@ async fn health(node: &Node) -> HealthRow {
 }
 
 async fn members(node: &Node) -> Vec<MemberRow> {
-    let tags = node.member_tags(TAGS_PATIENCE).await;
+    let tags = node.member_tags(TAGS_TIMEOUT).await;
     let view = node.view();
-    let cut = |node| {
-        let partitions = view.partitions.iter().filter(|(_, silent)| *silent == node);
+    let partitions_to = |node| {
+        let partitions = view.partitions.iter().filter(|(_, blocked)| *blocked == node);
         partitions.map(|(id, _)| id.to_string()).collect()
     };
     let row = |member: &crate::Member| MemberRow {
@@ -105,13 +107,13 @@ async fn members(node: &Node) -> Vec<MemberRow> {
         } else {
             State::Disconnected
         },
-        partitions: cut(member.spec.id()),
-        tags: tags.get(&member.spec.id()).map(|tags| words(tags)).unwrap_or_default(),
+        partitions: partitions_to(member.spec.id()),
+        tags: tags.get(&member.spec.id()).map(|tags| tag_strings(tags)).unwrap_or_default(),
     };
     view.members.iter().map(row).collect()
 }
 
-fn words(tags: &[Tag]) -> Vec<String> {
+fn tag_strings(tags: &[Tag]) -> Vec<String> {
     tags.iter().map(ToString::to_string).collect()
 }
 
@@ -135,7 +137,7 @@ fn tags(node: &Node, set: &[String], remove: &[String]) -> Result<Vec<String>, S
     if !set.is_empty() || !remove.is_empty() {
         node.set_tags(tags).map_err(|error| error.to_string())?;
     }
-    Ok(words(&node.tags()))
+    Ok(tag_strings(&node.tags()))
 }
 
 fn connections(node: &Node) -> Vec<ConnectionRow> {
@@ -231,7 +233,7 @@ async fn leave(node: &Node) -> Result<String, String> {
 
 async fn remove(node: &Node, name: &str) -> Result<String, String> {
     let name = member(node, name)?;
-    node.remove(&name).await.map_err(|error| by_name(&error.to_string(), &name))?;
+    node.remove(&name).await.map_err(|error| replace_id_with_name(&error.to_string(), &name))?;
     Ok(format!("removed {name}"))
 }
 
@@ -249,26 +251,26 @@ async fn send(
         let none = || format!("channel `{wanted}` is not configured; the channels are {all}");
         channels.id(wanted).ok_or_else(none)
     })?;
-    let told = |error: String| by_name(&error, &name);
+    let with_name = |error: String| replace_id_with_name(&error, &name);
     if channels.iter().any(|(id, _, options)| id == channel && options.monotonic) {
         let options = SendOptions::default().channel(channel);
-        let sent = tokio::time::timeout(SEND_PATIENCE, node.send(&name, text, &options)).await;
+        let sent = tokio::time::timeout(SEND_TIMEOUT, node.send(&name, text, &options)).await;
         let late = || format!("{name} does not take it; see `connections` and try again");
-        sent.map_err(|_| late())?.map_err(|error| told(error.to_string()))?;
+        sent.map_err(|_| late())?.map_err(|error| with_name(error.to_string()))?;
         return Ok(format!("queued for {name}; a later message on this channel may replace it"));
     }
-    // Do not wait for a message that cannot arrive now.
+    // Fail fast rather than wait for the timeout if the message has no route.
     let id = name.id();
-    if node.partitions().iter().any(|(_, silent)| *silent == id) {
-        return Err(told(CommandError::Partitioned(id).to_string()));
+    if node.partitions().iter().any(|(_, blocked)| *blocked == id) {
+        return Err(with_name(CommandError::Partitioned(id).to_string()));
     }
     if !node.is_connected(id) && node.neighbors().is_empty() {
-        return Err(told(CommandError::NoRelay(id).to_string()));
+        return Err(with_name(CommandError::NoRelay(id).to_string()));
     }
     let payload = postcard::to_allocvec(text).map_err(|error| error.to_string())?;
-    let expires = Some(SEND_PATIENCE);
+    let expires = Some(SEND_TIMEOUT);
     let send = SendReliable { channel, relay: true, expires, ..SendReliable::new(id, payload) };
-    node.send_reliable(send).await.map_err(|error| told(error.to_string()))?;
+    node.send_reliable(send).await.map_err(|error| with_name(error.to_string()))?;
     Ok(format!("delivered to {name}"))
 }
 
@@ -279,48 +281,51 @@ async fn tree(node: &Node, root: &str) -> Result<TreeRow, String> {
 async fn all_processes(node: &Node, of: Option<String>) -> Result<Vec<ProcessRow>, String> {
     let name = of.map_or_else(|| Ok(node.name()), |of| reachable(node, &of))?;
     let rows = processes::processes(node, &name).await;
-    rows.map_err(|error| by_name(&error, &name))
+    rows.map_err(|error| replace_id_with_name(&error, &name))
 }
 
 async fn overview(node: &Node, of: Option<String>) -> Result<Reply, String> {
     let name = of.map_or_else(|| Ok(node.name()), |of| reachable(node, &of))?;
     let row = application::overview(node, name.id()).await;
-    row.map(|row| Reply::Overview(Box::new(row))).map_err(|error| by_name(&error, &name))
+    row.map(|row| Reply::Overview(Box::new(row)))
+        .map_err(|error| replace_id_with_name(&error, &name))
 }
 
 async fn drain(node: &Node, name: &str, undo: bool) -> Result<String, String> {
     let name = reachable(node, name)?;
-    application::drain(node, name.id(), undo).await.map_err(|error| by_name(&error, &name))
+    application::drain(node, name.id(), undo)
+        .await
+        .map_err(|error| replace_id_with_name(&error, &name))
 }
 
 async fn whereis(node: &Node, of: &str, wanted: &str) -> Result<String, String> {
     let name = reachable(node, of)?;
     let found = processes::whereis(node, &name, wanted).await;
-    found.map_err(|error| by_name(&error, &name))
+    found.map_err(|error| replace_id_with_name(&error, &name))
 }
 
-/// Replaces the node's identifier in an error of the library with the name that the user gave.
-fn by_name(error: &str, name: &NodeName) -> String {
+/// Replaces the node's ID in a library error with the name that the user gave.
+fn replace_id_with_name(error: &str, name: &NodeName) -> String {
     error.replace(&name.id().to_string(), name.as_str())
 }
 
-/// The name of a member, or the full name of any node if this one opens sessions on demand.
+/// Resolves a member's name. With sessions on demand, also accepts any other node's full name.
 fn reachable(node: &Node, text: &str) -> Result<NodeName, String> {
-    let reaches_all = node.config().on_demand.enabled && !overlay::knows_all(node);
+    let reaches_all = node.config().on_demand.enabled && !overlay::knows_all_members(node);
     member(node, text)
         .or_else(|error| NodeName::new(text).ok().filter(|_| reaches_all).ok_or(error))
 }
 
-/// The name of a member, or the full name of a node that this one need not know.
+/// Resolves a member's name. Outside a full mesh, also accepts an unknown node's full name.
 fn member_or_full_name(node: &Node, text: &str) -> Result<NodeName, String> {
     let known = member(node, text);
-    if known.is_ok() || overlay::knows_all(node) || !text.contains('@') {
+    if known.is_ok() || overlay::knows_all_members(node) || !text.contains('@') {
         return known;
     }
     NodeName::new(text).map_err(|error| format!("`{text}` is no name: {error}"))
 }
 
-/// The member with this name, or the only one whose name has this text before the `@`.
+/// Finds a member by its full name, or by the part before the `@` if that is unique.
 fn member(node: &Node, text: &str) -> Result<NodeName, String> {
     let members = node.members();
     let names = || members.iter().map(|member| member.spec.name());

@@ -7,15 +7,15 @@ use partisan_proto::processes::call::{CallCounters, ServerKind};
 use super::requests::{CallRow, ProcessRow};
 use crate::{Node, NodeName, ProcessName, Reference};
 
-/// How long another node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long to wait for another node's reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The processes of a node. A process that ends during the request is omitted.
+/// Lists a node's processes. A process that exits during the request is omitted.
 pub(super) async fn processes(node: &Node, of: &NodeName) -> Result<Vec<ProcessRow>, String> {
-    let told = |error: crate::RequestError| error.to_string();
+    let to_text = |error: crate::RequestError| error.to_string();
     let mut rows = Vec::new();
-    for process in node.processes_on(of.id(), PATIENCE).await.map_err(told)? {
-        let Some(info) = node.process_info(process).await.map_err(told)? else { continue };
+    for process in node.processes_on(of.id(), REPLY_TIMEOUT).await.map_err(to_text)? {
+        let Some(info) = node.process_info(process).await.map_err(to_text)? else { continue };
         rows.push(ProcessRow {
             reference: Reference::from(process).to_text(of),
             names: info.names.iter().map(ToString::to_string).collect(),
@@ -31,21 +31,21 @@ pub(super) async fn processes(node: &Node, of: &NodeName) -> Result<Vec<ProcessR
 
 pub(super) async fn whereis(node: &Node, of: &NodeName, name: &str) -> Result<String, String> {
     let wanted = ProcessName::new(name).map_err(|error| format!("`{name}`: {error}"))?;
-    let found = node.whereis_on(of.id(), &wanted, PATIENCE).await;
+    let found = node.whereis_on(of.id(), &wanted, REPLY_TIMEOUT).await;
     let found = found.map_err(|error| error.to_string())?;
     let process = found.ok_or_else(|| format!("nobody is registered as `{name}` on {of}"))?;
     Ok(Reference::from(process).to_text(of))
 }
 
 pub(super) async fn calls(node: &Node) -> Result<CallRow, String> {
-    let under_way = node.calls_under_way().await.map_err(|error| error.to_string())?;
+    let in_flight = node.calls_under_way().await.map_err(|error| error.to_string())?;
     let counters = node.counters().protocol.calls;
     let by_kind = |count: fn(&CallCounters, ServerKind) -> u64| {
         ServerKind::ALL.iter().map(|kind| (kind.name().into(), count(&counters, *kind))).collect()
     };
     Ok(CallRow {
-        waiting: under_way.0,
-        answering: under_way.1,
+        waiting: in_flight.0,
+        answering: in_flight.1,
         asked: counters.asked,
         served: counters.served,
         overloaded: counters.overloaded,

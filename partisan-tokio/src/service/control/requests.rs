@@ -1,4 +1,4 @@
-//! The requests to a running node, from its prompt and through its control socket, and the answers.
+//! The control protocol: requests to a running node, from its prompt or its socket, and replies.
 
 use std::collections::BTreeMap;
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::overview::{KeyedDetails, Overview, Role};
 
-/// The longest request in bytes, without its newline.
-pub(super) const LONGEST_REQUEST: usize = 64 << 10;
+/// The maximum size of a request in bytes, excluding its newline.
+pub(super) const MAX_REQUEST_SIZE: usize = 64 << 10;
 
-/// A request.
+/// A control request. The node that receives it is called the local node below.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "do", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Request {
@@ -19,14 +19,14 @@ pub enum Request {
     Counters,
     /// The joins in progress.
     Joins,
-    /// With a `wait_ms` of 0 the answer comes at once, and the join goes on in the background.
+    /// With a `wait_ms` of 0 the reply is immediate, and the join continues in the background.
     Join {
         address: String,
         #[serde(default)]
         wait_ms: u64,
     },
     Leave,
-    /// Moves the keyed servers off a node, or with `undo` lets it take its share again.
+    /// Moves the keyed servers off a node, or with `undo` lets it accept shards again.
     Drain {
         node: String,
         #[serde(default)]
@@ -37,24 +37,24 @@ pub enum Request {
     },
     Neighbors,
     Views,
-    /// The asked node's part of the tree for broadcasts of `root`.
+    /// The local node's links in the broadcast tree of `root`.
     Tree {
         root: String,
     },
     Broadcast {
         text: String,
     },
-    /// The processes of the asked node, or of another one.
+    /// The processes of the local node, or of another one.
     Processes {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<String>,
     },
-    /// The overview of the asked node, or of another one.
+    /// The overview of the local node, or of another one.
     Overview {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         node: Option<String>,
     },
-    /// The shards of the asked node and of the connected ones, or the nodes with the shard of a key.
+    /// The shards of the local node and its peers, or the nodes that have the shard of `key`.
     Shards {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         key: Option<String>,
@@ -65,7 +65,7 @@ pub enum Request {
         name: String,
     },
     Calls,
-    /// Sets and removes tags of the asked node, and lists the present ones.
+    /// Sets and removes tags of the local node, and lists the resulting tags.
     Tags {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         set: Vec<String>,
@@ -73,12 +73,12 @@ pub enum Request {
         remove: Vec<String>,
     },
     Health,
-    /// Sets the level of the log, if there is one here, and answers with the present level.
+    /// Sets the log level if one is given, and replies with the current level.
     Log {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         level: Option<LogLevel>,
     },
-    /// The answers are [`Reply::Done`] and then a [`Reply::Event`] for each event, until the client
+    /// The replies are [`Reply::Done`] and then a [`Reply::Event`] for each event, until the client
     /// closes the connection.
     Monitor,
     Partitions,
@@ -102,7 +102,7 @@ pub enum Request {
     Retire,
 }
 
-/// What the log contains: everything at this level and above.
+/// The minimum severity of the events that are logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
@@ -128,7 +128,7 @@ impl LogLevel {
     }
 }
 
-/// An answer.
+/// The reply to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reply {
@@ -158,7 +158,7 @@ pub struct MemberRow {
     pub addresses: Vec<String>,
     pub incarnation: u64,
     pub state: State,
-    /// The injected partitions because of which the asked node sends nothing to this member.
+    /// The injected partitions that block traffic from the local node to this member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<String>,
     #[serde(default)]
@@ -169,7 +169,7 @@ pub struct MemberRow {
 #[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
-    /// The asked node itself.
+    /// The node that received the request.
     #[serde(rename = "self")]
     #[cfg_attr(feature = "cli", value(name = "self"))]
     Me,
@@ -192,12 +192,12 @@ pub struct ConnectionRow {
     pub peer: String,
     pub channel: String,
     pub lane: u8,
-    /// Whether the asked node opened the connection.
+    /// Whether the local node dialed the connection.
     pub dialled: bool,
-    /// `None` from a node that does not tell.
+    /// `None` if the node's version does not report this.
     #[serde(default)]
     pub encrypted: Option<bool>,
-    /// Whether its session is one on demand, and so no part of the overlay.
+    /// Whether the connection belongs to a session on demand, which is outside the overlay.
     #[serde(default)]
     pub on_demand: bool,
 }
@@ -260,7 +260,7 @@ pub struct PartitionRow {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessRow {
-    /// The text by which the process can be reached.
+    /// The process reference, in text form.
     pub reference: String,
     pub names: Vec<String>,
     /// Messages and requests that wait in its mailbox.
@@ -292,13 +292,13 @@ pub struct ShardsRow {
     pub missing: Vec<String>,
 }
 
-/// What one node has of one kind of keyed servers.
+/// One node's shards and servers for one kind of keyed server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardRow {
     pub kind: String,
     pub node: String,
     pub role: Role,
-    /// The number of shards for which the node takes itself for the proposed owner.
+    /// The number of shards of which the node considers itself the proposed owner.
     pub proposed: usize,
     pub shards: Vec<u8>,
     pub servers: usize,
@@ -310,9 +310,9 @@ pub struct ShardRow {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallRow {
-    /// Calls from this node that wait for answers.
+    /// Outgoing calls that await a reply.
     pub waiting: usize,
-    /// Requests that this node has not answered yet.
+    /// Incoming requests that this node has not replied to yet.
     pub answering: usize,
     pub asked: u64,
     pub served: u64,
@@ -320,10 +320,10 @@ pub struct CallRow {
     pub timeouts: u64,
     pub late: u64,
     pub unsent: u64,
-    /// For each kind of server, the requests that it did not begin because their callers had gone.
+    /// For each kind of server, the requests that it skipped because their callers had gone.
     #[serde(default)]
     pub expired: BTreeMap<String, u64>,
-    /// For each kind of server, the requests that it refused because it could not answer in time.
+    /// For each kind of server, the requests that it shed because it could not reply in time.
     #[serde(default)]
     pub refused: BTreeMap<String, u64>,
 }
@@ -351,6 +351,6 @@ pub struct EventRow {
     /// The name of the node that the event is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// What happened, in words.
+    /// What happened, as human-readable text.
     pub text: String,
 }

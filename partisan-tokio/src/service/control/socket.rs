@@ -1,4 +1,4 @@
-//! The control socket, which answers `partisan ctl`.
+//! The Unix socket that serves `partisan ctl`, with one JSON request or reply per line.
 
 #[cfg(not(unix))]
 use std::path::Path;
@@ -26,23 +26,24 @@ mod unix {
     use super::{Host, ServiceError};
     use crate::service::control::monitor::monitor;
     use crate::service::control::perform::perform;
-    use crate::service::control::requests::{LONGEST_REQUEST, Reply, Request};
+    use crate::service::control::requests::{MAX_REQUEST_SIZE, Reply, Request};
     use crate::service::control::socket_path::SocketPath;
 
     /// How many clients are served at a time. Others wait.
     const MAX_CLIENTS: usize = 16;
-    /// How many of them may watch events, so that there is always room for others.
+    /// How many of them may monitor events. The lower limit leaves slots for ordinary requests.
     const MAX_MONITORS: usize = 8;
-    /// How long a client may take to write a request or to read an answer.
-    const PATIENCE: Duration = Duration::from_secs(30);
-    /// The pause after a failed accept, which usually means that there are no free file
+    /// How long a client may take to write a request or to read a reply.
+    const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
+    /// The backoff after a failed accept, which usually means that there are no free file
     /// descriptors.
-    const PAUSE: Duration = Duration::from_millis(200);
+    const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
 
     /// The control socket. It is removed when this is dropped.
     #[derive(Debug)]
     pub(crate) struct Control {
         path: PathBuf,
+        /// The device and inode numbers of the socket file.
         identity: (u64, u64),
         task: JoinHandle<()>,
     }
@@ -50,13 +51,13 @@ mod unix {
     impl Control {
         /// Creates the socket and serves clients there.
         pub(crate) fn open(path: &Path, host: Host) -> Result<Self, ServiceError> {
-            make_room(path)?;
+            check_path_is_free(path)?;
             let failed = |error| ServiceError::Control { path: path.into(), error };
             let listener = bind(path).map_err(failed)?;
             let identity = identity(path).map_err(failed)?;
             let task = tokio::spawn(serve(listener, host));
             let control = Self { path: path.to_owned(), identity, task };
-            // Sockets on some shared file systems cannot be connected to.
+            // Test the socket, because some shared file systems create sockets that cannot be used.
             connect(path).map_err(failed)?;
             Ok(control)
         }
@@ -65,7 +66,7 @@ mod unix {
     impl Drop for Control {
         fn drop(&mut self) {
             self.task.abort();
-            // Remove only the socket of this node: another one may have replaced it.
+            // Check the inode first, because another node may have replaced the socket meanwhile.
             if identity(&self.path).is_ok_and(|found| found == self.identity) {
                 let _ = fs::remove_file(&self.path);
             }
@@ -81,7 +82,7 @@ mod unix {
     }
 
     /// Checks that the path is free, or holds only a socket without a listener.
-    fn make_room(path: &Path) -> Result<(), ServiceError> {
+    fn check_path_is_free(path: &Path) -> Result<(), ServiceError> {
         let Ok(found) = fs::symlink_metadata(path) else {
             return Ok(());
         };
@@ -101,11 +102,11 @@ mod unix {
         }
     }
 
-    /// Creates the socket in a directory that no other user may enter, and moves it to its path. So
-    /// other users cannot connect before the permissions are set.
+    /// Creates the socket in a private directory and then moves it to `path`, so that other users
+    /// cannot connect before its permissions are set.
     ///
-    /// The directory gets a new random name each time. A name with the process identifier would not
-    /// do: in containers every node is process 1, and a killed node leaves its directory behind.
+    /// The directory has a random name. A name based on the PID would collide, because in
+    /// containers every node has PID 1, and a killed node leaves its directory behind.
     fn bind(path: &Path) -> io::Result<UnixListener> {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or_else(|| Path::new("."));
@@ -121,10 +122,10 @@ mod unix {
     }
 
     async fn serve(listener: UnixListener, host: Host) {
-        let places = Arc::new(Semaphore::new(MAX_CLIENTS));
+        let permits = Arc::new(Semaphore::new(MAX_CLIENTS));
         let monitors = Arc::new(Semaphore::new(MAX_MONITORS));
         loop {
-            let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
                 return;
             };
             match listener.accept().await {
@@ -132,32 +133,32 @@ mod unix {
                     let host = host.clone();
                     let monitors = Arc::clone(&monitors);
                     tokio::spawn(async move {
-                        // An error means that the client is gone and needs no answer.
-                        let _ = converse(stream, &host, &monitors).await;
-                        drop(place);
+                        // An error means that the client is gone and needs no reply.
+                        let _ = serve_client(stream, &host, &monitors).await;
+                        drop(permit);
                     });
                 }
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
             }
         }
     }
 
-    async fn converse(stream: UnixStream, host: &Host, monitors: &Semaphore) -> io::Result<()> {
+    async fn serve_client(stream: UnixStream, host: &Host, monitors: &Semaphore) -> io::Result<()> {
         let (reader, mut writer) = stream.into_split();
         let mut reader = BufReader::new(reader);
         loop {
             let mut line = Vec::new();
-            let mut bounded = (&mut reader).take(LONGEST_REQUEST as u64 + 1);
+            let mut bounded = (&mut reader).take(MAX_REQUEST_SIZE as u64 + 1);
             let read = bounded.read_until(b'\n', &mut line);
-            if tokio::time::timeout(PATIENCE, read).await?? == 0 {
+            if tokio::time::timeout(CLIENT_TIMEOUT, read).await?? == 0 {
                 return Ok(());
             }
-            let whole = line.last() == Some(&b'\n');
+            let is_complete = line.last() == Some(&b'\n');
             let mut stop = false;
-            let reply = if whole {
+            let reply = if is_complete {
                 match serde_json::from_slice(&line) {
                     Ok(Request::Monitor) => match monitors.try_acquire() {
-                        Ok(_place) => return monitor(&host.node, &mut reader, &mut writer).await,
+                        Ok(_permit) => return monitor(&host.node, &mut reader, &mut writer).await,
                         Err(_) => Reply::Error(format!(
                             "{MAX_MONITORS} clients watch this node already; end one of them"
                         )),
@@ -169,17 +170,17 @@ mod unix {
                     Err(error) => Reply::Error(format!("that is no request: {error}")),
                 }
             } else {
-                let most = LONGEST_REQUEST;
-                Reply::Error(format!("a request is one line of at most {most} bytes"))
+                let max = MAX_REQUEST_SIZE;
+                Reply::Error(format!("a request is one line of at most {max} bytes"))
             };
-            let mut answer = serde_json::to_vec(&reply)?;
-            answer.push(b'\n');
-            tokio::time::timeout(PATIENCE, writer.write_all(&answer)).await??;
+            let mut response = serde_json::to_vec(&reply)?;
+            response.push(b'\n');
+            tokio::time::timeout(CLIENT_TIMEOUT, writer.write_all(&response)).await??;
             if stop {
-                // Stop only after the answer has been sent.
+                // Stop only after the reply has been sent.
                 host.stop.cancel();
             }
-            if !whole {
+            if !is_complete {
                 return Ok(());
             }
         }

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 #[derive(Debug)]
 pub struct SocketPath {
     path: PathBuf,
-    /// Kept open, because the path leads through this directory.
+    /// Kept open, because the path refers to this descriptor through `/proc/self/fd`.
     _directory: Option<File>,
 }
 
 impl SocketPath {
-    /// The given path, if it is short enough. Otherwise a short path through its open directory,
-    /// which works only on Linux.
+    /// Uses the given path if it is short enough. Otherwise opens its directory and uses a short
+    /// path under `/proc/self/fd`, which works only on Linux.
     pub fn new(path: &Path) -> io::Result<Self> {
         let Err(error) = SocketAddr::from_pathname(path) else {
             return Ok(Self { path: path.to_owned(), _directory: None });

@@ -1,12 +1,12 @@
-//! Which requests are answered. A web page of somebody else must not read the state of a node through
-//! the browser of a person who can reach it.
+//! Access control for HTTP requests. A third-party web page must not be able to read a node's state
+//! through the browser of someone who can reach the node.
 
 use std::net::IpAddr;
 
 use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 use hyper::{Method, Request, StatusCode};
 
-/// Why a request is refused, with the text for people.
+/// The status and message with which a request is rejected.
 pub(super) type Refused = (StatusCode, String);
 
 /// Checks the method, the host and the origin of a request. `hosts` are the allowed names, in lower
@@ -21,7 +21,7 @@ pub(super) fn check<B>(request: &Request<B>, hosts: &[String]) -> Result<(), Ref
         return Err((StatusCode::FORBIDDEN, text));
     }
     if let Some(origin) = request.headers().get(ORIGIN)
-        && !is_same(origin, host)
+        && !is_same_origin(origin, host)
     {
         let text = "Pages of other sites may not read the state of this node.";
         return Err((StatusCode::FORBIDDEN, text.into()));
@@ -35,23 +35,23 @@ pub(super) fn check<B>(request: &Request<B>, hosts: &[String]) -> Result<(), Ref
 
 /// The host and port that the request is for.
 fn host<B>(request: &Request<B>) -> Result<&str, Refused> {
-    let (first, more) = sole(request.headers());
+    let (first, has_more) = host_header(request.headers());
     let authority = request.uri().authority().map(|authority| authority.as_str());
     let named = first.and_then(|value| value.to_str().ok());
-    // The target of a request may contain the host as well.
+    // An absolute request URI also contains the host, which must then match the header.
     match named {
-        Some(host) if !more && authority.is_none_or(|authority| authority == host) => Ok(host),
+        Some(host) if !has_more && authority.is_none_or(|authority| authority == host) => Ok(host),
         _ => Err((StatusCode::BAD_REQUEST, "The request needs exactly one Host header.".into())),
     }
 }
 
-fn sole(headers: &HeaderMap) -> (Option<&HeaderValue>, bool) {
+fn host_header(headers: &HeaderMap) -> (Option<&HeaderValue>, bool) {
     let mut all = headers.get_all(HOST).iter();
     (all.next(), all.next().is_some())
 }
 
-/// Whether a name may be used for this node. A foreign page can make its own name lead to any address
-/// (DNS rebinding), but it cannot make a browser send another name, `localhost` or an IP address.
+/// Whether the `Host` header is acceptable. An attacker's page can point its own domain at any
+/// address (DNS rebinding), but the browser then still sends that domain as the host.
 fn is_allowed(host: &str, hosts: &[String]) -> bool {
     let name = match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or(rest),
@@ -61,8 +61,8 @@ fn is_allowed(host: &str, hosts: &[String]) -> bool {
     name == "localhost" || name.parse::<IpAddr>().is_ok() || hosts.contains(&name)
 }
 
-/// Whether an origin is the page of the node itself.
-fn is_same(origin: &HeaderValue, host: &str) -> bool {
+/// Whether the `Origin` header names this node's own page.
+fn is_same_origin(origin: &HeaderValue, host: &str) -> bool {
     let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
     authority.is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host))
 }
@@ -82,14 +82,14 @@ mod tests {
     }
 
     #[test]
-    fn only_names_of_the_node_are_answered() {
-        let own = ["localhost", "LOCALHOST:9464", "127.0.0.1:9464", "[::1]:80", "10.0.0.7"];
-        for host in own.into_iter().chain(["node.example", "Node.Example:9464"]) {
+    fn only_allowed_host_headers_are_accepted() {
+        let allowed = ["localhost", "LOCALHOST:9464", "127.0.0.1:9464", "[::1]:80", "10.0.0.7"];
+        for host in allowed.into_iter().chain(["node.example", "Node.Example:9464"]) {
             assert_eq!(status("GET", "/", &[("host", host)]), 200, "{host}");
         }
-        let foreign =
+        let rejected =
             ["evil.example", "localhost.evil.example", "127.0.0.1.evil.example", "", "[x]"];
-        for host in foreign {
+        for host in rejected {
             assert_eq!(status("GET", "/", &[("host", host)]), 403, "{host}");
         }
         assert_eq!(status("GET", "/", &[]), 400);
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_pages_of_the_node_itself_may_read_it() {
+    fn cross_origin_requests_are_rejected() {
         let from = |origin| status("GET", "/", &[("host", "localhost:9464"), ("origin", origin)]);
         assert_eq!(from("http://localhost:9464"), 200);
         for origin in ["http://evil.example", "http://localhost:3000", "null", ""] {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn only_reading_is_allowed() {
+    fn only_get_and_head_are_allowed() {
         let host = [("host", "localhost")];
         assert_eq!(status("HEAD", "/", &host), 200);
         for method in ["POST", "PUT", "DELETE", "OPTIONS", "X"] {

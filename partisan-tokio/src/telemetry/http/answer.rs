@@ -1,4 +1,4 @@
-//! The answers to requests.
+//! Routes HTTP requests and builds the responses.
 
 use hyper::body::Incoming;
 use hyper::header::{
@@ -13,9 +13,10 @@ use crate::telemetry::sample::Sample;
 
 const PLAIN: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// For everything but the page.
-const NO_CONTENT: &str = "default-src 'none'; frame-ancestors 'none'";
-const OWN_PAGES: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
+/// The Content-Security-Policy of every response except the live page.
+const DEFAULT_CSP: &str = "default-src 'none'; frame-ancestors 'none'";
+const CROSS_ORIGIN_RESOURCE_POLICY: HeaderName =
+    HeaderName::from_static("cross-origin-resource-policy");
 
 pub(super) async fn answer(site: &Site, request: &Request<Incoming>) -> Response<String> {
     let mut response = match access::check(request, &site.hosts) {
@@ -27,9 +28,9 @@ pub(super) async fn answer(site: &Site, request: &Request<Incoming>) -> Response
     set(CACHE_CONTROL, "no-store");
     set(REFERRER_POLICY, "no-referrer");
     set(X_CONTENT_TYPE_OPTIONS, "nosniff");
-    set(OWN_PAGES, "same-origin");
+    set(CROSS_ORIGIN_RESOURCE_POLICY, "same-origin");
     set(ALLOW, "GET, HEAD");
-    headers.entry(CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(NO_CONTENT));
+    headers.entry(CONTENT_SECURITY_POLICY).or_insert(HeaderValue::from_static(DEFAULT_CSP));
     response
 }
 
@@ -38,12 +39,12 @@ async fn serve(site: &Site, path: &str) -> Response<String> {
     match path {
         "/" => page::page(),
         "/metrics" => content(PROMETHEUS, site.node.metrics_text().await),
-        "/health" => verdict(sample.await.health(), "healthy"),
-        "/live" => verdict(site.node.live().await, "live"),
-        "/ready" => verdict(sample.await.ready(), "ready"),
+        "/health" => probe_response(sample.await.health(), "healthy"),
+        "/live" => probe_response(site.node.live().await, "live"),
+        "/ready" => probe_response(sample.await.ready(), "ready"),
         "/state.json" => json(state::state(&site.node, &sample.await, &site.recent).await),
-        "/overlay.json" => json(site.overlay.read(overlay::ask(&site.node)).await),
-        "/shards.json" => json(site.shards.read(shards::ask(&site.node)).await),
+        "/overlay.json" => json(site.overlay.read(overlay::fetch(&site.node)).await),
+        "/shards.json" => json(site.shards.read(shards::fetch(&site.node)).await),
         _ => {
             let text = "There are /, /metrics, /health, /ready, /live, /state.json, /overlay.json \
                         and /shards.json.";
@@ -59,9 +60,9 @@ fn json(result: serde_json::Result<String>) -> Response<String> {
     }
 }
 
-fn verdict(result: Result<(), HealthError>, good: &str) -> Response<String> {
+fn probe_response(result: Result<(), HealthError>, ok_text: &str) -> Response<String> {
     match result {
-        Ok(()) => plain(StatusCode::OK, good.into()),
+        Ok(()) => plain(StatusCode::OK, ok_text.into()),
         Err(error) => plain(StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     }
 }

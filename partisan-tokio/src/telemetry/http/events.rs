@@ -1,4 +1,4 @@
-//! The recent events of a node, in words.
+//! A node's recent events as text, for the live page.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::types::sync::Mutex;
 
 /// How many events are kept.
 const MAX_EVENTS: usize = 100;
-/// How long a peer counts as lost lately.
-const LATELY: Duration = Duration::from_secs(300);
+/// How long a disconnected peer is listed as recently lost.
+const RECENT_LOSS_WINDOW: Duration = Duration::from_secs(300);
 
 /// The recent events.
 #[derive(Debug, Default)]
@@ -45,11 +45,12 @@ impl Recent {
         self.0.lock().iter().map(|entry| (entry.at.elapsed(), entry.text.clone())).collect()
     }
 
-    /// The names of the peers that were lost lately, sorted.
+    /// The sorted names of the peers that were lost recently.
     pub(super) fn lost(&self, node: &Node) -> Vec<String> {
         let recent = self.0.lock();
-        let lately = recent.iter().filter(|entry| entry.at.elapsed() < LATELY);
-        let names: OrderedSet<_> = lately.filter_map(|entry| node.name_of(entry.lost?)).collect();
+        let in_window = recent.iter().filter(|entry| entry.at.elapsed() < RECENT_LOSS_WINDOW);
+        let names: OrderedSet<_> =
+            in_window.filter_map(|entry| node.name_of(entry.lost?)).collect();
         names.iter().map(ToString::to_string).collect()
     }
 }
@@ -61,7 +62,7 @@ fn lost_peer(event: &NodeEvent) -> Option<NodeId> {
     (*reason == CloseReason::Stopped || !reason.is_on_purpose()).then_some(instance.node)
 }
 
-/// Describes an event. Channels, lanes and neighbors have tables of their own on the page.
+/// Describes an event. Channel and neighbor events are skipped, because the page has tables for them.
 fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
     Some(match event {
         NodeEvent::Notification(
@@ -72,7 +73,7 @@ fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
             | Notification::NeighborDown { .. }
             | Notification::ExchangeEnded { .. },
         ) => return None,
-        // A partial view has short sessions all the time, which would crowd out all other events.
+        // Skip the routine session churn of a partial view, which would crowd out all other events.
         NodeEvent::Notification(
             Notification::NodeUp { .. }
             | Notification::NodeDown { reason: CloseReason::NotWanted, .. },

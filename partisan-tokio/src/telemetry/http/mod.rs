@@ -32,41 +32,40 @@ use crate::types::sync::Mutex;
 use cache::Cache;
 use events::Recent;
 
-/// How many connections are served at a time by each listener. [`Pending`] says which one is closed
-/// to make room for another.
+/// The maximum number of concurrent connections per listener. At the limit, [`Pending`] chooses
+/// which one to evict.
 const MAX_CONNECTIONS: usize = 128;
-/// How many connections the operating system keeps until they are accepted.
+/// The listen backlog.
 const BACKLOG: usize = 1024;
-/// After this time a connection that has sent its request may be closed to make room.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// A connection that has sent its request may be evicted only after this long.
+const EVICTION_GRACE: Duration = Duration::from_secs(2);
 /// How long a connection may last. It serves one request.
-const MAX_TIME: Duration = Duration::from_secs(10);
-/// How long the headers of a request may be, in bytes.
-const MAX_REQUEST: usize = 16 << 10;
-/// How long to wait after a connection could not be accepted, for example because too many files are
-/// open.
-const PAUSE: Duration = Duration::from_millis(100);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum size of a request's headers, in bytes.
+const MAX_HEADER_SIZE: usize = 16 << 10;
+/// The backoff after a failed accept, for example because too many files are open.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Where and under which names a node answers HTTP requests.
+/// The listen address and the allowed host names of a node's HTTP server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpOptions {
-    /// The address to listen at. Port 0 means any free port.
+    /// The address to listen on. Port 0 means any free port.
     pub listen: Address,
-    /// Host names by which browsers and scrapers may reach the node, besides `localhost`, the name in
-    /// `listen` and all IP addresses. Requests for other names are refused, because a foreign web page
-    /// could make a browser send them (DNS rebinding).
+    /// Host names by which browsers and scrapers may reach the node, besides `localhost`, the name
+    /// in `listen` and any IP address. Requests for other names are rejected, to prevent DNS
+    /// rebinding attacks.
     pub hosts: Vec<String>,
 }
 
 impl HttpOptions {
-    /// Answers at this address, without additional names.
+    /// Listens on this address, with no additional host names.
     #[must_use]
     pub const fn new(listen: Address) -> Self {
         Self { listen, hosts: Vec::new() }
     }
 
-    /// Answers under these names, too.
+    /// Sets the additional allowed host names.
     #[must_use]
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = String>) -> Self {
         self.hosts = hosts.into_iter().collect();
@@ -74,8 +73,8 @@ impl HttpOptions {
     }
 }
 
-/// The HTTP server of a node. It ends when this is dropped, or when the node has stopped. Until then it
-/// holds a handle of the node.
+/// A node's HTTP server. It stops when this is dropped or when the node stops. Until then it holds
+/// a handle to the node.
 #[derive(Debug)]
 #[must_use = "the server ends when this is dropped"]
 pub struct HttpServer {
@@ -90,7 +89,7 @@ impl HttpServer {
         &self.addresses
     }
 
-    /// Ends the server. Its addresses are free when this returns.
+    /// Stops the server. Its addresses are free when this returns.
     pub async fn close(mut self) {
         self.tasks.shutdown().await;
     }
@@ -100,7 +99,7 @@ impl HttpServer {
 #[derive(Debug)]
 struct Site {
     node: Node,
-    /// The host names under which the node answers, in lower case.
+    /// The allowed host names, in lowercase.
     hosts: Vec<String>,
     recent: Recent,
     overlay: Cache,
@@ -109,10 +108,11 @@ struct Site {
 
 /// # HTTP
 impl Node {
-    /// Answers HTTP requests for `/metrics`, `/health`, `/ready` and a live page at `/`.
+    /// Serves `/metrics`, `/health`, `/ready` and a live page at `/` over HTTP.
     ///
-    /// Anybody who reaches the address can read names, addresses and figures of the cluster,
-    /// including some names of topics, groups and keys. Nobody can change anything.
+    /// The endpoints are read-only and have no authentication. Anyone who can reach the address can
+    /// read the cluster's node names, addresses and statistics, including some names of topics and
+    /// groups and some server keys.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -163,15 +163,15 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
     let pending = Arc::new(Mutex::new(Pending::default()));
     let mut tasks = JoinSet::new();
     let mut open = OrderedMap::new();
-    let mut number = 0_u64;
+    let mut id = 0_u64;
     loop {
         let accepted = tokio::select! {
             biased;
             () = site.node.stopped() => return,
             Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
-                if let Ok(number) = ended {
-                    open.remove(&number);
-                    pending.lock().remove(number);
+                if let Ok(id) = ended {
+                    open.remove(&id);
+                    pending.lock().remove(id);
                 }
                 continue;
             }
@@ -180,27 +180,27 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
         let Ok((stream, from)) = accepted.inspect_err(|error| {
             tracing::debug!(%error, "an HTTP connection was not accepted");
         }) else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        number += 1;
+        id += 1;
         let now = site.node.driver.clock();
         let source = from.ip();
-        let overflow = pending.lock().admit(now, number, Some(source), MAX_CONNECTIONS, PATIENCE);
-        let here = Arc::clone(&site);
-        let heard = Arc::clone(&pending);
+        let overflow = pending.lock().admit(now, id, Some(source), MAX_CONNECTIONS, EVICTION_GRACE);
+        let task_site = Arc::clone(&site);
+        let task_pending = Arc::clone(&pending);
         let task = tasks.spawn(async move {
-            serve(stream, here, || heard.lock().on_heard(number)).await;
-            number
+            serve(stream, task_site, || task_pending.lock().on_heard(id)).await;
+            id
         });
-        open.insert(number, task);
+        open.insert(id, task);
         if let Some(overflow) = overflow {
             open.remove(&overflow.close).inspect(|task| task.abort());
             if overflow.is_news {
                 warn_of_overflow(&site.node, overflow.source.unwrap_or(source));
             }
         }
-        // A request that is here already must be read before more connections can displace it.
+        // Yield, so that a request that has already arrived is read before a new connection evicts it.
         tokio::task::yield_now().await;
     }
 }
@@ -211,7 +211,7 @@ fn warn_of_overflow(node: &Node, source: IpAddr) {
     node.driver.emit(NodeEvent::TooManyHttpConnections { source });
 }
 
-/// Answers one request. Calls `on_request` when it has arrived.
+/// Serves one request, and calls `on_request` once it has arrived.
 async fn serve(stream: TcpStream, site: Arc<Site>, on_request: impl Fn()) {
     let service = service_fn(|request| {
         on_request();
@@ -221,8 +221,8 @@ async fn serve(stream: TcpStream, site: Arc<Site>, on_request: impl Fn()) {
     let connection = http1::Builder::new()
         .keep_alive(false)
         .header_read_timeout(None)
-        .max_buf_size(MAX_REQUEST)
+        .max_buf_size(MAX_HEADER_SIZE)
         .serve_connection(TokioIo::new(stream), service);
-    // Errors are those of clients that send something else than HTTP or go away.
-    let _ = timeout(MAX_TIME, connection).await;
+    // Errors are ignored, because they mean that the client disconnected or did not speak HTTP.
+    let _ = timeout(CONNECTION_TIMEOUT, connection).await;
 }

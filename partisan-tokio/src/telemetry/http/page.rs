@@ -11,8 +11,8 @@ const DOCUMENT: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = concat!(include_str!("page.js"), include_str!("application.js"));
 
-/// The page. Browsers run only the style and the script that carry the random number of this answer,
-/// whatever else may get into the document.
+/// Renders the page. Its Content-Security-Policy has a fresh nonce, so that browsers run only the
+/// page's own style and script, even if other content is injected.
 pub(super) fn page() -> Response<String> {
     let mut random = [0; 16];
     if let Err(error) = getrandom::fill(&mut random) {

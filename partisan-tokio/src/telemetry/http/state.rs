@@ -19,8 +19,8 @@ use crate::telemetry::sample::{Peer, Sample, by_kind};
 
 /// How many peers the page shows.
 pub(super) const MAX_PEERS: usize = 500;
-/// How long the event loop may take to tell its views.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long to wait for the event loop to report the manager's views.
+const EVENT_LOOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize)]
 struct State<'a> {
@@ -36,7 +36,7 @@ struct State<'a> {
     has_keys: bool,
     /// When its certificate expires, in seconds since 1970.
     certificate_expires: Option<u64>,
-    /// Set if the members are only a part of the cluster.
+    /// Set if the node has only a partial view of the cluster.
     partial_view: Option<PartialView>,
     /// Whether the routers of keyed servers also know the hosts that are not connected.
     knows_all_hosts: bool,
@@ -57,12 +57,12 @@ struct State<'a> {
     overview: &'a Overview<String>,
 }
 
-/// What the core's rules say about the overview, so that the script of the page needs no copy of them.
+/// Judgments about the overview, computed here so that the page's script need not duplicate them.
 #[derive(Serialize)]
 struct Verdicts {
-    /// For each of the fullest mailboxes.
+    /// Whether each of the fullest mailboxes is backlogged.
     behind: Vec<bool>,
-    /// For each topic with losses.
+    /// Whether each topic's last loss is recent.
     recent: Vec<bool>,
     has_majority: bool,
 }
@@ -79,7 +79,7 @@ struct PeerRow<'a> {
     name: &'a str,
     addresses: &'a [String],
     connected: bool,
-    /// Whether it is not connected and should be.
+    /// Whether the peer should be connected but is not.
     missing: bool,
     encrypted: bool,
     neighbor: bool,
@@ -121,7 +121,7 @@ pub(super) async fn state(
 ) -> serde_json::Result<String> {
     let spec = &sample.view.spec;
     let mut peers: Vec<&Peer> = sample.peers.iter().collect();
-    // Stable, so that each part stays sorted by name.
+    // Missing peers first, then connected ones. The stable sort keeps each group sorted by name.
     peers.sort_by_key(|peer| (!is_missing(sample, peer), !peer.connected));
     let more_peers = peers.len().saturating_sub(MAX_PEERS);
     peers.truncate(MAX_PEERS);
@@ -166,7 +166,7 @@ pub(super) async fn state(
     })
 }
 
-/// The name of a node, or its identifier if this node has never met it.
+/// A node's name, or its ID if this node does not know the name.
 pub(super) fn name_of(node: &Node, id: NodeId) -> String {
     node.name_of(id).map_or_else(|| format!("node {id}"), |name| name.to_string())
 }
@@ -184,8 +184,12 @@ async fn partial_view(node: &Node) -> Option<PartialView> {
     if !node.config().manager.has_partial_view() {
         return None;
     }
-    // The page says so if the node does not answer.
-    let views = timeout(PATIENCE, node.views()).await.ok().and_then(Result::ok).unwrap_or_default();
+    // A timeout is ignored here, because the page already reports an unresponsive node.
+    let views = timeout(EVENT_LOOP_TIMEOUT, node.views())
+        .await
+        .ok()
+        .and_then(Result::ok)
+        .unwrap_or_default();
     Some(PartialView { active: views.active.len(), passive: views.passive.len() })
 }
 

@@ -1,4 +1,4 @@
-//! The metrics of an [`Overview`]. A part that the application does not use has none.
+//! The metrics of an [`Overview`]. Features that the application does not use have none.
 
 use std::borrow::Cow;
 
@@ -21,8 +21,8 @@ pub(crate) fn sums(overview: &Overview) -> Vec<Metric> {
     all
 }
 
-/// The metrics that name mailboxes, groups and topics. Each new name is a new series in the scraper's
-/// database, so mailboxes with a few messages and old losses are left out.
+/// The metrics that are labeled with the names of mailboxes, groups and topics. Each name creates a
+/// time series, so nearly empty mailboxes and old losses are omitted to limit cardinality.
 pub(crate) fn lists(Overview { mailboxes, groups, topics, .. }: &Overview) -> Vec<Metric> {
     let behind = mailboxes.fullest.iter().filter(|row| row.is_behind());
     let groups = groups.iter().flat_map(|groups| &groups.largest);
@@ -31,7 +31,7 @@ pub(crate) fn lists(Overview { mailboxes, groups, topics, .. }: &Overview) -> Ve
     let all = [
         list(
             "behind_messages",
-            "Messages that wait for the receivers that are furthest behind.",
+            "Messages queued for the most backlogged receivers.",
             "receiver",
             behind.map(|row| (row.title(), row.messages as f64)),
         ),
@@ -57,7 +57,7 @@ pub(crate) fn lists(Overview { mailboxes, groups, topics, .. }: &Overview) -> Ve
     all.into_iter().filter(|metric| !metric.values.is_empty()).collect()
 }
 
-/// Of rows with the same text only the first is kept: Prometheus refuses a series that comes twice.
+/// Builds a gauge. Only the first row per label is kept, because Prometheus rejects duplicates.
 fn list<'a>(
     name: &str,
     help: &'static str,
@@ -87,7 +87,7 @@ fn mailboxes(all: &Mailboxes) -> Vec<Metric> {
         metric("mailboxes", "Mailboxes that exist.", |total| total.mailboxes),
         metric("mailbox_messages", "Messages that wait in mailboxes.", |total| total.messages),
         metric("mailbox_bytes", "Bytes that wait in mailboxes.", |total| total.bytes),
-        metric("full_mailboxes", "Mailboxes whose senders must wait.", |total| total.full),
+        metric("full_mailboxes", "Mailboxes that apply backpressure.", |total| total.full),
         gauge("fullest_mailbox_messages", "Messages in the fullest mailbox.", fullest),
     ]
 }
@@ -125,7 +125,7 @@ fn leases(leases: &Leases, problems: &[String]) -> [Metric; 7] {
         gauge("leases_held", "Leases that processes of this node hold.", leases.held),
         gauge("lease_requests_waiting", "Requests for leases that wait for votes.", leases.waiting),
         gauge("lease_voter_starting", "1 while this voter starts.", leases.is_starting.into()),
-        gauge("lease_problems", "Reasons why this node gets no lease or number.", problems.len()),
+        gauge("lease_problems", "Problems that block leases or fencing tokens.", problems.len()),
     ]
 }
 

@@ -5,7 +5,7 @@ use crate::driver::calls::handled::{BOUNDS, KindCounts};
 
 pub(super) fn calls(kinds: &[KindCounts]) -> Option<Metric> {
     let values = labeled(kinds).map(|(labels, method)| (labels, method.calls as f64));
-    let help = "Calls that the methods of typed interfaces have begun.";
+    let help = "Calls to methods of typed interfaces that have started.";
     let metric = Metric::new(Kind::Counter, "method_calls", help, values.collect());
     (!metric.values.is_empty()).then_some(metric)
 }
@@ -14,7 +14,7 @@ pub(super) fn durations(kinds: &[KindCounts]) -> Histogram {
     let values = labeled(kinds).map(|(labels, it)| (labels, it.buckets.to_vec(), it.total));
     Histogram {
         name: "partisan_method_seconds",
-        help: "How long the methods of typed interfaces took. Sampled as partisan_handler_seconds is.",
+        help: "Duration of the methods of typed interfaces. Sampled like partisan_handler_seconds.",
         bounds: &BOUNDS,
         values: values.collect(),
     }

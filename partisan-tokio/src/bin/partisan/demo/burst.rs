@@ -1,4 +1,5 @@
-//! Many numbered messages on the channel `bulk`. None is lost, and each key keeps its order.
+//! Sends a burst on the channel `bulk`, and checks that no message is lost and that each ordering
+//! key is FIFO.
 
 use std::time::Instant;
 
@@ -8,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
 use super::cluster::DemoCluster;
-use super::report::{DemoReport, number, span};
-use super::{DEADLINE, DemoError};
+use super::report::{DemoReport, format_duration, number};
+use super::{DemoError, STEP_TIMEOUT};
 
 const KEYS: u64 = 8;
-const MESSAGES_A_KEY: u64 = 250;
+const MESSAGES_PER_KEY: u64 = 250;
 
-/// A message with its key and its number, which counts from 0 for each key.
+/// A message with its ordering key and its sequence number, which starts at 0 for each key.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Numbered {
     pub(crate) key: u64,
@@ -41,7 +42,7 @@ pub(crate) async fn send_numbered(
 
 /// Receives `messages` messages of each key from each sender, and checks their order.
 pub(crate) async fn receive_numbered(
-    short: &'static str,
+    short_name: &'static str,
     mut inbox: Mailbox,
     channel: ChannelId,
     senders: usize,
@@ -50,21 +51,21 @@ pub(crate) async fn receive_numbered(
     let expected = senders as u64 * KEYS * messages;
     let mut next: OrderedMap<(NodeId, u64), u64> = OrderedMap::new();
     for received in 0..expected {
-        let message = tokio::time::timeout(DEADLINE, inbox.recv()).await;
+        let message = tokio::time::timeout(STEP_TIMEOUT, inbox.recv()).await;
         let message = message
-            .map_err(|_| DemoError(format!("{short} got {received} of {expected} messages")))?
-            .ok_or_else(|| DemoError(format!("{short} has stopped")))?;
+            .map_err(|_| DemoError(format!("{short_name} got {received} of {expected} messages")))?
+            .ok_or_else(|| DemoError(format!("{short_name} has stopped")))?;
         let Numbered { key, number } = message.decode()?;
         let wanted = next.entry((message.from, key)).or_default();
         if number != *wanted || message.channel != channel {
             return Err(DemoError(format!(
-                "{short} got message {number} of key {key}, not {wanted}"
+                "{short_name} got message {number} of key {key}, not {wanted}"
             )));
         }
         *wanted += 1;
     }
     if inbox.try_recv().is_some() {
-        return Err(DemoError(format!("{short} got more messages than were sent")));
+        return Err(DemoError(format!("{short_name} got more messages than were sent")));
     }
     Ok(expected)
 }
@@ -79,18 +80,18 @@ pub(crate) async fn keyed(report: &mut DemoReport, cluster: &DemoCluster) -> Res
         let inbox = participant.node.inbox()?;
         let senders = ids.len() - 1;
         receiving.spawn(receive_numbered(
-            participant.short,
+            participant.short_name,
             inbox,
             channel,
             senders,
-            MESSAGES_A_KEY,
+            MESSAGES_PER_KEY,
         ));
     }
     let start = Instant::now();
     let mut sending = JoinSet::new();
     for participant in cluster.running() {
         let others = ids.iter().copied().filter(|id| *id != participant.node.id()).collect();
-        sending.spawn(send_numbered(participant.node.clone(), others, channel, MESSAGES_A_KEY));
+        sending.spawn(send_numbered(participant.node.clone(), others, channel, MESSAGES_PER_KEY));
     }
     while let Some(sent) = sending.join_next().await {
         sent??;
@@ -101,10 +102,10 @@ pub(crate) async fn keyed(report: &mut DemoReport, cluster: &DemoCluster) -> Res
     }
     let took = start.elapsed();
     let rate = (total as f64 / took.as_secs_f64()) as u64;
-    report.say(&format!(
+    report.print_timed(&format!(
         "{} messages in {}: {} a second, {KEYS} keys on 2 lanes to each peer",
         number(total),
-        span(took),
+        format_duration(took),
         number(rate)
     ));
     report.passed(&format!("all {} arrived once, in the order of their keys", number(total)));

@@ -1,4 +1,4 @@
-//! The later steps: one node is killed and comes back, one leaves, the others stop.
+//! Membership changes: one node is killed and restarts, one leaves, and the others shut down.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -8,36 +8,36 @@ use partisan_tokio::{EventStream, Node, NodeEvent, NodeId, Notification, View};
 use tokio::task::JoinSet;
 
 use super::cluster::{DemoCluster, address};
-use super::report::{DemoReport, NAME, span};
-use super::{DEADLINE, DemoError, burst, matrix};
+use super::report::{DemoReport, NAME, format_duration};
+use super::{DemoError, STEP_TIMEOUT, burst, matrix};
 
 /// How many messages of each key the leaving node sends last.
 const LAST_MESSAGES: u64 = 25;
 
-/// What was known of a node before it was killed.
+/// A node's address and incarnation before it was killed.
 #[derive(Debug)]
-pub(crate) struct Before {
+pub(crate) struct PreviousIncarnation {
     address: String,
     incarnation: Incarnation,
 }
 
-/// What another node noticed about the end of a node.
+/// Which peer saw a node go down, how soon, and for what reason.
 #[derive(Debug)]
-struct Seen {
+struct Detection {
     by: &'static str,
     after: Duration,
     reason: CloseReason,
 }
 
-/// Waits for the end of the session with `gone`, and with `leaves` also for the end of its
-/// membership.
-async fn see(
+/// Waits until the session with `gone` closes. If `leaves` is set, also waits until `gone` is no
+/// longer a member.
+async fn wait_for_node_down(
     by: &'static str,
     mut events: EventStream,
     gone: NodeId,
     leaves: bool,
     start: Instant,
-) -> Result<Seen, DemoError> {
+) -> Result<Detection, DemoError> {
     let watch = async {
         let mut down = None;
         let mut left = !leaves;
@@ -57,21 +57,27 @@ async fn see(
         }
         down
     };
-    let seen = tokio::time::timeout(DEADLINE, watch).await.ok().flatten();
+    let seen = tokio::time::timeout(STEP_TIMEOUT, watch).await.ok().flatten();
     let (after, reason) = seen.ok_or_else(|| DemoError(format!("{by} did not notice")))?;
-    Ok(Seen { by, after, reason })
+    Ok(Detection { by, after, reason })
 }
 
-fn watchers(
+fn spawn_watchers(
     cluster: &DemoCluster,
     gone: usize,
     leaves: bool,
     start: Instant,
-) -> JoinSet<Result<Seen, DemoError>> {
+) -> JoinSet<Result<Detection, DemoError>> {
     let id = cluster.participant(gone).node.id();
     let mut all = JoinSet::new();
     for participant in cluster.others(gone) {
-        all.spawn(see(participant.short, participant.node.events(), id, leaves, start));
+        all.spawn(wait_for_node_down(
+            participant.short_name,
+            participant.node.events(),
+            id,
+            leaves,
+            start,
+        ));
     }
     all
 }
@@ -81,37 +87,44 @@ pub(crate) async fn kill(
     report: &mut DemoReport,
     cluster: &mut DemoCluster,
     victim: usize,
-) -> Result<Before, DemoError> {
+) -> Result<PreviousIncarnation, DemoError> {
     let participant = cluster.participant(victim);
-    let short = participant.short;
+    let short_name = participant.short_name;
     cluster.await_stored(victim).await?;
-    report.step(&format!("{short} is killed")).await;
-    let before = Before {
+    report.step(&format!("{short_name} is killed")).await;
+    let before = PreviousIncarnation {
         address: address(&participant.node),
         incarnation: participant.node.instance().incarnation,
     };
     let start = Instant::now();
-    let mut watching = watchers(cluster, victim, false, start);
-    report.say(&format!(
-        "{NAME}{short}{NAME:#} is gone: all its sockets are closed, without a goodbye"
+    let leaves = false;
+    let mut watching = spawn_watchers(cluster, victim, leaves, start);
+    report.print_timed(&format!(
+        "{NAME}{short_name}{NAME:#} is gone: all its sockets are closed, without a goodbye"
     ));
     cluster.participant(victim).node.abort().await;
-    cluster.participant_mut(victim).present = false;
+    cluster.participant_mut(victim).is_running = false;
     let mut count = 0;
     while let Some(seen) = watching.join_next().await {
-        let Seen { by, after, reason } = seen??;
-        report.say(&format!("{NAME}{by}{NAME:#} noticed after {}: {reason}", span(after)));
+        let Detection { by, after, reason } = seen??;
+        report.print_timed(&format!(
+            "{NAME}{by}{NAME:#} noticed after {}: {reason}",
+            format_duration(after)
+        ));
         count += 1;
     }
     let id = cluster.participant(victim).node.id();
     for participant in cluster.running() {
         let view = participant.node.view();
         if view.is_connected(id) || !view.is_member(id) {
-            return Err(DemoError(format!("{} has a wrong view of {short}", participant.short)));
+            return Err(DemoError(format!(
+                "{} has a wrong view of {short_name}",
+                participant.short_name
+            )));
         }
     }
     matrix::draw(report, cluster);
-    report.passed(&format!("all {count} others noticed, and keep {short} as a member"));
+    report.passed(&format!("all {count} others noticed, and keep {short_name} as a member"));
     report.pause(700).await;
     Ok(before)
 }
@@ -126,14 +139,14 @@ fn entries(view: &View, node: NodeId) -> impl Iterator<Item = (Incarnation, Stri
 }
 
 /// Starts the killed node again on another port. It knows only its stored membership.
-pub(crate) async fn bring_back(
+pub(crate) async fn restart(
     report: &mut DemoReport,
     cluster: &mut DemoCluster,
     victim: usize,
-    before: &Before,
+    before: &PreviousIncarnation,
 ) -> Result<(), DemoError> {
-    let short = cluster.participant(victim).short;
-    report.step(&format!("{short} comes back at another address")).await;
+    let short_name = cluster.participant(victim).short_name;
+    report.step(&format!("{short_name} comes back at another address")).await;
     let start = Instant::now();
     let node = {
         // Keeps the old port in use, so that the node gets another one.
@@ -141,35 +154,40 @@ pub(crate) async fn bring_back(
         Node::start(cluster.participant(victim).settings.clone()).await?
     };
     let new = address(&node);
-    report.say(&format!(
-        "{NAME}{short}{NAME:#} listens at {new} now, no longer at {}",
+    report.print_timed(&format!(
+        "{NAME}{short_name}{NAME:#} listens at {new} now, no longer at {}",
         before.address
     ));
     let participant = cluster.participant_mut(victim);
     participant.node = node;
-    participant.present = true;
+    participant.is_running = true;
     cluster.await_mesh().await?;
     let incarnation = cluster.participant(victim).node.instance().incarnation;
-    report.say(&format!(
+    report.print_timed(&format!(
         "it found its cluster in its stored membership and is back after {}",
-        span(start.elapsed())
+        format_duration(start.elapsed())
     ));
     let id = cluster.participant(victim).node.id();
     let entry = (incarnation, new.clone());
     for other in cluster.others(victim) {
         // The session may begin a moment before the member's entry is updated.
-        let waited = other.node.wait_until(DEADLINE, |view| entries(view, id).eq([entry.clone()]));
+        let waited =
+            other.node.wait_until(STEP_TIMEOUT, |view| entries(view, id).eq([entry.clone()]));
         let waited = waited.await;
-        waited.map_err(|_| DemoError(format!("{} has another entry for {short}", other.short)))?;
+        waited.map_err(|_| {
+            DemoError(format!("{} has another entry for {short_name}", other.short_name))
+        })?;
     }
     if new == before.address || incarnation <= before.incarnation {
         return Err(DemoError(format!(
-            "{short} has no new address or incarnation: {new}, incarnation {incarnation}"
+            "{short_name} has no new address or incarnation: {new}, incarnation {incarnation}"
         )));
     }
-    report.show(&format!("incarnation {} -> {incarnation}", before.incarnation));
+    report.print_plain(&format!("incarnation {} -> {incarnation}", before.incarnation));
     matrix::draw(report, cluster);
-    report.passed(&format!("all have one entry for {short}, with the new address and incarnation"));
+    report.passed(&format!(
+        "all have one entry for {short_name}, with the new address and incarnation"
+    ));
     report.pause(700).await;
     Ok(())
 }
@@ -180,17 +198,18 @@ pub(crate) async fn leave(
     cluster: &mut DemoCluster,
     leaver: usize,
 ) -> Result<(), DemoError> {
-    let short = cluster.participant(leaver).short;
-    report.step(&format!("{short} sends its last messages and leaves")).await;
+    let short_name = cluster.participant(leaver).short_name;
+    report.step(&format!("{short_name} sends its last messages and leaves")).await;
     let channel = cluster.bulk()?;
     let mut receiving = JoinSet::new();
     for participant in cluster.others(leaver) {
         let inbox = participant.node.inbox()?;
+        let senders = 1;
         receiving.spawn(burst::receive_numbered(
-            participant.short,
+            participant.short_name,
             inbox,
             channel,
-            1,
+            senders,
             LAST_MESSAGES,
         ));
     }
@@ -199,14 +218,20 @@ pub(crate) async fn leave(
     let node = cluster.participant(leaver).node.clone();
     burst::send_numbered(node.clone(), others, channel, LAST_MESSAGES).await?;
     let start = Instant::now();
-    let mut watching = watchers(cluster, leaver, true, start);
+    let leaves = true;
+    let mut watching = spawn_watchers(cluster, leaver, leaves, start);
     node.leave().await?;
     let mut count = 0;
     while let Some(seen) = watching.join_next().await {
-        let Seen { by, after, reason } = seen??;
-        report.say(&format!("{NAME}{by}{NAME:#} noticed after {}: {reason}", span(after)));
+        let Detection { by, after, reason } = seen??;
+        report.print_timed(&format!(
+            "{NAME}{by}{NAME:#} noticed after {}: {reason}",
+            format_duration(after)
+        ));
         if reason != CloseReason::Left {
-            return Err(DemoError(format!("{by} did not see that {short} left, but: {reason}")));
+            return Err(DemoError(format!(
+                "{by} did not see that {short_name} left, but: {reason}"
+            )));
         }
         count += 1;
     }
@@ -215,18 +240,19 @@ pub(crate) async fn leave(
         total += received??;
     }
     let participant = cluster.participant_mut(leaver);
-    (participant.present, participant.member) = (false, false);
+    participant.is_running = false;
+    participant.member = false;
     cluster.await_mesh().await?;
     matrix::draw(report, cluster);
     report.passed(&format!(
-        "all {count} others know that {short} left; none saw a broken connection"
+        "all {count} others know that {short_name} left; none saw a broken connection"
     ));
     report.passed(&format!("its last {total} messages all arrived"));
     report.pause(500).await;
     Ok(())
 }
 
-/// The other nodes stop in good order.
+/// Shuts the remaining nodes down gracefully.
 pub(crate) async fn stop(report: &mut DemoReport, cluster: &DemoCluster) -> Result<(), DemoError> {
     report.step("The others stop").await;
     let start = Instant::now();
@@ -235,8 +261,9 @@ pub(crate) async fn stop(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
         let node = participant.node.clone();
         stopping.spawn(async move { node.shutdown().await });
     }
-    let all = tokio::time::timeout(DEADLINE, stopping.join_all()).await;
+    let all = tokio::time::timeout(STEP_TIMEOUT, stopping.join_all()).await;
     all.map_err(|_| DemoError("a node does not stop".into()))?;
-    report.passed(&format!("all stopped in good order, within {}", span(start.elapsed())));
+    report
+        .passed(&format!("all stopped in good order, within {}", format_duration(start.elapsed())));
     Ok(())
 }

@@ -11,10 +11,10 @@ use partisan_tokio::{
 };
 
 use super::report::{DemoReport, NAME};
-use super::{DEADLINE, DemoError};
+use super::{DemoError, STEP_TIMEOUT};
 
 /// How often to check whether a file has been written.
-const LOOK_AGAIN: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 const NAMES: [&str; 12] =
     ["ada", "ben", "cleo", "dan", "eve", "finn", "gwen", "hugo", "iris", "jack", "kira", "liam"];
@@ -25,27 +25,27 @@ pub(crate) const BULK_LANES: u8 = 2;
 /// One node of the demonstration.
 #[derive(Debug)]
 pub(crate) struct Participant {
-    pub(crate) short: &'static str,
+    pub(crate) short_name: &'static str,
     pub(crate) settings: Settings,
     pub(crate) node: Node,
     /// Whether the node runs and belongs to the cluster.
-    pub(crate) present: bool,
+    pub(crate) is_running: bool,
     /// Whether the cluster still counts it as a member.
     pub(crate) member: bool,
 }
 
-/// All nodes, and the directory where they keep their membership.
+/// All nodes, and the directory in which they persist their membership.
 #[derive(Debug)]
 pub(crate) struct DemoCluster {
     participants: Vec<Participant>,
-    states: States,
+    state_dir: StateDir,
 }
 
-/// A temporary directory, which is removed at the end.
+/// A temporary state directory, which is removed on drop.
 #[derive(Debug)]
-struct States(PathBuf);
+struct StateDir(PathBuf);
 
-impl States {
+impl StateDir {
     fn new() -> std::io::Result<Self> {
         let path = std::env::temp_dir().join(format!("partisan-demo-{}", std::process::id()));
         fs::create_dir(&path)?;
@@ -57,7 +57,7 @@ impl States {
     }
 }
 
-impl Drop for States {
+impl Drop for StateDir {
     fn drop(&mut self) {
         // An error is ignored, because the remaining files are small.
         let _ = fs::remove_dir_all(&self.0);
@@ -74,22 +74,23 @@ impl DemoCluster {
     /// Starts the nodes. They do not know each other yet.
     pub(crate) async fn assemble(report: &mut DemoReport, count: usize) -> Result<Self, DemoError> {
         report.step(&format!("{count} nodes start")).await;
-        let mut cluster = Self { participants: Vec::new(), states: States::new()? };
-        for short in NAMES.into_iter().take(count) {
-            let settings = Settings::new(NodeName::new(&format!("{short}@127.0.0.1"))?)
+        let mut cluster = Self { participants: Vec::new(), state_dir: StateDir::new()? };
+        for short_name in NAMES.into_iter().take(count) {
+            let settings = Settings::new(NodeName::new(&format!("{short_name}@127.0.0.1"))?)
                 .config(config()?)
-                .state_dir(cluster.states.path());
+                .state_dir(cluster.state_dir.path());
             let node = Node::start(settings.clone()).await?;
-            report.say(&format!("{NAME}{short}{NAME:#} listens at {}", address(&node)));
+            report
+                .print_timed(&format!("{NAME}{short_name}{NAME:#} listens at {}", address(&node)));
             cluster.participants.push(Participant {
-                short,
+                short_name,
                 settings,
                 node,
-                present: true,
+                is_running: true,
                 member: true,
             });
         }
-        report.show(&format!(
+        report.print_plain(&format!(
             "channels: membership (1 connection to each peer), default (1), bulk ({BULK_LANES})"
         ));
         report.pause(600).await;
@@ -110,10 +111,10 @@ impl DemoCluster {
 
     /// The nodes that run and belong to the cluster.
     pub(crate) fn running(&self) -> impl Iterator<Item = &Participant> {
-        self.participants.iter().filter(|participant| participant.present)
+        self.participants.iter().filter(|participant| participant.is_running)
     }
 
-    /// These nodes without the given one.
+    /// The running nodes, except for the given one.
     pub(crate) fn others(&self, number: usize) -> impl Iterator<Item = &Participant> {
         let id = self.participants[number].node.id();
         self.running().filter(move |participant| participant.node.id() != id)
@@ -130,28 +131,35 @@ impl DemoCluster {
             self.running().map(|participant| participant.node.id()).collect();
         expected.sort_unstable();
         for participant in self.running() {
-            let waited =
-                participant.node.wait_until(DEADLINE, |view| agrees(view, &expected)).await;
+            let waited = participant
+                .node
+                .wait_until(STEP_TIMEOUT, |view| is_full_mesh(view, &expected))
+                .await;
             waited.map_err(|error| {
-                DemoError(format!("{} is not connected to all others: {error}", participant.short))
+                DemoError(format!(
+                    "{} is not connected to all others: {error}",
+                    participant.short_name
+                ))
             })?;
         }
         Ok(())
     }
 
-    /// Waits until a node has stored all others, because a disk may be slower than the network.
+    /// Waits until a node has persisted all other members, because the disk may lag the network.
     pub(crate) async fn await_stored(&self, number: usize) -> Result<(), DemoError> {
         let participant = self.participant(number);
-        let file = self.states.path().join(format!("membership-{}.state", participant.node.id()));
+        let file =
+            self.state_dir.path().join(format!("membership-{}.state", participant.node.id()));
         let others = self.others(number).count();
         let stored = async {
             while stored_others(&file) < others {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let waited = tokio::time::timeout(DEADLINE, stored).await;
-        waited
-            .map_err(|_| DemoError(format!("{} does not store its membership", participant.short)))
+        let waited = tokio::time::timeout(STEP_TIMEOUT, stored).await;
+        waited.map_err(|_| {
+            DemoError(format!("{} does not store its membership", participant.short_name))
+        })
     }
 }
 
@@ -163,7 +171,7 @@ fn stored_others(file: &Path) -> usize {
     entries.filter(|entry| Some(entry.node) != own && entry.presence.is_some()).count()
 }
 
-fn agrees(view: &View, expected: &[NodeId]) -> bool {
+fn is_full_mesh(view: &View, expected: &[NodeId]) -> bool {
     let mut members: Vec<NodeId> = view.members.iter().map(|m| m.spec.id()).collect();
     members.sort_unstable();
     let mut others = expected.iter().filter(|id| **id != view.instance.node);

@@ -5,8 +5,8 @@ use std::time::Instant;
 use partisan_tokio::{Mailbox, SendOptions};
 
 use super::cluster::DemoCluster;
-use super::report::{DemoReport, NAME, span};
-use super::{DEADLINE, DemoError};
+use super::report::{DemoReport, NAME, format_duration};
+use super::{DemoError, STEP_TIMEOUT};
 
 /// Each node greets the next one, and the last node greets the first.
 pub(crate) async fn ring(report: &mut DemoReport, cluster: &DemoCluster) -> Result<(), DemoError> {
@@ -19,23 +19,25 @@ pub(crate) async fn ring(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
     for (number, from) in participants.iter().enumerate() {
         let next = (number + 1) % participants.len();
         let to = participants[next];
-        let text = format!("hello {}, {} here", to.short, from.short);
+        let text = format!("hello {}, {} here", to.short_name, from.short_name);
         let start = Instant::now();
         let options = SendOptions::default();
         from.node.send(to.node.id(), &text, &options).await?;
-        let message = tokio::time::timeout(DEADLINE, inboxes[next].recv()).await;
+        let message = tokio::time::timeout(STEP_TIMEOUT, inboxes[next].recv()).await;
         let message = message
-            .map_err(|_| DemoError(format!("{} received nothing from {}", to.short, from.short)))?
-            .ok_or_else(|| DemoError(format!("{} has stopped", to.short)))?;
+            .map_err(|_| {
+                DemoError(format!("{} received nothing from {}", to.short_name, from.short_name))
+            })?
+            .ok_or_else(|| DemoError(format!("{} has stopped", to.short_name)))?;
         let heard: String = message.decode()?;
         if heard != text || message.from != from.node.id() {
-            return Err(DemoError(format!("{} received something else: {heard}", to.short)));
+            return Err(DemoError(format!("{} received something else: {heard}", to.short_name)));
         }
-        report.say(&format!(
+        report.print_timed(&format!(
             "{NAME}{}{NAME:#} -> {NAME}{}{NAME:#}  \"{heard}\"  {}",
-            from.short,
-            to.short,
-            span(start.elapsed())
+            from.short_name,
+            to.short_name,
+            format_duration(start.elapsed())
         ));
         report.pause(120).await;
     }

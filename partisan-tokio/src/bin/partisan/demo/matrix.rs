@@ -10,17 +10,17 @@ pub(crate) fn draw(report: &DemoReport, cluster: &DemoCluster) {
     let mut head = String::from("      ");
     for participant in cluster.participants() {
         // Writing to a string cannot fail.
-        let _ = write!(head, "{NAME}{:>5}{NAME:#}", participant.short);
+        let _ = write!(head, "{NAME}{:>5}{NAME:#}", participant.short_name);
     }
-    report.show(&head);
+    report.print_plain(&head);
     for row in cluster.participants() {
-        let mut line = format!("{NAME}{:>5}{NAME:#} ", row.short);
+        let mut line = format!("{NAME}{:>5}{NAME:#} ", row.short_name);
         for column in cluster.participants() {
             line += &cell(row, column);
         }
-        report.show(&line);
+        report.print_plain(&line);
     }
-    report.show(&format!(
+    report.print_plain(&format!(
         "{DIM}connections of the node at the left to the one above; - disconnected member{DIM:#}"
     ));
 }
@@ -29,7 +29,7 @@ fn cell(row: &Participant, column: &Participant) -> String {
     if row.node.id() == column.node.id() {
         return format!("{DIM}    ·{DIM:#}");
     }
-    if !row.present {
+    if !row.is_running {
         return "     ".into();
     }
     let connections = row.node.connections();

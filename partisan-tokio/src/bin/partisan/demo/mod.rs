@@ -15,7 +15,7 @@ use cluster::DemoCluster;
 use report::{DemoReport, NAME};
 
 /// The time limit for steps that should take milliseconds.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A check that failed, or an error.
 #[derive(Debug)]
@@ -30,41 +30,41 @@ impl<E: std::error::Error> From<E> for DemoError {
 /// Runs all steps and prints the summary.
 pub(crate) async fn run(arguments: DemoArguments) -> Result<(), Failure> {
     let mut report = DemoReport::new(arguments.fast);
-    let played = tokio::select! {
+    let result = tokio::select! {
         biased;
-        played = play(&mut report, usize::from(arguments.nodes)) => played,
+        result = run_steps(&mut report, usize::from(arguments.nodes)) => result,
         _ = tokio::signal::ctrl_c() => Err(DemoError("interrupted".into())),
     };
-    report.summary(played.as_ref().err().map(|broken| broken.0.as_str()));
-    played.map_err(|_| Failure::failed(""))
+    report.summary(result.as_ref().err().map(|failure| failure.0.as_str()));
+    result.map_err(|_| Failure::failed(""))
 }
 
-async fn play(report: &mut DemoReport, count: usize) -> Result<(), DemoError> {
+async fn run_steps(report: &mut DemoReport, count: usize) -> Result<(), DemoError> {
     let mut cluster = DemoCluster::assemble(report, count).await?;
-    form(report, &cluster).await?;
+    form_cluster(report, &cluster).await?;
     greetings::ring(report, &cluster).await?;
     burst::keyed(report, &cluster).await?;
     let last = count - 1;
     let old = changes::kill(report, &mut cluster, last).await?;
-    changes::bring_back(report, &mut cluster, last, &old).await?;
+    changes::restart(report, &mut cluster, last, &old).await?;
     changes::leave(report, &mut cluster, last - 1).await?;
     changes::stop(report, &cluster).await
 }
 
 /// All nodes join through the first one.
-async fn form(report: &mut DemoReport, cluster: &DemoCluster) -> Result<(), DemoError> {
+async fn form_cluster(report: &mut DemoReport, cluster: &DemoCluster) -> Result<(), DemoError> {
     report.step("They form a cluster").await;
     let first = cluster.participant(0);
     let began = std::time::Instant::now();
     for participant in &cluster.participants()[1..] {
         let start = std::time::Instant::now();
         let contact = partisan_tokio::Contact::from(&*first.node.spec());
-        participant.node.sync_join(contact, DEADLINE).await?;
-        report.say(&format!(
+        participant.node.sync_join(contact, STEP_TIMEOUT).await?;
+        report.print_timed(&format!(
             "{NAME}{}{NAME:#} joins through {} within {}, and knows {} members",
-            participant.short,
-            first.short,
-            report::span(start.elapsed()),
+            participant.short_name,
+            first.short_name,
+            report::format_duration(start.elapsed()),
             participant.node.members().len()
         ));
         report.pause(150).await;
@@ -72,9 +72,9 @@ async fn form(report: &mut DemoReport, cluster: &DemoCluster) -> Result<(), Demo
     cluster.await_mesh().await?;
     let connections: usize =
         cluster.running().map(|participant| participant.node.connections().len()).sum();
-    report.say(&format!(
+    report.print_timed(&format!(
         "full mesh after {}: {} connections, each seen from both ends",
-        report::span(began.elapsed()),
+        report::format_duration(began.elapsed()),
         connections / 2
     ));
     matrix::draw(report, cluster);

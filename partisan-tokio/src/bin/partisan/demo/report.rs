@@ -29,13 +29,13 @@ impl DemoReport {
     }
 
     /// Prints a line with the time since the beginning.
-    pub(crate) fn say(&self, text: &str) {
+    pub(crate) fn print_timed(&self, text: &str) {
         let seconds = self.began.elapsed().as_secs_f64();
         anstream::println!("{DIM}{seconds:7.3}{DIM:#}  {text}");
     }
 
     /// Prints a line without a time.
-    pub(crate) fn show(&self, text: &str) {
+    pub(crate) fn print_plain(&self, text: &str) {
         anstream::println!("         {text}");
     }
 
@@ -48,11 +48,11 @@ impl DemoReport {
 
     /// Records and prints a check that passed.
     pub(crate) fn passed(&mut self, what: &str) {
-        self.say(&format!("{GOOD}✓{GOOD:#} {what}"));
+        self.print_timed(&format!("{GOOD}✓{GOOD:#} {what}"));
         self.passed.push(what.to_owned());
     }
 
-    /// Gives the reader time. No check depends on this pause.
+    /// Pauses so that the user can read the output. No check depends on this pause.
     pub(crate) async fn pause(&self, millis: u64) {
         if !self.fast {
             tokio::time::sleep(Duration::from_millis(millis)).await;
@@ -60,13 +60,13 @@ impl DemoReport {
     }
 
     /// Prints all checks that passed, and the one that failed.
-    pub(crate) fn summary(&self, broken: Option<&str>) {
+    pub(crate) fn summary(&self, failure: Option<&str>) {
         let seconds = self.began.elapsed().as_secs_f64();
         anstream::println!("\n{TITLE}Checked in {seconds:.1} s{TITLE:#}");
         for what in &self.passed {
             anstream::println!("  {GOOD}✓{GOOD:#} {what}");
         }
-        match broken {
+        match failure {
             None => anstream::println!("{GOOD}All of it is true.{GOOD:#}"),
             Some(what) => {
                 anstream::println!("  {BAD}✗ {what}{BAD:#}\nThe remaining steps were skipped.")
@@ -76,8 +76,8 @@ impl DemoReport {
 }
 
 /// Formats a duration.
-pub(crate) fn span(span: Duration) -> String {
-    let millis = span.as_secs_f64() * 1e3;
+pub(crate) fn format_duration(duration: Duration) -> String {
+    let millis = duration.as_secs_f64() * 1e3;
     if millis < 10.0 {
         format!("{millis:.1} ms")
     } else if millis < 10_000.0 {
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn numbers_and_durations_are_formatted_for_people() {
         assert_eq!([0, 999, 1000, 1_234_567].map(number), ["0", "999", "1,000", "1,234,567"]);
-        assert_eq!(span(Duration::from_micros(1250)), "1.2 ms");
-        assert_eq!(span(Duration::from_millis(999)), "999 ms");
+        assert_eq!(format_duration(Duration::from_micros(1250)), "1.2 ms");
+        assert_eq!(format_duration(Duration::from_millis(999)), "999 ms");
     }
 }

@@ -12,12 +12,12 @@ use tokio::sync::mpsc;
 use super::log::Log;
 use crate::output::{Output, Print};
 
-/// How long to wait for the last lines to be read when the program ends.
-const LAST_LINES: Duration = Duration::from_secs(1);
-/// The greatest length of a line of input, in bytes.
+/// How long to wait at exit for the remaining output to be written.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum length of an input line, in bytes.
 const MAX_LINE: usize = 1 << 20;
 /// How many characters of an error are printed. An error may quote a line of input.
-const MAX_ERROR: usize = 400;
+const MAX_ERROR_CHARS: usize = 400;
 
 /// A line of input, or its end.
 #[derive(Debug)]
@@ -33,22 +33,23 @@ pub(crate) enum Line {
 pub(crate) struct Console {
     started: Instant,
     output: Output,
-    /// Takes all lines if they have to be JSON.
+    /// In JSON mode, all output goes through the log.
     log: Log,
+    /// The terminal settings at startup, which [`Console::close`] restores.
     #[cfg(unix)]
-    before: Option<rustix::termios::Termios>,
+    saved_termios: Option<rustix::termios::Termios>,
 }
 
 impl Console {
-    /// Starts to read lines. From a pipe, the lines end with the pipe.
+    /// Starts reading standard input. If that is a pipe, the receiver closes when the pipe does.
     pub(crate) fn open(name: &NodeName, log: Log) -> (Self, mpsc::Receiver<Line>) {
         let (sender, lines) = mpsc::channel(16);
         #[cfg(unix)]
-        let before = rustix::termios::tcgetattr(std::io::stdin()).ok();
+        let saved_termios = rustix::termios::tcgetattr(std::io::stdin()).ok();
         let terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let editor = (terminal && !log.is_json()).then(|| prompt(name, &sender)).flatten();
         let has_editor = editor.is_some();
-        // The output may be closed. The node continues.
+        // Write errors are ignored, because the node must keep running if its output is closed.
         let plain =
             || -> Print { Box::new(|text| drop(std::io::stdout().write_all(text.as_bytes()))) };
         let print = editor.unwrap_or_else(plain);
@@ -59,11 +60,11 @@ impl Console {
             output,
             log,
             #[cfg(unix)]
-            before,
+            saved_termios,
         };
         if !has_editor {
             let console = console.clone();
-            std::thread::spawn(move || pipe(&sender, &console));
+            std::thread::spawn(move || read_pipe(&sender, &console));
         }
         (console, lines)
     }
@@ -79,10 +80,10 @@ impl Console {
         }
     }
 
-    /// Prints why a line of input was refused. The middle of a long text is left out.
+    /// Prints why an input line was rejected. The middle of a long message is elided.
     pub(crate) fn error(&self, text: &str) {
         let mut starts = text.char_indices().map(|(at, _)| at);
-        match (starts.nth(MAX_ERROR / 2), starts.nth_back(MAX_ERROR / 2)) {
+        match (starts.nth(MAX_ERROR_CHARS / 2), starts.nth_back(MAX_ERROR_CHARS / 2)) {
             (Some(head), Some(tail)) => {
                 self.print(&format!("error: {}...{}", &text[..head], &text[tail..]));
             }
@@ -91,7 +92,7 @@ impl Console {
     }
 
     /// Prints one line with the time since the start.
-    pub(crate) fn tell(&self, text: &str) {
+    pub(crate) fn print_timed(&self, text: &str) {
         if self.log.is_json() {
             return self.print(text);
         }
@@ -99,22 +100,22 @@ impl Console {
         self.print(&format!("[{seconds:9.3}] {text}"));
     }
 
-    /// Prints an event of the cluster, unless the log contains it.
-    pub(crate) fn tell_event(&self, text: &str) {
+    /// Prints a cluster event, except in JSON mode, where the log already contains it.
+    pub(crate) fn print_event(&self, text: &str) {
         if !self.log.is_json() {
-            self.tell(text);
+            self.print_timed(text);
         }
     }
 
-    /// Prints the remaining lines, if they are read soon, and restores the terminal's settings.
+    /// Flushes the output, with a timeout, and restores the terminal's settings.
     pub(crate) fn close(&self) {
-        self.output.finish(LAST_LINES);
+        self.output.finish(FLUSH_TIMEOUT);
         #[cfg(unix)]
-        if let Some(before) = &self.before {
+        if let Some(saved_termios) = &self.saved_termios {
             use rustix::termios::{OptionalActions, tcsetattr};
-            // `TCSANOW`, because a terminal that is paused by Ctrl-S never takes the last output.
+            // `TCSANOW`, because the output never drains on a terminal that is paused by Ctrl-S.
             // An error is ignored, because the terminal may be gone.
-            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);
+            let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, saved_termios);
         }
     }
 }
@@ -145,8 +146,8 @@ fn prompt(name: &NodeName, lines: &mpsc::Sender<Line>) -> Option<Print> {
     Some(Box::new(move |text| drop(printer.print(text))))
 }
 
-/// Passes on the lines of standard input until it ends or fails.
-fn pipe(lines: &mpsc::Sender<Line>, console: &Console) -> Option<()> {
+/// Forwards the lines of standard input to `lines` until end of input or an error.
+fn read_pipe(lines: &mpsc::Sender<Line>, console: &Console) -> Option<()> {
     let mut input = std::io::stdin().lock();
     loop {
         let mut line = Vec::new();

@@ -1,6 +1,6 @@
-//! The log: what the library reports through `tracing`, as lines for people or as JSON.
+//! A `tracing` subscriber that prints the library's log as text or as JSON.
 //!
-//! In lines for people, the events of the cluster are missing here, since the console tells them.
+//! The text format omits cluster events, because the console already prints them.
 
 use std::fmt;
 use std::io::Write;
@@ -23,8 +23,8 @@ use tracing::{Event, Level, Metadata};
 use crate::arguments::LogFormat;
 use crate::output::Output;
 
-/// The target of the events of the cluster.
-const CLUSTER: &str = "partisan::cluster";
+/// The `tracing` target of cluster events.
+const CLUSTER_TARGET: &str = "partisan::cluster";
 
 /// The log of this process. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ struct Shared {
 }
 
 impl Log {
-    /// Starts to log. Without a level it is that of the format.
+    /// Installs the log as the global subscriber. The default level depends on the format.
     pub(crate) fn start(node: NodeName, format: LogFormat, level: Option<LogLevel>) -> Self {
         let level = level.unwrap_or(match format {
             LogFormat::Text => LogLevel::Error,
@@ -54,7 +54,7 @@ impl Log {
             started: Instant::now(),
             output: OnceLock::new(),
         }));
-        // This fails only if the process logs already.
+        // This fails only if the process already has a global subscriber.
         let _ = set_global_default(log.clone());
         log
     }
@@ -77,11 +77,11 @@ impl Log {
         let _ = self.0.output.set(output);
     }
 
-    fn concerns(&self, metadata: &Metadata<'_>) -> bool {
+    fn is_relevant(&self, metadata: &Metadata<'_>) -> bool {
         let target = metadata.target();
         metadata.is_event()
             && target.starts_with("partisan")
-            && (self.is_json() || target != CLUSTER)
+            && (self.is_json() || target != CLUSTER_TARGET)
     }
 
     fn line(&self, metadata: &Metadata<'_>, fields: Fields) -> String {
@@ -96,7 +96,7 @@ impl Log {
                 message: &message,
                 fields: others,
             };
-            // Texts, numbers and maps of them always become JSON.
+            // Serializing strings, numbers and maps of them cannot fail.
             return serde_json::to_string(&line).unwrap_or_default() + "\n";
         }
         let seconds = self.0.started.elapsed().as_secs_f64();
@@ -111,12 +111,12 @@ impl Log {
 
 impl Subscriber for Log {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // The level can change, so each event asks again.
-        if self.concerns(metadata) { Interest::sometimes() } else { Interest::never() }
+        // The level can change at run time, so `tracing` must call `enabled` for each event.
+        if self.is_relevant(metadata) { Interest::sometimes() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        self.concerns(metadata) && level_of(metadata.level()) <= self.level()
+        self.is_relevant(metadata) && level_of(metadata.level()) <= self.level()
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -125,12 +125,12 @@ impl Subscriber for Log {
         let line = self.line(event.metadata(), fields);
         match self.0.output.get() {
             Some(output) => output.print(line),
-            // The output may be closed. The node continues.
+            // Write errors are ignored, because the node must keep running if its output is closed.
             None => drop(std::io::stdout().write_all(line.as_bytes())),
         }
     }
 
-    // The name of the node is all that spans would add.
+    // Spans are ignored, because they would add only the node's name.
     fn new_span(&self, _: &Attributes<'_>) -> Id {
         Id::from_u64(1)
     }

@@ -1,10 +1,10 @@
 //! `partisan node`: runs a node until it is told to stop.
 
 pub(crate) mod console;
+mod events;
 pub(crate) mod log;
 mod prompt;
 mod settings;
-mod tell;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -14,17 +14,17 @@ use partisan_tokio::program::{self, HANDLER, Host, Operator, harmless, name, per
 use partisan_tokio::{Broadcast, Broadcasts, Mailbox, Node, Overflow, Service};
 use tokio::sync::mpsc;
 
-use crate::arguments::{Ask, NodeArguments};
+use crate::arguments::{CtlCommand, NodeArguments};
 use crate::failure::Failure;
 use crate::table::render;
 use console::{Console, Line};
 use log::Log;
 use prompt::Entered;
 
-/// How many texts of the service wait for the console, which opens after the start.
+/// How many service notices are buffered for the console, which opens only after the node starts.
 const MAX_NOTICES: usize = 1024;
 
-/// The console and the log, as the service sees them.
+/// The service's [`Operator`]: prints notices on the console and controls the log level.
 #[derive(Debug)]
 struct Terminal {
     notices: mpsc::Sender<String>,
@@ -33,7 +33,7 @@ struct Terminal {
 
 impl Operator for Terminal {
     fn tell(&self, text: &str) {
-        // The console drops lines too, where it would have to wait.
+        // A notice is dropped if the queue is full, just as the console drops lines rather than block.
         let _ = self.notices.try_send(text.into());
     }
 
@@ -54,18 +54,19 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
         |node: &Node, events| (events, node.broadcasts(HANDLER, Overflow::DropOldest).ok());
     let (service, host, (events, broadcasts)) = program::start(plan, terminal, subscribe).await?;
     let node = service.node().clone();
-    let greeting = greeting(&service);
+    let banner = banner(&service);
     let stopping = service.stopping();
     let (console, lines) = Console::open(&node.name(), log);
-    let mut telling = None;
+    let mut event_printer = None;
     let work = async {
-        greeting.iter().for_each(|line| console.print(line));
+        banner.iter().for_each(|line| console.print(line));
         print_all(&node, &console, broadcasts);
-        telling = Some(tokio::spawn(tell::events(node.clone(), events, console.clone())));
+        event_printer =
+            Some(tokio::spawn(events::print_events(node.clone(), events, console.clone())));
         tokio::select! {
             biased;
             () = stopping => {}
-            () = obey(&host, &console, lines) => {}
+            () = run_commands(&host, &console, lines) => {}
         }
         console.print("stopping; a second signal stops at once");
         Ok::<_, Infallible>(())
@@ -73,21 +74,21 @@ pub(crate) async fn run(arguments: NodeArguments) -> Result<(), Failure> {
     tokio::select! {
         biased;
         _ = service.run_with(work) => {}
-        () = tell::notices(&mut notices, &console) => {}
+        () = events::print_notices(&mut notices, &console) => {}
     }
     while let Ok(text) = notices.try_recv() {
-        console.tell(&text);
+        console.print_timed(&text);
     }
-    // The task of the events ends with the node.
-    if let Some(telling) = telling {
-        let _ = telling.await;
+    // The task that prints events exits once the node has stopped.
+    if let Some(event_printer) = event_printer {
+        let _ = event_printer.await;
     }
     console.close();
     Ok(())
 }
 
-/// The first lines of the output.
-fn greeting(service: &Service) -> Vec<String> {
+/// The startup banner: the node's addresses, its HTTP pages and any warnings.
+fn banner(service: &Service) -> Vec<String> {
     let node = service.node();
     let first = format!("{} listens; cluster {}", node.spec(), node.config().cluster);
     let pages = service.http_addresses().iter().map(|at| format!("http://{at}/ shows this node"));
@@ -98,35 +99,35 @@ fn greeting(service: &Service) -> Vec<String> {
 /// Prints messages and broadcasts.
 fn print_all(node: &Node, console: &Console, broadcasts: Option<Broadcasts>) {
     if let Ok(inbox) = node.inbox() {
-        tokio::spawn(messages(node.clone(), inbox, console.clone()));
+        tokio::spawn(print_messages(node.clone(), inbox, console.clone()));
     }
     if let Some(broadcasts) = broadcasts {
-        tokio::spawn(told_to_all(node.clone(), broadcasts, console.clone()));
+        tokio::spawn(print_broadcasts(node.clone(), broadcasts, console.clone()));
     }
 }
 
-/// Handles input until it says that the node has to stop.
-async fn obey(host: &Host, console: &Console, mut lines: mpsc::Receiver<Line>) {
+/// Runs commands from the console until one of them stops the node.
+async fn run_commands(host: &Host, console: &Console, mut lines: mpsc::Receiver<Line>) {
     while let Some(line) = lines.recv().await {
         let Line::Text(text) = line else { return };
         match prompt::parse(&text) {
             Ok(Entered::Quit) => return,
             Ok(Entered::Nothing) => {}
             Ok(Entered::Help(text)) => console.print(text.trim_end()),
-            Ok(Entered::Ask(ask)) => {
-                answer(host, console, &ask).await;
-                if matches!(ask, Ask::Retire) {
+            Ok(Entered::CtlCommand(ask)) => {
+                run_command(host, console, &ask).await;
+                if matches!(ask, CtlCommand::Retire) {
                     return;
                 }
             }
             Err(error) => console.error(&error),
         }
     }
-    // The node goes on after the end of a pipe.
+    // The node keeps running after its input pipe is closed.
     std::future::pending().await
 }
 
-async fn answer(host: &Host, console: &Console, ask: &Ask) {
+async fn run_command(host: &Host, console: &Console, ask: &CtlCommand) {
     let mut reply = perform(host, ask.request()).await;
     ask.filter(&mut reply);
     match reply {
@@ -136,7 +137,7 @@ async fn answer(host: &Host, console: &Console, ask: &Ask) {
     }
 }
 
-async fn messages(node: Node, mut inbox: Mailbox, console: Console) {
+async fn print_messages(node: Node, mut inbox: Mailbox, console: Console) {
     while let Some(message) = inbox.recv().await {
         let from = name(&node, message.from);
         let channel = node.config().channels.name(message.channel);
@@ -149,7 +150,7 @@ async fn messages(node: Node, mut inbox: Mailbox, console: Console) {
 }
 
 /// Prints the broadcasts of other nodes.
-async fn told_to_all(node: Node, mut broadcasts: Broadcasts, console: Console) {
+async fn print_broadcasts(node: Node, mut broadcasts: Broadcasts, console: Console) {
     while let Some(broadcast) = broadcasts.recv().await {
         let message = match broadcast {
             Broadcast::Message(message) if message.from() == node.id() => continue,

@@ -3,12 +3,12 @@
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
-use crate::arguments::Ask;
+use crate::arguments::CtlCommand;
 
 /// A parsed line.
 #[derive(Debug)]
 pub(crate) enum Entered {
-    Ask(Ask),
+    CtlCommand(CtlCommand),
     Help(String),
     Quit,
     Nothing,
@@ -18,12 +18,12 @@ pub(crate) enum Entered {
 #[command(multicall = true)]
 struct Line {
     #[command(subcommand)]
-    ask: Ask,
+    ask: CtlCommand,
 }
 
 /// Parses one line.
 pub(crate) fn parse(line: &str) -> Result<Entered, String> {
-    let (command, rest) = cut(line);
+    let (command, rest) = split_first_word(line);
     match (command, rest) {
         ("", _) => return Ok(Entered::Nothing),
         ("help" | "?", "") => return Ok(Entered::Help(help())),
@@ -36,7 +36,7 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
         _ => {}
     }
     match Line::try_parse_from(words(command, rest)) {
-        Ok(line) => Ok(Entered::Ask(line.ask)),
+        Ok(line) => Ok(Entered::CtlCommand(line.ask)),
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             Ok(Entered::Help(error.to_string()))
         }
@@ -49,14 +49,14 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
     }
 }
 
-/// The words that `partisan ctl` would get for a line. A text keeps its inner spaces, a join does
-/// not wait unless it says so, and the hops of a partition need no flag.
+/// Converts a prompt line into `partisan ctl` arguments. Unlike in `ctl`, message text keeps its
+/// inner spaces, `join` does not wait by default, and `partition` takes its TTL without a flag.
 fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
     let mut words = vec![command];
     let mut text = rest;
     let before_text = match command {
         "broadcast" => 0,
-        "send" if cut(cut(rest).1).0 == "--channel" => 3,
+        "send" if split_first_word(split_first_word(rest).1).0 == "--channel" => 3,
         "send" => 1,
         "join" if !rest.contains("--wait") => {
             words.push("--wait=0s");
@@ -69,12 +69,12 @@ fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
         _ => usize::MAX,
     };
     for _ in 0..before_text {
-        let (word, behind) = cut(text);
+        let (word, remainder) = split_first_word(text);
         if word.is_empty() {
             break;
         }
         words.push(word);
-        text = behind;
+        text = remainder;
     }
     if !text.is_empty() {
         words.extend(["--", text]);
@@ -82,7 +82,7 @@ fn words<'a>(command: &'a str, rest: &'a str) -> Vec<&'a str> {
     words
 }
 
-fn cut(line: &str) -> (&str, &str) {
+fn split_first_word(line: &str) -> (&str, &str) {
     let line = line.trim();
     let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
     (word, rest.trim())
@@ -109,12 +109,12 @@ mod tests {
     use partisan_tokio::program::requests::Request;
 
     fn request(line: &str) -> Request {
-        let Ok(Entered::Ask(ask)) = parse(line) else { panic!("{line}: {:?}", parse(line)) };
+        let Ok(Entered::CtlCommand(ask)) = parse(line) else { panic!("{line}: {:?}", parse(line)) };
         ask.request()
     }
 
     #[test]
-    fn a_join_does_not_wait_unless_it_says_so() {
+    fn join_does_not_wait_by_default() {
         for (line, wait_ms) in [("join a:1", 0), ("join a:1 --wait 2s", 2_000)] {
             assert_eq!(request(line), Request::Join { address: "a:1".into(), wait_ms });
         }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_errors() {
+    fn invalid_commands_are_rejected() {
         for line in [
             "send",
             "send bob",

@@ -1,4 +1,4 @@
-//! Gives the flags to the service, and starts the log that they ask for.
+//! Converts the command line flags into the service's settings, and starts the log.
 
 use clap::ValueEnum;
 use partisan_tokio::program::{Flags, Plan, options, take_variable};
@@ -35,7 +35,7 @@ pub(crate) fn load(arguments: NodeArguments) -> Result<(Plan, Log), Failure> {
     Ok((plan, log))
 }
 
-/// Reads the value of a flag from a variable. The error lists all values.
+/// Parses an enum flag from an environment variable. The error lists the valid values.
 fn one_of<T: ValueEnum>(text: &str) -> Result<T, String> {
     T::from_str(text, false).map_err(|_| {
         let names = T::value_variants().iter().filter_map(ValueEnum::to_possible_value);

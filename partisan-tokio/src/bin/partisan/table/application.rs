@@ -1,4 +1,4 @@
-//! Formats overviews and shards for people.
+//! Formats the replies to `overview` and `shards` as human-readable text.
 
 use partisan_tokio::overview::{
     Groups, Keyed, KeyedCalls, KeyedDetails, Leases, Mailboxes, Overview, Topics,
@@ -8,7 +8,7 @@ use partisan_tokio::program::requests::{OverviewRow, ShardsRow};
 
 use super::{or_dash, table, yes_or_no};
 
-/// The concerns, and then a paragraph for each part that the application uses.
+/// Formats the warnings, followed by a section for each feature that the application uses.
 pub(super) fn overview(OverviewRow { node, concerns, overview }: &OverviewRow) -> String {
     let Overview { groups: all_groups, topics: all_topics, leases: all_leases, .. } = overview;
     let verdict = if concerns.is_empty() { "nothing needs attention" } else { "needs attention" };

@@ -1,4 +1,4 @@
-//! Settings as env files, units and manifests leave them.
+//! Tests of environment variables in the forms that env files, systemd units and manifests produce.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -16,7 +16,7 @@ fn read(file: &str, variables: &str) -> Plan {
     Plan::read(options(file, variables)).unwrap()
 }
 
-fn refusal(file: &str, variables: &str) -> String {
+fn settings_error(file: &str, variables: &str) -> String {
     let error = Plan::read(options(file, variables)).unwrap_err();
     assert_eq!(error.exit_code(), 2);
     error.to_string()
@@ -30,7 +30,7 @@ fn app<A: DeserializeOwned>(file: &str, variables: &str) -> A {
 }
 
 #[test]
-fn a_secret_that_was_meant_is_used_or_named() {
+fn an_empty_or_placeholder_secret_is_reported() {
     const REQUIRED: &str = "require_secret = true";
     for (variables, cause) in [
         ("SECRET= ", "PARTISAN_SECRET is empty"),
@@ -41,11 +41,11 @@ fn a_secret_that_was_meant_is_used_or_named() {
         ("SECRET={{ .Values.secret }}", "placeholder"),
         ("SECRET=0123456789abcdef\nPREVIOUS_SECRET=<the old secret here>", "PREVIOUS_SECRET is a"),
     ] {
-        assert!(refusal(REQUIRED, variables).contains(cause), "{variables}");
+        assert!(settings_error(REQUIRED, variables).contains(cause), "{variables}");
         assert!(read("", variables).warnings[0].contains(cause), "{variables}");
     }
     let certificate = "tls = { certificate = 'c', key = 'k' }";
-    assert!(refusal(certificate, "REQUIRE_SECRET=true").contains("has no secret"));
+    assert!(settings_error(certificate, "REQUIRE_SECRET=true").contains("has no secret"));
     assert_eq!(
         read(certificate, "REQUIRE_SECRET=true\nTLS_AUTHORITY=a\nSECRET=").warnings,
         [""; 0]
@@ -65,13 +65,13 @@ fn addresses_may_begin_with_ipv6_and_may_be_quoted() {
         assert_eq!(plan.warnings, [""; 0]);
     }
     assert_eq!(read("", "STOP_GRACE=\"7s\"\nMANAGER='static'").stop_grace.as_secs(), 7);
-    assert!(refusal("", "LISTEN=$(POD_IP):9000").contains("not expanded"));
+    assert!(settings_error("", "LISTEN=$(POD_IP):9000").contains("not expanded"));
 }
 
 #[test]
-fn the_error_for_a_list_that_has_lost_its_quotes_names_them() {
+fn the_error_for_an_unquoted_list_mentions_quotes() {
     for variable in ["LEASES_VOTERS=[ada,bob,cy]", "LISTEN=[127.0.0.1:0]"] {
-        assert!(refusal("", variable).contains("quotes around each string"), "{variable}");
+        assert!(settings_error("", variable).contains("quotes around each string"), "{variable}");
     }
 }
 
@@ -84,12 +84,12 @@ fn a_path_keeps_its_quotes_and_references_and_gets_a_warning() {
         assert_eq!(plan.settings.state_dir, Some(path.into()));
         assert!(plan.warnings[0].starts_with(&format!("PARTISAN_STATE_DIR {cause}")));
         assert!(read(&format!("control = '{path}'"), "").warnings[0].contains(cause));
-        assert!(refusal("", &format!("SECRET_FILE={path}")).contains(cause));
+        assert!(settings_error("", &format!("SECRET_FILE={path}")).contains(cause));
     }
 }
 
 #[test]
-fn mistyped_voters_are_named_and_too_many_are_refused() {
+fn mistyped_voters_get_a_warning_and_too_many_are_rejected() {
     for (voters, name) in [
         ("\"ada,bob,cy\"", "\""),
         ("['ada,bob,cy']", "`ada,bob,cy`"),
@@ -101,7 +101,7 @@ fn mistyped_voters_are_named_and_too_many_are_refused() {
     }
     assert_eq!(read("", "LEASES_VOTERS=adam,bob@ada,ad").warnings, [""; 0]);
     let many: Vec<_> = (0..1_025).map(|number| number.to_string()).collect();
-    assert!(refusal(&format!("leases.voters = {many:?}"), "").contains("1025 voters"));
+    assert!(settings_error(&format!("leases.voters = {many:?}"), "").contains("1025 voters"));
 }
 
 #[derive(Debug, PartialEq, Deserialize)]
@@ -175,7 +175,7 @@ fn a_variable_overrides_the_file_under_any_alias() {
 }
 
 #[test]
-fn service_links_are_no_settings_unless_the_user_overrides_them() {
+fn kubernetes_service_links_are_ignored_unless_the_user_overrides_them() {
     #[derive(Deserialize)]
     struct App {
         port: u16,

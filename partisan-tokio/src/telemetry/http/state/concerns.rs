@@ -1,16 +1,16 @@
-//! What needs the attention of an operator although the node may be healthy, for the top of the page.
+//! The warnings at the top of the live page, which may apply even if the node is healthy.
 
 use partisan_proto::config::ManagerConfig;
 
 use crate::telemetry::sample::{Peer, Sample};
 
-/// How many nodes a concern names.
+/// The maximum number of nodes that one warning lists by name.
 const MAX_NAMED: usize = 5;
 
-/// The concerns in words. `lost` names the peers whose sessions have broken lately.
+/// Returns the warnings. `lost` names the peers whose sessions have broken recently.
 pub(super) fn concerns(sample: &Sample, lost: &[String]) -> Vec<String> {
-    let named = |is_meant: &dyn Fn(&Peer) -> bool| -> Vec<&str> {
-        sample.peers.iter().filter(|peer| is_meant(peer)).map(|peer| &*peer.name).collect()
+    let named = |predicate: &dyn Fn(&Peer) -> bool| -> Vec<&str> {
+        sample.peers.iter().filter(|peer| predicate(peer)).map(|peer| &*peer.name).collect()
     };
     let mut all = Vec::new();
     let missing = named(&|peer| is_missing(sample, peer));
@@ -20,16 +20,16 @@ pub(super) fn concerns(sample: &Sample, lost: &[String]) -> Vec<String> {
         all.push(format!("{count} of {members} members not connected: {}", list(&missing)));
     }
     if sample.config.manager.has_partial_view() {
-        // Such a view forgets a dead node, so no other part of the page shows it.
+        // A partial view drops a dead node, so no other part of the page would show it.
         let is_unlisted = |name: &&str| sample.peers.iter().all(|peer| peer.name != *name);
         let lost: Vec<&str> = lost.iter().map(String::as_str).filter(is_unlisted).collect();
         if !lost.is_empty() {
             all.push(format!("lost in the last minutes: {}", list(&lost)));
         }
     }
-    let plain = named(&|peer| peer.connected && !peer.encrypted);
-    if !plain.is_empty() && has_keys(sample) {
-        all.push(format!("not encrypted: {}", list(&plain)));
+    let unencrypted = named(&|peer| peer.connected && !peer.encrypted);
+    if !unencrypted.is_empty() && has_keys(sample) {
+        all.push(format!("not encrypted: {}", list(&unencrypted)));
     }
     all.extend(sample.certificate.iter().flat_map(|status| status.warnings.iter().cloned()));
     if !sample.view.partitions.is_empty() {
@@ -41,11 +41,11 @@ pub(super) fn concerns(sample: &Sample, lost: &[String]) -> Vec<String> {
     all
 }
 
-/// Whether a member is not connected although it should be. Clients and servers are connected to only
-/// some of their members.
+/// Whether a member should be connected but is not. In a client-server cluster not all members
+/// connect to each other, so there a member counts only if a dial to it has failed.
 pub(super) fn is_missing(sample: &Sample, peer: &Peer) -> bool {
-    let is_star = matches!(sample.config.manager, ManagerConfig::ClientServer(_));
-    !peer.connected && (!is_star || peer.failures > 0)
+    let is_client_server = matches!(sample.config.manager, ManagerConfig::ClientServer(_));
+    !peer.connected && (!is_client_server || peer.failures > 0)
 }
 
 /// Whether the node has a secret or a certificate. Without either it encrypts nothing.

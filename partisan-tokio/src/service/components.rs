@@ -1,5 +1,5 @@
-//! What a node offers to its operator, and how it finds others. All of it can change while the node
-//! runs.
+//! The components of a service that a reload can replace: the control socket, the HTTP server and
+//! discovery.
 
 use std::net::SocketAddr;
 
@@ -10,17 +10,17 @@ use super::plan::Plan;
 use crate::discovery::Discovery;
 use crate::{DiscoveryConfig, HttpOptions, HttpServer, Node};
 
-/// The running parts. They end when this is dropped.
+/// The running components. They stop when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Parts {
+pub(crate) struct Components {
     control: Option<Control>,
     http: Option<HttpServer>,
-    /// Each ends when it is dropped.
+    /// Each provider stops when it is dropped.
     discovery: Vec<Discovery>,
 }
 
-impl Parts {
-    /// Starts the parts of a plan.
+impl Components {
+    /// Starts the components that the plan configures.
     pub(crate) async fn open(host: &Host, plan: &Plan) -> Result<Self, ServiceError> {
         let control = plan.control.as_deref().map(|path| Control::open(path, host.clone()));
         let control = control.transpose()?;
@@ -36,8 +36,8 @@ impl Parts {
         self.http.as_ref().map_or(&[], HttpServer::addresses)
     }
 
-    /// Changes the parts from one plan to another. Returns what was done, in words. What cannot be
-    /// changed stays as it was, and so does its part of the plan.
+    /// Reconfigures the components from `old` to `new`, and returns a description of each change.
+    /// If a change fails, the component and its settings in `old` stay as they were.
     pub(crate) async fn change(&mut self, host: &Host, old: &mut Plan, new: &Plan) -> Vec<String> {
         let mut done = Vec::new();
         if old.control != new.control {
@@ -73,7 +73,8 @@ impl Parts {
     }
 
     async fn change_http(&mut self, node: &Node, old: &mut Plan, new: &Plan) -> String {
-        // Addresses with one port may overlap, as `127.0.0.1` and `0.0.0.0` do, so the old server goes first.
+        // Close the old server first if the port is the same, because the addresses may overlap, as
+        // `127.0.0.1` and `0.0.0.0` do.
         let port = new.http.as_ref().map(|options| options.listen.port);
         let is_same_port = self.http_addresses().iter().any(|bound| Some(bound.port()) == port);
         if let Some(server) = self.http.take_if(|_| is_same_port) {
@@ -84,7 +85,7 @@ impl Parts {
             Some(options) => match serve(node, options).await {
                 Ok(server) => self.http = Some(server),
                 Err(failure) => {
-                    // Probes must not fail because of a mistake in the new address.
+                    // Restore the old server, so that a bad new address does not fail health probes.
                     if let Some(before) = old.http.take_if(|_| is_same_port) {
                         self.http = serve(node, &before).await.ok();
                         old.http = self.http.is_some().then_some(before);
