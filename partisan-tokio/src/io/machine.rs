@@ -181,7 +181,8 @@ impl Machine {
         deliver(payload.clone()).inspect(|()| network.on_message(node.id(), &to(), &payload))
     }
 
-    /// Registers a program with the simulator, which aborts it when the machine is killed or crashes.
+    /// Registers a program with the simulator, which aborts it when the machine is killed or
+    /// crashes.
     pub(crate) fn on_start(&self, program: impl Program) {
         if let Some((network, node)) = &self.0 {
             network.on_start(node.id(), Arc::new(program));

@@ -72,7 +72,8 @@ enum State {
 struct Wakeups(Mutex<Queueing>);
 
 struct Queueing {
-    /// `None` until the first poll. Only the runtime starts a task, because it may never be spawned.
+    /// `None` until the first poll. Only the runtime starts a task, because it may never be
+    /// spawned.
     runtime_waker: Option<Waker>,
     /// Whether the task was woken since either thread last polled it.
     is_woken: bool,
@@ -91,7 +92,8 @@ enum Help {
 }
 
 impl PriorityTasks {
-    /// Wraps a task, which has priority whenever `has_priority` says so. The caller spawns the result.
+    /// Wraps a task, which has priority whenever `has_priority` says so. The caller spawns the
+    /// result.
     pub(crate) fn add(
         &self,
         task: BoxFuture<'static, ()>,
@@ -119,7 +121,8 @@ impl PriorityTasks {
     }
 
     /// Starts the helper thread for the current runtime, unless it is already running. The thread
-    /// exits with the last task. While a task is stuck, it calls `on_lag` with the task's wait time.
+    /// exits with the last task. While a task is stuck, it calls `on_lag` with the task's wait
+    /// time.
     pub(crate) fn start_thread(
         &self,
         mut on_lag: impl FnMut(Duration) + Send + 'static,
@@ -168,7 +171,8 @@ impl Default for PriorityTasks {
 }
 
 impl Shared {
-    /// Polls the task if it has been woken and the runtime is late. Returns how long it has been stuck.
+    /// Polls the task if it has been woken and the runtime is late. Returns how long it has been
+    /// stuck.
     fn help(&self, help: Help, runtime: &Handle) -> Option<Duration> {
         if help == Help::WakeAndPoll && (*self.has_priority)() {
             self.waker.wake_by_ref();

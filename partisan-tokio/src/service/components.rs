@@ -66,7 +66,7 @@ impl Components {
                     before.clone_from(after);
                     "new discovery".into()
                 }
-                Err(failure) => format!("discovery stays: {failure}"),
+                Err(failure) => format!("discovery is unchanged: {failure}"),
             });
         }
         done
@@ -85,7 +85,8 @@ impl Components {
             Some(options) => match serve(node, options).await {
                 Ok(server) => self.http = Some(server),
                 Err(failure) => {
-                    // Restore the old server, so that a bad new address does not fail health probes.
+                    // Restore the old server, so that a bad new address does not fail health
+                    // probes.
                     if let Some(before) = old.http.take_if(|_| is_same_port) {
                         self.http = serve(node, &before).await.ok();
                         old.http = self.http.is_some().then_some(before);

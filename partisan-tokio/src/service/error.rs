@@ -49,7 +49,7 @@ pub enum ServiceError {
     },
     /// The control socket cannot be created.
     #[error(
-        "no control socket can be made at {}: {error}; choose a free path in a directory of yours \
+        "cannot create the control socket at {}: {error}; choose a free path in a directory of yours \
          that exists, on a local disk",
         path.display()
     )]
@@ -66,7 +66,7 @@ pub enum ServiceError {
     #[error("the socket in NOTIFY_SOCKET cannot be used: {0}")]
     ServiceManager(io::Error),
     /// SIGTERM or Ctrl-C came before the node had started.
-    #[error("a signal has ended the start")]
+    #[error("startup was interrupted by a signal")]
     Interrupted,
 }
 

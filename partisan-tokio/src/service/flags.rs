@@ -198,7 +198,7 @@ fn discover(config: &mut DiscoveryConfig, providers: &[Provider]) -> Result<(), 
             Provider::File(path) => config.file.replace(SettingsFile::full_path(path)?).is_some(),
         };
         if had_one {
-            let text = "two providers of discovery are of one kind; give one of each kind";
+            let text = "two discovery providers have the same kind; give at most one of each";
             return Err(ServiceError::Settings(text.into()));
         }
     }

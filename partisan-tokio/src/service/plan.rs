@@ -141,8 +141,8 @@ fn validation_error(error: &StartError, variables: &Environment) -> ServiceError
             .iter()
             .any(|(name, value)| *name == *variable && value != SECRET_PLACEHOLDER)
         {
-            true => format!("wrong settings: {error} (set by {variable})"),
-            false => format!("wrong settings: {error}"),
+            true => format!("invalid settings: {error} (set by {variable})"),
+            false => format!("invalid settings: {error}"),
         },
     )
 }

@@ -19,7 +19,9 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     let new = match plan.read_again() {
         Ok(new) => new,
         Err(why) => {
-            return format!("! SIGHUP: nothing has changed, since the settings are wrong: {why}");
+            return format!(
+                "! SIGHUP: nothing has changed, because the settings are invalid: {why}"
+            );
         }
     };
     let mut done = Vec::new();
@@ -40,7 +42,7 @@ pub(crate) async fn reload(host: &Host, plan: &mut Plan, components: &mut Compon
     if plan.settings.tags != new.settings.tags && !has_roles(&new.settings) {
         done.push(match host.node.set_tags(new.settings.tags.clone()) {
             Ok(()) => "new tags".into(),
-            Err(error) => format!("the tags stay: {error}"),
+            Err(error) => format!("the tags are unchanged: {error}"),
         });
         plan.settings.tags.clone_from(&new.settings.tags);
     }
@@ -71,7 +73,7 @@ async fn change_secret(node: &Node, old: &mut Settings, new: &Settings) -> Optio
         return None;
     }
     if let Err(error) = node.change_secret(secret, previous).await {
-        return Some(format!("the secret stays: {error}"));
+        return Some(format!("the secret is unchanged: {error}"));
     }
     (old.config.secret, old.config.previous_secret) = secrets(new);
     Some("new connections use the new secret".into())

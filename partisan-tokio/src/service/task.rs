@@ -57,7 +57,7 @@ impl Task {
         // The service has replaced the default signal handler, which would have terminated the
         // process. Exit here, so that an application that hangs during startup does not survive.
         if is_signaled && !work.has_begun.is_cancelled() {
-            host.operator.tell("the application has not finished its start; the process ends");
+            host.operator.tell("the application has not finished starting; exiting");
             std::process::exit(1);
         }
     }

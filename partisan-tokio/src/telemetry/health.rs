@@ -36,7 +36,9 @@ pub enum HealthError {
     /// The node is a lease voter that has just started and cannot vote yet. Stopping another voter
     /// now could break the quorum and kill all lease holders. A non-voter with leases also waits,
     /// until a voter confirms that no change of the voter set depends on it.
-    #[error("the node votes on leases only in {left:.1?}; stop no other voter before that")]
+    #[error(
+        "the node cannot vote on leases for another {left:.1?}; do not stop another voter until then"
+    )]
     NotVoting {
         /// The time until it can vote.
         left: Duration,

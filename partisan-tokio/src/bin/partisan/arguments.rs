@@ -88,7 +88,8 @@ pub(crate) enum Task {
     /// Send a request to a running node, through its control socket.
     #[command(after_help = CTL_HELP)]
     Ctl(CtlArguments),
-    /// Watch real nodes form a cluster, exchange messages, and handle a crash, a restart and a leave.
+    /// Watch real nodes form a cluster, exchange messages, and handle a crash, a restart and a
+    /// leave.
     ///
     /// All nodes run in this process, on free ports of the loopback interface. The demo verifies
     /// every statement that it prints. The exit code is 0 only if all checks pass in time.
@@ -163,9 +164,9 @@ pub(crate) struct NodeArguments {
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<ClusterName>,
     /// A file with the secret that all nodes of the cluster share, at least 16 bytes long. White
-    /// space around it is ignored. Nodes prove that they know the secret, never send it, and encrypt
-    /// their connections. Without this flag the environment variable PARTISAN_SECRET can contain
-    /// the secret itself. `partisan secret` makes one.
+    /// space around it is ignored. Nodes prove that they know the secret, never send it, and
+    /// encrypt their connections. Without this flag the environment variable PARTISAN_SECRET can
+    /// contain the secret itself. `partisan secret` makes one.
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
     /// A file with the previous secret. The node accepts both secrets, so that you can rotate the
@@ -400,8 +401,8 @@ pub(crate) struct ErlangArguments {
     /// The membership manager of the Erlang nodes (`peer_service_manager`).
     #[arg(long, value_enum, default_value_t)]
     pub(crate) manager: ErlangManager,
-    /// Encrypt all connections, as Erlang nodes do with `tls` set to `true`: a file with this node's
-    /// certificate, in PEM.
+    /// Encrypt all connections, as Erlang nodes do with `tls` set to `true`: a file with this
+    /// node's certificate, in PEM.
     #[arg(long, value_name = "FILE", requires = "key")]
     pub(crate) certificate: Option<PathBuf>,
     /// A file with the private key of the certificate, in PEM.
@@ -427,8 +428,8 @@ pub(crate) struct ErlangArguments {
     /// Authenticate by `hmac_secret` of Partisan 6.4: a file with the key in `peer_auth_secret`.
     #[arg(long, value_name = "FILE", group = "keys")]
     pub(crate) secret_file: Option<PathBuf>,
-    /// Authenticate by `gossip_keyring` of Partisan 6.4: a file with one key of `peer_auth_keyring`.
-    /// Repeat it for each key, in their order.
+    /// Authenticate by `gossip_keyring` of Partisan 6.4: a file with one key of
+    /// `peer_auth_keyring`. Repeat it for each key, in their order.
     #[arg(long, value_name = "FILE", group = "keys")]
     pub(crate) keyring_file: Vec<PathBuf>,
     /// Also admit peers without a key, as `anonymous` in `peer_auth_methods` does.

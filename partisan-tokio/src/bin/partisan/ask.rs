@@ -42,8 +42,8 @@ pub(crate) async fn ask(arguments: CtlArguments) -> Result<(), Failure> {
             socket.display()
         ))
     })??;
-    let (mut answer, mut reply) =
-        answer.ok_or_else(|| Failure::no_reply("the node closed the connection unanswered"))?;
+    let (mut answer, mut reply) = answer
+        .ok_or_else(|| Failure::no_reply("the node closed the connection without replying"))?;
     if ask.filter(&mut reply) || explain_unknown_command(&mut reply) {
         answer = serde_json::to_string(&reply).unwrap_or(answer) + "\n";
     }
@@ -192,12 +192,13 @@ impl Connection {
         let mut line = String::new();
         let read = self.reader.read_line(&mut line).await;
         let read =
-            read.map_err(|error| Failure::no_reply(format!("the answer broke off: {error}")));
+            read.map_err(|error| Failure::no_reply(format!("cannot read the reply: {error}")));
         if read? == 0 {
             return Ok(None);
         }
-        let reply = serde_json::from_str(&line)
-            .map_err(|error| Failure::no_reply(format!("that is no answer of a node: {error}")))?;
+        let reply = serde_json::from_str(&line).map_err(|error| {
+            Failure::no_reply(format!("the reply is not a valid control message: {error}"))
+        })?;
         Ok(Some((line, reply)))
     }
 }

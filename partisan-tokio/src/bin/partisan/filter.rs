@@ -5,7 +5,7 @@ use partisan_tokio::program::requests::{MemberRow, Reply};
 use crate::arguments::{CtlCommand, MemberFilter};
 
 impl CtlCommand {
-    /// Removes the members that do not match the filter from a reply. Returns whether any were.
+    /// Removes the members that do not match the filter. Returns whether the reply changed.
     pub(crate) fn filter(&self, reply: &mut Reply) -> bool {
         let (Self::Members(filter), Reply::Members(members)) = (self, reply) else { return false };
         let all = members.len();

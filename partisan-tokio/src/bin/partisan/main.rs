@@ -35,7 +35,7 @@ fn main() -> ExitCode {
             runtime.shutdown_background();
             result
         }
-        Err(error) => Err(Failure::failed(format!("no runtime: {error}"))),
+        Err(error) => Err(Failure::failed(format!("cannot start the tokio runtime: {error}"))),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -26,7 +26,7 @@ pub(crate) fn man(directory: Option<&Path>) -> Result<(), Failure> {
     }
     let mut page = Vec::new();
     let rendered = clap_mangen::Man::new(Arguments::command()).render(&mut page);
-    rendered.map_err(|error| Failure::failed(format!("no page could be made: {error}")))?;
+    rendered.map_err(|error| Failure::failed(format!("cannot render the man page: {error}")))?;
     print(&page)
 }
 

@@ -67,7 +67,7 @@ fn tree_rows(tree: &TreeRow) -> [[String; 2]; 6] {
     [
         ["kind".into(), kind.into()],
         ["shaped by".into(), tree.root.clone().unwrap_or_else(|| "every message".into())],
-        ["comes by".into(), or_dash(tree.parent.clone())],
+        ["received from".into(), or_dash(tree.parent.clone())],
         ["hops".into(), tree.hops.to_string()],
         ["sent to".into(), joined(&tree.eager)],
         ["announced to".into(), joined(&tree.lazy)],
@@ -99,14 +99,14 @@ fn call_rows(calls: &CallRow) -> impl Iterator<Item = [String; 2]> {
         counts.map(move |(kind, count)| row(&format!("{what}: {kind}"), *count))
     });
     let totals = [
-        row("waiting for answers", calls.waiting as u64),
-        row("being answered here", calls.answering as u64),
+        row("awaiting a reply", calls.waiting as u64),
+        row("being handled here", calls.answering as u64),
         row("asked", calls.asked),
         row("served", calls.served),
-        row("turned away", calls.overloaded),
+        row("rejected as overloaded", calls.overloaded),
         row("timed out", calls.timeouts),
-        row("answered too late", calls.late),
-        row("answers not sent", calls.unsent),
+        row("late replies", calls.late),
+        row("replies not sent", calls.unsent),
     ];
     totals.into_iter().chain(by_kind)
 }
@@ -154,7 +154,7 @@ pub(crate) fn render(reply: &Reply) -> String {
             ["COUNTER", "VALUE"],
             counters.iter().map(|(name, value)| [name.clone(), value.to_string()]),
         ),
-        Reply::Joins(rows) if rows.is_empty() => "no joins under way\n".into(),
+        Reply::Joins(rows) if rows.is_empty() => "no joins in progress\n".into(),
         Reply::Joins(rows) => table(
             ["CONTACT", "ATTEMPTS", "LAST FAILURE"],
             rows.iter().map(|row| {
@@ -162,7 +162,7 @@ pub(crate) fn render(reply: &Reply) -> String {
                 [row.contact.clone(), row.attempts.to_string(), failure]
             }),
         ),
-        Reply::Neighbors(names) if names.is_empty() => "no neighbours\n".into(),
+        Reply::Neighbors(names) if names.is_empty() => "no neighbors\n".into(),
         Reply::Neighbors(names) => format!("{}\n", names.join("\n")),
         Reply::Views(views) => {
             let row = |view: &str, names: &[String]| [view.to_owned(), joined(names)];

@@ -98,7 +98,7 @@ impl Claim {
         };
         let text = format!("{manager} {}\n", hexadecimal(checksum));
         if let Err(error) = self.disk.write_now(&file.with_extension("manager"), text.as_bytes()) {
-            tracing::debug!(%error, "the manager of the stored membership is not noted");
+            tracing::debug!(%error, "cannot record which manager wrote the membership");
         }
     }
 

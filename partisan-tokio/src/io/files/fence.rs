@@ -30,7 +30,7 @@ impl FenceFile {
         let token = read.as_deref().ok().and_then(parse);
         if token.is_none() && !read.is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             let file = self.path.display();
-            tracing::warn!(%file, "the stored fencing number is unusable; asking the other voters");
+            tracing::warn!(%file, "the stored fencing token is unusable; asking the other voters");
         }
         token
     }
@@ -44,7 +44,7 @@ impl FenceFile {
             let token = token.max(stored.unwrap_or(0));
             let text = format!("{token} {}\n", !token);
             replace(&path, disk, text.as_bytes()).inspect_err(|error| {
-                tracing::warn!(%error, file = %path.display(), "the fencing number cannot be stored");
+                tracing::warn!(%error, file = %path.display(), "the fencing token cannot be stored");
             })
         };
         disk.perform(write).await

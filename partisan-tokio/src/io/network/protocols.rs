@@ -61,7 +61,8 @@ pub(crate) async fn speaks_erlang(stream: &mut Stream, permit: &OwnedSemaphorePe
         match timeout(SILENCE_TIMEOUT, stream.peek(&mut first)).await {
             Err(_) => return true,
             Ok(Ok(5)) => return first[4] == ERLANG_TERM || first[0] == TLS_HANDSHAKE,
-            // `peek` returns the same bytes immediately until more arrive, so sleep to avoid spinning.
+            // `peek` returns the same bytes immediately until more arrive, so sleep to avoid
+            // spinning.
             Ok(Ok(1..)) if can_wait() => sleep(PEEK_INTERVAL).await,
             // Leave a closed, failed or stalled connection to the native node, which cleans it up.
             Ok(_) => return false,

@@ -95,7 +95,7 @@ impl Listener {
             match self.try_accept(tcp_timeout).await {
                 Ok(stream) => return stream,
                 Err(error) if errors.fetch_add(1, Ordering::Relaxed) == 0 => {
-                    tracing::warn!(%error, "cannot accept connections; pausing");
+                    tracing::warn!(%error, "cannot accept connections; retrying with backoff");
                 }
                 Err(_) => {}
             }

@@ -237,7 +237,7 @@ impl AsyncWrite for SimulatedStream {
             return Poll::Ready(Ok(length));
         }
         // Keep the stream FIFO: this write must not arrive before the previous one.
-        let earliest = pipe.in_flight.backward().map_or_else(Instant::now, |(last, _)| *last);
+        let earliest = pipe.in_flight.back().map_or_else(Instant::now, |(last, _)| *last);
         let at = self.network.send(pipe.id, (pipe.from, pipe.to), data, earliest);
         pipe.in_flight.push_back((at, Bytes::copy_from_slice(data)));
         pipe.reader.take().into_iter().for_each(Waker::wake);

@@ -86,7 +86,7 @@ impl CrlProblem {
                 list.signed().unsupported_algorithm().unwrap_or("an unknown algorithm")
             ),
             Self::OtherKey => "is not used: the authority of its name in `tls.authority` has not \
-                               signed it; get the present list from that authority"
+                               signed it; get the current list from that authority"
                 .into(),
             Self::UnknownSigner => {
                 "counts only for peers that show its signer as an intermediate; \

@@ -13,8 +13,8 @@ const MAX_NOTICE: u64 = 30 * DAY;
 /// The minimum interval between two expiry warnings, in seconds.
 const MIN_NOTICE: u64 = 10;
 
-/// The state of the certificate that a node uses, as [`Node::certificate`](crate::Node::certificate)
-/// reports it.
+/// The state of the certificate that a node uses, as
+/// [`Node::certificate`](crate::Node::certificate) reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CertificateStatus {
@@ -67,7 +67,7 @@ impl Tls {
         let mut lists = identity.trust.iter().flat_map(|trust| &trust.lists);
         if lists.any(|list| list.next_update.is_some_and(|next| next < now)) {
             let text = "a list in `tls.revocation_list` is past its next update, and stays in use; \
-                        get the present one from the authority";
+                        get the current one from the authority";
             all.push((Problem::StaleList, text.into()));
         }
         all.extend(

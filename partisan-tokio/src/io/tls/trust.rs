@@ -18,7 +18,8 @@ const SCHEME: &str = "partisan:";
 pub(super) struct Trust {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
     pub(super) authorities: Vec<TrustAnchor<'static>>,
-    /// The revoked CAs. They stay in `authorities`, so that the error says "revoked", not "unknown".
+    /// The revoked CAs. They stay in `authorities`, so that the error says "revoked", not
+    /// "unknown".
     pub(super) revoked: Vec<TrustAnchor<'static>>,
     pub(super) lists: Vec<RevocationList>,
 }

@@ -53,9 +53,9 @@ pub(super) async fn broadcast(node: &Node, text: &str) -> Result<String, String>
     let sent = sent.map_err(|_| "no neighbor has room for the broadcast; try again later")?;
     sent.map_err(|error| error.to_string())?;
     let neighbors = match node.neighbors().len() {
-        0 => return Ok("told nobody: the node has no neighbour".into()),
-        1 => "1 neighbour passes it on".to_owned(),
-        count => format!("{count} neighbours pass it on"),
+        0 => return Ok("not sent to anyone: the node has no neighbors".into()),
+        1 => "1 neighbor forwards it".to_owned(),
+        count => format!("{count} neighbors forward it"),
     };
-    Ok(format!("told to all; {neighbors}"))
+    Ok(format!("broadcast sent; {neighbors}"))
 }

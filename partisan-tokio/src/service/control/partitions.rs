@@ -57,7 +57,11 @@ pub(super) async fn inject(
 ) -> Result<String, String> {
     let end = duration.map(|duration| Instant::now().checked_add(duration));
     let end = match end {
-        Some(None) => return Err("that is centuries; leave the end out".into()),
+        Some(None) => {
+            return Err(
+                "the duration is too long; omit it for a partition without a time limit".into()
+            );
+        }
         end => end.flatten(),
     };
     let id = node.inject_partition(ttl).await.map_err(|error| error.to_string())?;
@@ -116,7 +120,7 @@ pub(crate) async fn remind(
                 None => format!("`resolve {id}` ends it"),
             };
             let blocked = nothing_to.join(", ");
-            notify(&format!("! partition {id} lasts: nothing is sent to {blocked}; {end}"));
+            notify(&format!("! partition {id} is active: nothing is sent to {blocked}; {end}"));
         }
     }
 }

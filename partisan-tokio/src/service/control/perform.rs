@@ -55,7 +55,7 @@ pub async fn perform(host: &Host, request: Request) -> Reply {
             Some(level) => Ok(Reply::Done(level.as_str().into())),
             None => Err("this service has a log of its own; set its level there".into()),
         },
-        Request::Monitor => Err("events need a connection of their own".into()),
+        Request::Monitor => Err("`monitor` needs a dedicated control socket connection".into()),
         Request::Broadcast { text } => overlay::broadcast(node, &text).await.map(Reply::Done),
         Request::Partition { ttl, for_ms } => {
             let duration = for_ms.map(Duration::from_millis);
@@ -122,7 +122,7 @@ fn tags(node: &Node, set: &[String], remove: &[String]) -> Result<Vec<String>, S
     let key = |tag: &str| tag.split_once('=').map(|(key, _)| key.to_owned());
     let mut tags = node.tags();
     for new in set {
-        let new = Tag::new(new).map_err(|error| format!("`{new}` is no tag: {error}"))?;
+        let new = Tag::new(new).map_err(|error| format!("`{new}` is not a valid tag: {error}"))?;
         let same = key(new.as_str());
         tags.retain(|tag| same.is_none() || key(tag.as_str()) != same);
         tags.push(new);
@@ -210,12 +210,12 @@ async fn joins(node: &Node) -> Result<Vec<JoinRow>, String> {
 
 async fn join(node: &Node, address: &str, wait_ms: u64) -> Result<String, String> {
     let wanted: Address =
-        address.parse().map_err(|error| format!("`{address}` is no address: {error}"))?;
+        address.parse().map_err(|error| format!("`{address}` is not a valid address: {error}"))?;
     let contact = Contact::at(wanted);
     if wait_ms == 0 {
         let joining = node.join(contact).await;
         joining.map_err(|error| error.to_string())?;
-        return Ok(format!("joining {address}; it is told when that has ended"));
+        return Ok(format!("joining {address} in the background; `joins` shows the progress"));
     }
     let joined = node.sync_join(contact, Duration::from_millis(wait_ms)).await;
     let through = joined.map_err(|error| error.to_string())?;
@@ -228,7 +228,7 @@ async fn join(node: &Node, address: &str, wait_ms: u64) -> Result<String, String
 async fn leave(node: &Node) -> Result<String, String> {
     node.leave().await.map_err(|error| error.to_string())?;
     let incarnation = node.instance().incarnation;
-    Ok(format!("left; the node goes on alone as incarnation {incarnation}"))
+    Ok(format!("left; the node continues alone as incarnation {incarnation}"))
 }
 
 async fn remove(node: &Node, name: &str) -> Result<String, String> {
@@ -255,7 +255,7 @@ async fn send(
     if channels.iter().any(|(id, _, options)| id == channel && options.monotonic) {
         let options = SendOptions::default().channel(channel);
         let sent = tokio::time::timeout(SEND_TIMEOUT, node.send(&name, text, &options)).await;
-        let late = || format!("{name} does not take it; see `connections` and try again");
+        let late = || format!("the send to {name} timed out; see `connections` and try again");
         sent.map_err(|_| late())?.map_err(|error| with_name(error.to_string()))?;
         return Ok(format!("queued for {name}; a later message on this channel may replace it"));
     }
@@ -322,7 +322,7 @@ fn member_or_full_name(node: &Node, text: &str) -> Result<NodeName, String> {
     if known.is_ok() || overlay::knows_all_members(node) || !text.contains('@') {
         return known;
     }
-    NodeName::new(text).map_err(|error| format!("`{text}` is no name: {error}"))
+    NodeName::new(text).map_err(|error| format!("`{text}` is not a valid node name: {error}"))
 }
 
 /// Finds a member by its full name, or by the part before the `@` if that is unique.
@@ -337,6 +337,6 @@ fn member(node: &Node, text: &str) -> Result<NodeName, String> {
     match found.as_slice() {
         [name] => Ok((*name).clone()),
         [] => Err(format!("no member is called `{text}`; see `members`")),
-        _ => Err(format!("`{text}` is the beginning of several names; write one in full")),
+        _ => Err(format!("`{text}` matches several members; use the full name")),
     }
 }

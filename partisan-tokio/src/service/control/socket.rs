@@ -88,7 +88,7 @@ mod unix {
         };
         if !found.file_type().is_socket() {
             let advice = "choose another path for the control socket";
-            let text = format!("{} exists and is no socket; {advice}", path.display());
+            let text = format!("{} exists and is not a socket; {advice}", path.display());
             return Err(ServiceError::Settings(text));
         }
         match connect(path) {
@@ -160,7 +160,7 @@ mod unix {
                     Ok(Request::Monitor) => match monitors.try_acquire() {
                         Ok(_permit) => return monitor(&host.node, &mut reader, &mut writer).await,
                         Err(_) => Reply::Error(format!(
-                            "{MAX_MONITORS} clients watch this node already; end one of them"
+                            "{MAX_MONITORS} clients already monitor this node; close one of them"
                         )),
                     },
                     Ok(request) => {

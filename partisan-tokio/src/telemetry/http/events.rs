@@ -62,7 +62,8 @@ fn lost_peer(event: &NodeEvent) -> Option<NodeId> {
     (*reason == CloseReason::Stopped || !reason.is_on_purpose()).then_some(instance.node)
 }
 
-/// Describes an event. Channel and neighbor events are skipped, because the page has tables for them.
+/// Describes an event. Channel and neighbor events are skipped, because the page has tables for
+/// them.
 fn describe(node: &Node, event: &NodeEvent) -> Option<String> {
     Some(match event {
         NodeEvent::Notification(

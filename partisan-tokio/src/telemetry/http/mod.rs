@@ -200,7 +200,8 @@ async fn accept(listener: TcpListener, site: Arc<Site>) {
                 warn_of_overflow(&site.node, overflow.source.unwrap_or(source));
             }
         }
-        // Yield, so that a request that has already arrived is read before a new connection evicts it.
+        // Yield, so that a request that has already arrived is read before a new connection evicts
+        // it.
         tokio::task::yield_now().await;
     }
 }

@@ -264,6 +264,6 @@ pub(crate) async fn stop(report: &mut DemoReport, cluster: &DemoCluster) -> Resu
     let all = tokio::time::timeout(STEP_TIMEOUT, stopping.join_all()).await;
     all.map_err(|_| DemoError("a node does not stop".into()))?;
     report
-        .passed(&format!("all stopped in good order, within {}", format_duration(start.elapsed())));
+        .passed(&format!("all shut down gracefully, within {}", format_duration(start.elapsed())));
     Ok(())
 }

@@ -33,7 +33,8 @@ struct Terminal {
 
 impl Operator for Terminal {
     fn tell(&self, text: &str) {
-        // A notice is dropped if the queue is full, just as the console drops lines rather than block.
+        // A notice is dropped if the queue is full, just as the console drops lines rather than
+        // block.
         let _ = self.notices.try_send(text.into());
     }
 

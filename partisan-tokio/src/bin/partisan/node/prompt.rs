@@ -31,7 +31,7 @@ pub(crate) fn parse(line: &str) -> Result<Entered, String> {
         ("quit" | "exit", _) => return Err(format!("`{command}` takes nothing after it")),
         ("monitor", _) => return Err("the node prints its events here already".into()),
         _ if command != "help" && Line::command().find_subcommand(command).is_none() => {
-            return Err(format!("`{command}` is no command; `help` lists them"));
+            return Err(format!("`{command}` is not a command; `help` lists them"));
         }
         _ => {}
     }
