@@ -67,7 +67,7 @@ fn tree_rows(tree: &TreeRow) -> [[String; 2]; 6] {
     [
         ["kind".into(), kind.into()],
         ["shaped by".into(), tree.root.clone().unwrap_or_else(|| "every message".into())],
-        ["received from".into(), or_dash(tree.parent.clone())],
+        ["arrives from".into(), or_dash(tree.parent.clone())],
         ["hops".into(), tree.hops.to_string()],
         ["sent to".into(), joined(&tree.eager)],
         ["announced to".into(), joined(&tree.lazy)],
@@ -103,7 +103,7 @@ fn call_rows(calls: &CallRow) -> impl Iterator<Item = [String; 2]> {
         row("being handled here", calls.answering as u64),
         row("asked", calls.asked),
         row("served", calls.served),
-        row("rejected as overloaded", calls.overloaded),
+        row("rejected (overload)", calls.overloaded),
         row("timed out", calls.timeouts),
         row("late replies", calls.late),
         row("replies not sent", calls.unsent),
