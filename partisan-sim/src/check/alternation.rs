@@ -1,4 +1,4 @@
-//! Notifications of up and down strictly alternate, for each node and each of its channels.
+//! Checks that up and down notifications strictly alternate, for each node and each channel.
 
 use partisan_proto::types::MAX_CHANNELS;
 use partisan_proto::types::ordered::OrderedMap;
@@ -11,11 +11,11 @@ use crate::world::{Step, World};
 /// the incarnation and the session with which it came up.
 #[derive(Debug, Default)]
 pub struct Alternation {
-    /// For each observer and peer, if the peer or one of its channels is up.
+    /// The state by observer and peer. An entry exists while the peer or one of its channels is up.
     up: OrderedMap<(usize, NodeId), Up>,
 }
 
-/// The parts of a peer that are up.
+/// Which session and channels of a peer are up.
 #[derive(Debug, Default)]
 struct Up {
     session: Option<(Incarnation, Epoch)>,
@@ -26,8 +26,8 @@ struct Up {
 const _: () = assert!(MAX_CHANNELS <= u64::BITS as usize);
 
 impl Alternation {
-    /// Applies a notification. Returns an error if it does not fit.
-    fn take(&mut self, node: usize, notification: &Notification) -> Result<(), String> {
+    /// Applies a notification. Returns an error if it breaks the alternation.
+    fn apply(&mut self, node: usize, notification: &Notification) -> Result<(), String> {
         let peer = match notification {
             Notification::NodeUp { instance, .. } | Notification::NodeDown { instance, .. } => {
                 instance.node
@@ -37,7 +37,7 @@ impl Alternation {
             _ => return Ok(()),
         };
         let up = self.up.entry((node, peer)).or_default();
-        let result = up.take(peer, notification);
+        let result = up.apply(peer, notification);
         if up.session.is_none() && up.channels == 0 {
             self.up.remove(&(node, peer));
         }
@@ -52,7 +52,7 @@ impl Alternation {
 }
 
 impl Up {
-    fn take(&mut self, peer: NodeId, notification: &Notification) -> Result<(), String> {
+    fn apply(&mut self, peer: NodeId, notification: &Notification) -> Result<(), String> {
         match notification {
             Notification::NodeUp { instance, epoch, .. } => {
                 match self.session.replace((instance.incarnation, *epoch)) {
@@ -99,7 +99,7 @@ impl Checker for Alternation {
             })
         };
         for notification in notifications() {
-            if let Err(text) = self.take(step.node, notification) {
+            if let Err(text) = self.apply(step.node, notification) {
                 report(text);
             }
         }

@@ -1,4 +1,4 @@
-//! Every message that was sent on a connection arrives, unless the connection ends.
+//! Checks that every message sent on a connection is delivered, unless the connection closes.
 
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
@@ -11,12 +11,12 @@ use crate::world::{Happened, Step, World};
 /// At the end of a run, every message of the [workload](crate::run::workload) has been delivered if
 /// the connection on which it was sent is still open.
 ///
-/// Nothing is checked after an injected partition, since that drops messages on purpose.
+/// Nothing is checked after an injected partition, because that drops messages on purpose.
 #[derive(Debug, Default)]
 pub struct Arrivals {
     /// The messages in flight, by number.
     sent: OrderedMap<u64, Sent>,
-    parted: bool,
+    has_injected_partition: bool,
 }
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ struct Sent {
 }
 
 impl Arrivals {
-    fn forget(&mut self, node: usize, connection: ConnectionId) {
+    fn remove_connection(&mut self, node: usize, connection: ConnectionId) {
         self.sent.retain(|_, sent| (sent.from, sent.connection) != (node, connection));
     }
 }
@@ -35,14 +35,14 @@ impl Arrivals {
 impl Checker for Arrivals {
     fn on_step(&mut self, step: &Step<'_>, _: &World, _: &mut Vec<Violation>) {
         if let Some(Event::Command { command: Command::InjectPartition { .. }, .. }) = step.told {
-            self.parted = true;
+            self.has_injected_partition = true;
             self.sent.clear();
         }
-        if self.parted {
+        if self.has_injected_partition {
             return;
         }
         if let Happened::Closed(connection) = step.happened {
-            self.forget(step.node, connection);
+            self.remove_connection(step.node, connection);
         }
         for action in step.actions {
             match action {
@@ -59,7 +59,7 @@ impl Checker for Arrivals {
                         self.sent.remove(&stamp.number);
                     }
                 }
-                Action::Close { connection, .. } => self.forget(step.node, *connection),
+                Action::Close { connection, .. } => self.remove_connection(step.node, *connection),
                 _ => {}
             }
         }

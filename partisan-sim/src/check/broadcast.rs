@@ -1,5 +1,4 @@
-//! Broadcasts: properties of each step, and the state that must be reached after all faults are
-//! healed.
+//! Checks broadcasts: invariants at each step, and convergence after all faults are healed.
 //!
 //! This checks the messages of the [workload](crate::run::workload), which carry a [`Notice`], and
 //! those of the applications' [stores](crate::world::store).
@@ -22,48 +21,53 @@ use crate::world::store::{self, Entry};
 use crate::world::{Step, World};
 
 /// In larger clusters the links of broadcast trees are not checked at each step.
-const LARGE: usize = 32;
+const MAX_CHECKED_NODES: usize = 32;
 
 /// A delivery of a message to one node.
 #[derive(Clone, Copy, Debug)]
-struct Held {
-    /// The start of the node, counted from 1, and its incarnation.
+struct Received {
+    /// The receiver's start count at the time of the delivery.
     start: u32,
-    life: Instance,
+    instance: Instance,
     at: Instant,
 }
 
 /// A request to the store of one node to merge a message.
 #[derive(Clone, Copy, Debug)]
 struct Merge {
-    /// The start of the node, counted from 1.
+    /// The node's start count at the time of the request.
     start: u32,
     question: QuestionId,
-    /// From when the node may ask again. `None` if the store has taken the message.
+    /// The earliest time at which the node may retry. `None` once the store has responded
+    /// without a failure.
     retry_from: Option<Instant>,
 }
 
-/// Records which node got which message. Clones share their state: one is added to the world, and
-/// the other is queried.
+/// Records which node received which broadcast. Clones share their state: one is added to the
+/// world, and the other is queried.
+#[doc(alias = "delivery log")]
 #[derive(Clone, Debug, Default)]
-pub struct Ledger(Rc<RefCell<Known>>);
+pub struct Ledger(Rc<RefCell<LedgerState>>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct LedgerState {
     /// The newest delivery for each message and node.
-    held: OrderedMap<MessageId, OrderedMap<usize, Held>>,
-    /// The newest request to merge, for each node and message.
+    held: OrderedMap<MessageId, OrderedMap<usize, Received>>,
+    /// The latest merge request, for each node and message.
     merges: OrderedMap<(usize, MessageId), Merge>,
-    /// The message of each request to merge that is not answered, by node.
+    /// The message of each pending merge request, by node and query.
     questions: OrderedMap<(usize, QuestionId), MessageId>,
     handlers: OrderedMap<MessageId, HandlerId>,
     /// The message identifier of each numbered notice or entry.
     ids: OrderedMap<u64, MessageId>,
 }
 
-/// Every message is delivered at most once during each run of a node, unchanged and to the right
-/// handler. A store is asked to merge it again only after a failure or a timeout. The links of a tree
-/// match the neighbors, and each is either eager or lazy.
+/// Checks the broadcast invariants at each step.
+///
+/// Between two restarts, a node delivers each message at most once, unchanged and to the right
+/// handler. It repeats a merge request to a store only after a failure or a timeout. The links of a
+/// tree match the neighbors, and each is either eager or lazy.
+#[doc(alias = "broadcast checker")]
 #[derive(Debug, Default)]
 pub struct Watch(Ledger);
 
@@ -80,9 +84,9 @@ impl Checker for Watch {
         let mut report = |(kind, text)| {
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
-        let mut known = self.0.0.borrow_mut();
+        let mut state = self.0.0.borrow_mut();
         if let Some(Event::Answered { id, response: Response::Merge(merged) }) = step.told {
-            known.on_merged(step, *id, *merged);
+            state.on_merged(step, *id, *merged);
         }
         for action in step.actions {
             let (message, question) = match action {
@@ -91,26 +95,26 @@ impl Checker for Watch {
                 _ => continue,
             };
             let stored = question.is_some();
-            if known.take(step, world, message, question).is_none() {
+            if state.record_delivery(step, world, message, question).is_none() {
                 let text = format!("{} was delivered twice", message.id);
                 report((ViolationKind::Duplicate, text));
             }
-            if let Some(text) = known.altered(world, message, stored) {
+            if let Some(text) = state.integrity_error(world, message, stored) {
                 report((ViolationKind::Altered, text));
             }
         }
-        if world.hosts().len() <= LARGE
-            && let Some(text) = world.hosts()[step.node].node().and_then(unsound_links)
+        if world.hosts().len() <= MAX_CHECKED_NODES
+            && let Some(text) = world.hosts()[step.node].node().and_then(link_error)
         {
             report((ViolationKind::Tree, text));
         }
     }
 }
 
-impl Known {
+impl LedgerState {
     /// Records a delivery. Returns `None` if the node already had the message since its start.
     /// `question` is the request to merge it, if the delivery is to a store.
-    fn take(
+    fn record_delivery(
         &mut self,
         step: &Step<'_>,
         world: &World,
@@ -119,26 +123,26 @@ impl Known {
     ) -> Option<()> {
         let host = &world.hosts()[step.node];
         let start = host.starts();
-        // During its start the node is not yet stored in its host.
-        let life = host.node().map_or(message.id.origin, Node::instance);
+        // While a node is starting, its host does not hold it yet.
+        let instance = host.node().map_or(message.id.origin, Node::instance);
         self.handlers.entry(message.id).or_insert(message.handler);
         let Some(question) = question else {
             let nodes = self.held.entry(message.id).or_default();
-            let before = nodes.insert(step.node, Held { start, life, at: step.now });
+            let before = nodes.insert(step.node, Received { start, instance, at: step.now });
             return before.is_none_or(|before| before.start != start).then_some(());
         };
-        let retry_from = Some(step.now + host.rest.config.broadcast.question_timeout);
+        let retry_from = Some(step.now + host.env.config.broadcast.question_timeout);
         self.questions.insert((step.node, question), message.id);
         let merge = Merge { start, question, retry_from };
         let before = self.merges.insert((step.node, message.id), merge);
         let is_due = before.is_none_or(|before| {
             before.start != start || before.retry_from.is_some_and(|from| from <= step.now)
         });
-        // The store of the origin had the entry before it was sent.
-        (is_due && message.id.origin != life).then_some(())
+        // The origin must never merge its own message, because its store already has the entry.
+        (is_due && message.id.origin != instance).then_some(())
     }
 
-    /// Records the answer of a store.
+    /// Records a store's response to a merge request.
     fn on_merged(&mut self, step: &Step<'_>, question: QuestionId, merged: Merged) {
         let Some(id) = self.questions.remove(&(step.node, question)) else { return };
         if let Some(merge) = self.merges.get_mut(&(step.node, id))
@@ -149,8 +153,8 @@ impl Known {
         }
     }
 
-    /// Returns what is wrong with a message, if anything is.
-    fn altered(
+    /// Returns an error if a message is corrupted or was delivered to the wrong handler.
+    fn integrity_error(
         &mut self,
         world: &World,
         message: &BroadcastMessage,
@@ -160,7 +164,7 @@ impl Known {
         let payload = &message.payload;
         let kept = message.handler == store::handler();
         if stored != message.stored || (kept && !stored) {
-            return Some(format!("{id} came to the wrong handler, {}", message.handler));
+            return Some(format!("{id} was delivered to the wrong handler, {}", message.handler));
         }
         if stored && !kept {
             return None;
@@ -177,7 +181,7 @@ impl Known {
         let number = match number {
             Some(number) => number,
             None if stored || payload.starts_with(&Notice::MAGIC) => {
-                return Some(format!("{id} is not what was sent: {payload:?}"));
+                return Some(format!("{id} was corrupted in transit: {payload:?}"));
             }
             None => return None,
         };
@@ -190,8 +194,8 @@ impl Known {
     }
 }
 
-/// Returns what is wrong with the links of the trees through a node, if anything is.
-fn unsound_links(node: &Node) -> Option<String> {
+/// Returns an error if a node's eager and lazy links overlap or do not match its neighbors.
+fn link_error(node: &Node) -> Option<String> {
     let tree = node.broadcast_tree(node.instance().node);
     let all = || tree.eager.iter().chain(&tree.lazy);
     // A node without broadcasts has no trees.
@@ -201,8 +205,8 @@ fn unsound_links(node: &Node) -> Option<String> {
         return Some(format!("is eager and lazy to the same neighbor: {tree:?}"));
     }
     let neighbors: OrderedSet<NodeId> = node.neighbors().iter().map(|other| other.node).collect();
-    if let Some(stranger) = all().find(|link| !neighbors.contains(link)) {
-        return Some(format!("has a link to {stranger}, which is not a neighbor"));
+    if let Some(non_neighbor) = all().find(|link| !neighbors.contains(link)) {
+        return Some(format!("has a link to {non_neighbor}, which is not a neighbor"));
     }
     let config = node.config();
     let complete = !config.manager.is_full_mesh() || neighbors.len() <= config.broadcast.max_links;
@@ -215,30 +219,31 @@ fn unsound_links(node: &Node) -> Option<String> {
 pub fn components(world: &World) -> Vec<Vec<usize>> {
     let overlay = Overlay::of(world);
     let mut parts: Vec<Vec<usize>> = Vec::new();
-    for (place, part) in overlay.component_of_each().into_iter().enumerate() {
-        let part = part as usize;
-        parts.resize(parts.len().max(part + 1), Vec::new());
-        parts[part].push(overlay.node(place));
+    for (place, component) in overlay.component_of_each().into_iter().enumerate() {
+        let component = component as usize;
+        parts.resize(parts.len().max(component + 1), Vec::new());
+        parts[component].push(overlay.node(place));
     }
-    parts.retain(|part| !part.is_empty());
+    parts.retain(|component| !component.is_empty());
     parts
 }
 
-/// Returns the first broadcast that is missing on a node that must have it, or the first store that
-/// differs. A message that one node still holds must reach every node of its component. A node
-/// holds a message if it got it in its current incarnation and has it in its cache.
+/// Checks that broadcasts have converged. Returns the first missing delivery or diverged store.
+///
+/// A message that one node still holds must reach every node of its connected component. A node
+/// holds a message if it received it in its current incarnation and still has it in its cache.
 #[must_use]
 pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
-    let known = ledger.0.borrow();
+    let state = ledger.0.borrow();
     let violation = |node, text| {
         let kind = ViolationKind::Undelivered;
         Some(Violation::new(kind, world.now(), Some(node), text))
     };
-    for part in components(world) {
-        for (id, held) in &known.held {
-            let holder = part.iter().find(|node| is_held(world, **node, held.get(node)));
+    for component in components(world) {
+        for (id, held) in &state.held {
+            let holder = component.iter().find(|node| is_held(world, **node, held.get(node)));
             let Some(holder) = holder else { continue };
-            let handler = known.handlers.get(id).copied();
+            let handler = state.handlers.get(id).copied();
             let lacks = |node: &&usize| {
                 let start = world.hosts()[**node].starts();
                 let handles = handler.is_some_and(|handler| handles(world, **node, handler));
@@ -247,13 +252,13 @@ pub fn problem(world: &World, ledger: &Ledger) -> Option<Violation> {
                 let own = world.hosts()[**node].node().is_some_and(|it| it.instance() == id.origin);
                 handles && !own && held.get(*node).is_none_or(|held| held.start != start)
             };
-            if let Some(node) = part.iter().find(lacks) {
+            if let Some(node) = component.iter().find(lacks) {
                 return violation(*node, format!("lacks {id}, which node {holder} has"));
             }
         }
-        let first = part.first().copied().unwrap_or_default();
-        let other = part.iter().find(|node| world.store(**node) != world.store(first));
-        if let Some(node) = other.filter(|_| keeps(world, first)) {
+        let first = component.first().copied().unwrap_or_default();
+        let other = component.iter().find(|node| world.store(**node) != world.store(first));
+        if let Some(node) = other.filter(|_| has_store(world, first)) {
             let mine = world.store(*node);
             let theirs = world.store(first);
             return violation(
@@ -275,22 +280,24 @@ fn handles(world: &World, number: usize, handler: HandlerId) -> bool {
     })
 }
 
-/// Whether a node still has a message in its cache and can pass it on.
-fn is_held(world: &World, number: usize, held: Option<&Held>) -> bool {
+/// Whether a node will keep a message in its cache long enough to disseminate it.
+fn is_held(world: &World, number: usize, held: Option<&Received>) -> bool {
     let host = &world.hosts()[number];
     let Some((node, held)) = host.node().zip(held) else {
         return false;
     };
     let age = world.now().since(held.at);
     let kept = node.config().broadcast.cache.age;
-    held.start == host.starts() && held.life == node.instance() && age + SPREADING < kept
+    held.start == host.starts()
+        && held.instance == node.instance()
+        && age + MAX_DISSEMINATION_TIME < kept
 }
 
 /// How long the last copy of a message may take to reach all nodes.
-const SPREADING: Duration = Duration::from_secs(100);
+const MAX_DISSEMINATION_TIME: Duration = Duration::from_secs(100);
 
 /// Whether the application on a node stores messages.
-fn keeps(world: &World, number: usize) -> bool {
+fn has_store(world: &World, number: usize) -> bool {
     let node = world.hosts()[number].node();
     node.is_some_and(|node| {
         let mut handlers = node.config().broadcast.handlers.values();
@@ -298,32 +305,32 @@ fn keeps(world: &World, number: usize) -> bool {
     })
 }
 
-/// How long after the last message a node may keep state of broadcasts. Then the caches are empty,
-/// the trees are forgotten and there are no heartbeats.
+/// How long after the last message a node may keep broadcast state. After that, its caches must be
+/// empty, its trees expired and its heartbeats stopped.
 #[must_use]
 pub fn forgotten_after(config: &BroadcastConfig) -> Duration {
     let longest = config.idle_timeout.max(config.cache.age);
     let heartbeats = config.heartbeat_interval * 5;
-    // A node asks for a missing message twice before it gives the message up.
+    // A node requests a missing message twice before it abandons the message.
     (longest + longest / 4) * 2 + heartbeats + config.exchange.deadline
 }
 
-/// Returns state of broadcasts that is left on a node after [`forgotten_after`]: a tree of a single
-/// sender, or a timer other than that of exchanges.
+/// Returns broadcast state that a node still has after [`forgotten_after`]: a per-sender tree, or
+/// any timer except the one for anti-entropy exchanges.
 #[must_use]
 pub fn leak(world: &World) -> Option<Violation> {
-    let left_over = |number: usize| {
+    let leaked_state = |number: usize| {
         let node = world.hosts()[number].node()?;
-        let text = left_over(world, node)?;
+        let text = leaked_state(world, node)?;
         Some(Violation::new(ViolationKind::Leak, world.now(), Some(number), text))
     };
-    world.live().find_map(left_over)
+    world.live().find_map(leaked_state)
 }
 
-fn left_over(world: &World, node: &Node) -> Option<String> {
-    let keeps = keeps(world, world.number(node.instance().node)?);
+fn leaked_state(world: &World, node: &Node) -> Option<String> {
+    let has_store = has_store(world, world.number(node.instance().node)?);
     let timer = node.timers().find(|(_, timer)| match timer {
-        Timer::Broadcast(BroadcastTimer::Exchange) => !keeps,
+        Timer::Broadcast(BroadcastTimer::Exchange) => !has_store,
         Timer::Broadcast(_) => true,
         _ => false,
     });
@@ -340,23 +347,25 @@ fn left_over(world: &World, node: &Node) -> Option<String> {
 /// gap or a cycle. Announcements reach the nodes that the tree misses.
 #[must_use]
 pub fn exchanges_neighbors(world: &World) -> bool {
-    world.hosts().iter().any(|host| match &host.rest.config.manager {
+    world.hosts().iter().any(|host| match &host.env.config.manager {
         ManagerConfig::HyParView(config) => config.xbot.is_some(),
         _ => false,
     })
 }
 
-/// Checks the tree that messages from `root` take through its component, at rest and after several
-/// messages. Eager links must be eager at both ends and form a tree that reaches every node.
-/// Without heartbeats, a link may be eager in the direction of the sender only, since no message
-/// takes it. The tree is then not checked here, only the number of copies per message.
+/// Checks that the eager links for `root` form a spanning tree of its connected component.
+///
+/// Call it in a quiescent cluster, after several broadcasts. Each eager link must be eager at both
+/// ends. Without heartbeats, a link may be eager only toward the sender, because no message travels
+/// that way. In that case this checks nothing, and callers check only the copies per message.
+#[doc(alias = "check spanning tree")]
 #[must_use]
 pub fn crooked(world: &World, root: usize) -> Option<Violation> {
-    let part = components(world).into_iter().find(|part| part.contains(&root))?;
+    let component = components(world).into_iter().find(|component| component.contains(&root))?;
     let id = world.hosts()[root].name().id();
     world.hosts()[root].node()?.broadcast_tree(id).root?;
     let mut links = OrderedSet::new();
-    for number in &part {
+    for number in &component {
         let node = world.hosts()[*number].node()?;
         for eager in node.broadcast_tree(id).eager {
             links.insert((*number, world.number(eager)?));
@@ -367,24 +376,25 @@ pub fn crooked(world: &World, root: usize) -> Option<Violation> {
     if let Some((a, b)) = links.iter().find(|(a, b)| !links.contains(&(*b, *a))) {
         return violation(*a, format!("is eager to node {b} for {root}, but not vice versa"));
     }
-    if links.len() != 2 * (part.len() - 1) {
-        let text = format!("{} nodes have {} eager links: {links:?}", part.len(), links.len() / 2);
+    if links.len() != 2 * (component.len() - 1) {
+        let text =
+            format!("{} nodes have {} eager links: {links:?}", component.len(), links.len() / 2);
         return violation(root, text);
     }
     let mut reached = OrderedSet::from_iter([root]);
-    let mut border = vec![root];
-    while let Some(node) = border.pop() {
+    let mut frontier = vec![root];
+    while let Some(node) = frontier.pop() {
         let next = links.range((node, 0)..=(node, usize::MAX)).map(|(_, next)| *next);
-        border.extend(next.filter(|next| reached.insert(*next)));
+        frontier.extend(next.filter(|next| reached.insert(*next)));
     }
-    let cut_off = part.iter().find(|node| !reached.contains(node))?;
+    let cut_off = component.iter().find(|node| !reached.contains(node))?;
     violation(*cut_off, format!("is not in the tree of node {root}"))
 }
 
-/// The maximum number of frames that nodes at rest may send for exchanges within `seconds`.
+/// An upper bound on the frames that idle nodes send for anti-entropy within `seconds`.
 #[must_use]
 pub fn frames_at_rest(world: &World, seconds: u64) -> u64 {
-    let keepers = world.live().filter(|node| keeps(world, *node)).count() as u64;
-    // At most one exchange every 5 s, with a question and an answer.
-    keepers * (seconds / 5 + 1) * 2
+    let stores = world.live().filter(|node| has_store(world, *node)).count() as u64;
+    // At most one exchange every 5 s, with one request and one reply.
+    stores * (seconds / 5 + 1) * 2
 }

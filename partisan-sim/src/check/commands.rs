@@ -6,7 +6,7 @@ use partisan_proto::{Action, Instant, Ticket};
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Happened, Step, World};
 
-/// Every command gets exactly one reply, unless the node dies.
+/// Every command gets exactly one reply, unless its node crashes.
 #[derive(Debug, Default)]
 pub struct Commands {
     open: OrderedMap<(usize, Ticket), Instant>,
@@ -21,7 +21,7 @@ impl Checker for Commands {
             if let Action::Reply { ticket, .. } = action
                 && self.open.remove(&(step.node, *ticket)).is_none()
             {
-                let text = format!("{ticket:?} got a reply but was not open");
+                let text = format!("{ticket:?} got a duplicate or unsolicited reply");
                 let kind = ViolationKind::AnsweredTwice;
                 found.push(Violation::new(kind, step.now, Some(step.node), text));
             }

@@ -1,4 +1,4 @@
-//! Nodes wait longer and longer between the dials of a peer that they cannot reach.
+//! Checks that nodes back off when they redial an unreachable peer.
 
 use std::collections::VecDeque;
 
@@ -8,13 +8,13 @@ use partisan_proto::{Action, Duration, Instant};
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// For how long dials are counted.
+/// The sliding window over which dials are counted.
 const WINDOW: Duration = Duration::from_secs(60);
-/// How many dials a node may need within [`WINDOW`]. The waits double from 1 s to 30 s, and begin
-/// anew when there is news of the peer.
+/// The maximum number of dials to one peer within [`WINDOW`]. The backoff doubles from 1 s to 30 s,
+/// and resets when the node gets new information about the peer.
 const MAX_DIALS: usize = 45;
-/// In larger clusters nothing is checked, since the peer of each dial is searched.
-const LARGE: usize = 32;
+/// Larger clusters are not checked, because finding the peer of a dial takes a linear search.
+const MAX_CHECKED_NODES: usize = 32;
 
 /// A node without a session with a peer dials it only a few times per minute.
 #[derive(Debug, Default)]
@@ -26,10 +26,10 @@ pub struct Dialing {
 impl Checker for Dialing {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         let hosts = world.hosts();
-        if hosts.len() > LARGE {
+        if hosts.len() > MAX_CHECKED_NODES {
             return;
         }
-        // A dial that opens a session on demand has not been in vain.
+        // A session on demand shows that the dials succeeded, so they do not count.
         let sessions = hosts[step.node].node().into_iter().flat_map(|it| it.routes().on_demand());
         for peer in sessions.filter_map(|it| world.number(it.instance.node)) {
             self.dials.remove(&(step.node, peer));
@@ -42,7 +42,7 @@ impl Checker for Dialing {
             let Some(peer) = (0..hosts.len()).find(is_at) else {
                 continue;
             };
-            // Within a session, a node dials each missing lane.
+            // Dials within a session do not count, because they open its missing lanes.
             let node = hosts[step.node].node();
             if node.is_some_and(|node| node.routes().session(hosts[peer].name().id()).is_some()) {
                 continue;
@@ -51,7 +51,10 @@ impl Checker for Dialing {
             dials.retain(|at| step.now.since(*at) < WINDOW);
             dials.push_back(step.now);
             if dials.len() > MAX_DIALS {
-                let text = format!("dials node {peer} {} times in {WINDOW:?}", dials.len());
+                let text = format!(
+                    "dials node {peer} {} times in {WINDOW:?}, so it lacks backoff",
+                    dials.len()
+                );
                 let kind = ViolationKind::Impatient;
                 found.push(Violation::new(kind, step.now, Some(step.node), text));
             }

@@ -1,4 +1,4 @@
-//! Properties of nodes with the static manager.
+//! Checks for clusters with the static manager.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,8 @@ use super::{Checker, Violation, ViolationKind, mesh};
 use crate::network::cluster_address;
 use crate::world::{Step, World};
 
-/// A node lists only members that were configured or that it was told to join.
+/// Checks that a node lists only members that were configured or that it was asked to join.
+#[doc(alias = "no unknown members")]
 #[derive(Debug, Default)]
 pub struct NoStrangers {}
 
@@ -28,10 +29,10 @@ impl Checker for NoStrangers {
     }
 }
 
-/// Whether another node is in a node's configuration, or the node was ever told to join it.
+/// Whether `peer` is in the node's configuration, or the node was ever asked to join it.
 fn may_list(world: &World, node: usize, peer: &NodeSpec) -> bool {
     let host = &world.hosts()[node];
-    let ManagerConfig::Static(config) = &host.rest.config.manager else {
+    let ManagerConfig::Static(config) = &host.env.config.manager else {
         return false;
     };
     // The peer may have moved since then, to another port or another host.
@@ -39,7 +40,7 @@ fn may_list(world: &World, node: usize, peer: &NodeSpec) -> bool {
         world.number(peer.id()).into_iter().flat_map(|peer| world.network().hosts(peer)).collect();
     let is_at = |contact: &Address| *contact == cluster_address() || at.contains(&contact.host);
     config.peers.iter().any(|listed| listed.name == *peer.name())
-        || host.rest.contacts.iter().any(is_at)
+        || host.env.contacts.iter().any(is_at)
 }
 
 /// The nodes that a live node must be connected to: those that it lists and those that list it.
@@ -59,7 +60,7 @@ pub fn problem(world: &World) -> Option<Violation> {
         if let Some(text) = sessions.find_map(|peer| mesh::session(world, node, *peer).err()) {
             return violation(ViolationKind::Connections, text);
         }
-        if let Some(text) = mesh::surplus(world, node) {
+        if let Some(text) = mesh::unused_connection(world, node) {
             return violation(ViolationKind::Connections, text);
         }
         let linked: Vec<_> = linked.into_iter().collect();

@@ -1,4 +1,4 @@
-//! Honest nodes do not accuse each other.
+//! Checks that correct nodes never report each other for protocol violations.
 
 use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::{Action, Notification};
@@ -6,11 +6,13 @@ use partisan_proto::{Action, Notification};
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Happened, Step, World};
 
-/// No node counts a peer as misbehaving or a broadcast as forged, whatever restarts. This holds
-/// where all nodes run the same manager and no frame is changed on its way.
+/// Checks that no node reports a peer as misbehaving or a broadcast as forged, even after restarts.
+///
+/// This holds only if all nodes run the same manager and no frame is modified in transit.
+#[doc(alias = "no false positives")]
 #[derive(Debug, Default)]
 pub struct Honesty {
-    /// The nodes whose count of forged broadcasts was reported.
+    /// The nodes already reported for counting a forged broadcast, to report each only once.
     reported: OrderedSet<usize>,
 }
 
@@ -21,7 +23,10 @@ impl Checker for Honesty {
         };
         for action in step.actions {
             if let Action::Notify(Notification::PeerMisbehaved { misbehaviour, .. }) = action {
-                report(ViolationKind::Connections, format!("says an honest peer {misbehaviour}"));
+                report(
+                    ViolationKind::Connections,
+                    format!("falsely reports that a correct peer {misbehaviour}"),
+                );
             }
         }
         if matches!(step.happened, Happened::Received(_))
@@ -29,7 +34,7 @@ impl Checker for Honesty {
             && node.counters().broadcast.forged > 0
             && self.reported.insert(step.node)
         {
-            report(ViolationKind::Altered, "takes an honest broadcast for forged".into());
+            report(ViolationKind::Altered, "rejects a genuine broadcast as forged".into());
         }
     }
 }

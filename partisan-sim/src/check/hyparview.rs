@@ -1,5 +1,4 @@
-//! Properties of HyParView at each step, and the state that its overlay must reach after all faults
-//! are healed.
+//! Checks HyParView: view invariants at each step, and convergence after all faults are healed.
 
 use std::collections::BTreeSet;
 
@@ -15,50 +14,51 @@ use crate::world::{Step, World};
 /// itself. The neighbors are exactly the active view, each with a session. Sessions with other
 /// nodes have a deadline.
 ///
-/// In clusters with more than `LARGE` nodes this is checked at every `STRIDE`th step, and for all
-/// nodes at the end.
+/// Clusters of more than 300 nodes are checked only at every 16th step. At the end of the run, all
+/// nodes are checked.
 #[derive(Debug, Default)]
 pub struct SoundViews {
     steps: u64,
 }
 
 /// Clusters with up to this number of nodes are checked at every step.
-const LARGE: usize = 300;
+const MAX_FULLY_CHECKED_NODES: usize = 300;
 /// Larger clusters are checked once in this number of steps.
 const STRIDE: u64 = 16;
 
 impl Checker for SoundViews {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         self.steps += 1;
-        let due = world.hosts().len() <= LARGE || self.steps.is_multiple_of(STRIDE);
-        if due && let Some(violation) = judge(world, step.node) {
+        let due =
+            world.hosts().len() <= MAX_FULLY_CHECKED_NODES || self.steps.is_multiple_of(STRIDE);
+        if due && let Some(violation) = check_views(world, step.node) {
             found.push(violation);
         }
     }
 
     fn at_end(&mut self, world: &World, found: &mut Vec<Violation>) {
-        found.extend(world.live().filter_map(|node| judge(world, node)));
+        found.extend(world.live().filter_map(|node| check_views(world, node)));
     }
 }
 
-/// Returns what is wrong with the views of a node, if anything is.
-fn judge(world: &World, number: usize) -> Option<Violation> {
+/// Checks the view invariants of one node.
+fn check_views(world: &World, number: usize) -> Option<Violation> {
     let host = world.hosts().get(number)?;
     let (node, config) = host.node().zip(config_of(host))?;
-    let text = unsound(node, config)?;
+    let text = view_error(node, config)?;
     Some(Violation::new(ViolationKind::Views, world.now(), Some(number), text))
 }
 
 /// The HyParView configuration of a node, if it has one.
 fn config_of(host: &NodeHost) -> Option<&HyParViewConfig> {
-    match &host.rest.config.manager {
+    match &host.env.config.manager {
         ManagerConfig::HyParView(config) => Some(config),
         _ => None,
     }
 }
 
-/// Describes what is wrong with the views of a node, if anything is.
-fn unsound(node: &Node, config: &HyParViewConfig) -> Option<String> {
+/// Describes the first view invariant that a node violates, if any.
+fn view_error(node: &Node, config: &HyParViewConfig) -> Option<String> {
     let views = node.views();
     let me = node.instance().node;
     if views.active.contains(&me) || views.passive.contains(&me) {
@@ -78,81 +78,85 @@ fn unsound(node: &Node, config: &HyParViewConfig) -> Option<String> {
             views.active
         ));
     }
-    // A peer that said goodbye gets no more messages, but its session lasts until the peer closes
-    // it.
+    // Check for a session rather than a route: a peer that is disconnecting gracefully gets no more
+    // messages, but its session lasts until the peer closes it.
     let session = |peer: &NodeId| node.peer(*peer).is_some_and(|info| info.epoch.is_some());
     if let Some(peer) = views.active.iter().find(|peer| !session(peer)) {
         return Some(format!("has {peer} in its active view but no session with it"));
     }
-    let stranger = endless(node, &views.active)?;
-    Some(format!("is connected to {stranger}, which is not a neighbor, without a deadline"))
+    let non_neighbor = session_without_deadline(node, &views.active)?;
+    Some(format!("is connected to {non_neighbor}, which is not a neighbor, without a deadline"))
 }
 
-/// Returns a peer outside the active view whose session has no deadline. X-BOT's sessions with
-/// candidates end with the round.
-fn endless(node: &Node, active: &[NodeId]) -> Option<NodeId> {
-    let mut strangers = node.routes().peers().map(|routes| routes.instance.node);
-    let ends = |stranger: NodeId| {
-        node.timers().any(|(_, timer)| timer == Timer::Peer(stranger) || timer == Timer::EndRound)
+/// Returns a peer outside the active view whose session has no deadline. For X-BOT's sessions with
+/// candidates, the end of the optimization round counts as the deadline.
+fn session_without_deadline(node: &Node, active: &[NodeId]) -> Option<NodeId> {
+    let mut peers = node.routes().peers().map(|routes| routes.instance.node);
+    let ends = |non_neighbor: NodeId| {
+        node.timers()
+            .any(|(_, timer)| timer == Timer::Peer(non_neighbor) || timer == Timer::EndRound)
     };
-    strangers.find(|stranger| !active.contains(stranger) && !ends(*stranger))
+    peers.find(|non_neighbor| !active.contains(non_neighbor) && !ends(*non_neighbor))
 }
 
-/// The connected parts of the live nodes, by node number. The part with the first live node comes
-/// first.
+/// The connected components of the overlay, as node numbers, ordered by their lowest node.
+#[doc(alias = "connected components")]
 #[must_use]
 pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
     let overlay = Overlay::of(world);
     let mut parts: Vec<BTreeSet<usize>> = Vec::new();
-    for (place, part) in overlay.component_of_each().into_iter().enumerate() {
-        let part = part as usize;
-        if parts.len() <= part {
-            parts.resize(part + 1, BTreeSet::new());
+    for (place, component) in overlay.component_of_each().into_iter().enumerate() {
+        let component = component as usize;
+        if parts.len() <= component {
+            parts.resize(component + 1, BTreeSet::new());
         }
-        parts[part].insert(overlay.node(place));
+        parts[component].insert(overlay.node(place));
     }
-    parts.retain(|part| !part.is_empty());
-    parts.sort_by_key(|part| part.first().copied());
+    parts.retain(|component| !component.is_empty());
+    parts.sort_by_key(|component| component.first().copied());
     parts
 }
 
-/// Returns the first problem, if there is one. The nodes must form the expected parts. Active views
-/// must be symmetric, hold only live nodes, and be as full as possible. Connections must match the
-/// views, and removed nodes must be forgotten.
+/// Checks that the overlay has converged, and returns the first violation.
+///
+/// Each node in `alone` must be isolated, and the others must form one connected component. Active
+/// views must be symmetric, hold only live nodes, and be as full as possible. Connections must
+/// match the views, and no passive view may still hold a removed node.
 #[must_use]
 pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
     let violation = |kind, node, text| Some(Violation::new(kind, world.now(), node, text));
-    let together: BTreeSet<usize> = world.live().filter(|node| !alone.contains(node)).collect();
+    let cluster: BTreeSet<usize> = world.live().filter(|node| !alone.contains(node)).collect();
     let mut expected: Vec<BTreeSet<usize>> = alone.iter().map(|node| [*node].into()).collect();
-    expected.push(together.clone());
-    expected.retain(|part| !part.is_empty());
+    expected.push(cluster.clone());
+    expected.retain(|component| !component.is_empty());
     expected.sort();
     let mut found = parts(world);
     found.sort();
     if found != expected {
         let text = match found.len() + expected.len() > 20 {
-            true => format!("there are {} parts", found.len()),
-            false => format!("the parts are {found:?} instead of {expected:?}"),
+            true => format!("the overlay has {} connected components", found.len()),
+            false => format!("the connected components are {found:?} instead of {expected:?}"),
         };
         return violation(ViolationKind::Membership, None, text);
     }
     if let Some(problem) = world.live().find_map(|node| problem_of(world, node, alone)) {
         return Some(problem);
     }
-    let short: Vec<_> = together.iter().filter_map(|node| lacking(world, *node)).collect();
-    // Two nodes that lack neighbors must be neighbors of each other. In a large cluster some of
-    // them may not have met yet.
-    let apart = short.iter().enumerate().filter_map(|(place, (one, active))| {
-        let other = short[place + 1..].iter().find(|(other, _)| !active.contains(other));
+    let underfull: Vec<_> =
+        cluster.iter().filter_map(|node| underfull_view(world, *node)).collect();
+    // Any two nodes with free slots in their active views should be neighbors. A large cluster may
+    // have up to 1 % exceptions, because some nodes may not have discovered each other yet.
+    let unconnected = underfull.iter().enumerate().filter_map(|(place, (one, active))| {
+        let other = underfull[place + 1..].iter().find(|(other, _)| !active.contains(other));
         other.map(|(other, _)| (*one, *other))
     });
-    let apart: Vec<(usize, usize)> = apart.collect();
-    let (one, other) = *apart.first().filter(|_| apart.len() > together.len() / 100)?;
+    let unconnected: Vec<(usize, usize)> = unconnected.collect();
+    let (one, other) = *unconnected.first().filter(|_| unconnected.len() > cluster.len() / 100)?;
     let text = format!("nodes {one} and {other} lack neighbors but are not neighbors");
     violation(ViolationKind::Membership, Some(one), text)
 }
 
-/// Returns the first problem of a single node after all faults are healed, if there is one.
+/// Checks the views and connections of one node after all faults are healed.
 #[must_use]
 pub fn problem_of(world: &World, node: usize, alone: &[usize]) -> Option<Violation> {
     let violation = |kind, text| Violation::new(kind, world.now(), Some(node), text);
@@ -161,21 +165,21 @@ pub fn problem_of(world: &World, node: usize, alone: &[usize]) -> Option<Violati
     let views = live.views();
     let active = numbers(world, &views.active);
     let passive = numbers(world, &views.passive);
-    if let Some(text) = astray(world, live, &active) {
+    if let Some(text) = invalid_neighbor(world, live, &active) {
         return Some(violation(ViolationKind::Membership, text));
     }
     if let Some(gone) = passive.iter().find(|peer| alone.contains(peer)) {
-        let text = format!("remembers node {gone}, which was removed");
+        let text = format!("remembers node {gone} in its passive view after its removal");
         return Some(violation(ViolationKind::Membership, text));
     }
     let session = active.iter().find_map(|peer| mesh::session(world, node, *peer).err());
-    if let Some(text) = session.or_else(|| mesh::surplus(world, node)) {
+    if let Some(text) = session.or_else(|| mesh::unused_connection(world, node)) {
         return Some(violation(ViolationKind::Connections, text));
     }
-    // X-BOT is connected to candidates at any time. Each step checks that these sessions have a
-    // deadline.
+    // X-BOT may be connected to candidates at any time, so these sessions are not leaks.
+    // `SoundViews` checks that each has a deadline.
     let leak = match config.xbot {
-        Some(_) => mesh::overdue(world, node),
+        Some(_) => mesh::leaked_timer(world, node),
         None => mesh::leak(world, node, &active),
     };
     leak.map(|text| violation(ViolationKind::Leak, text))
@@ -186,7 +190,7 @@ fn numbers(world: &World, nodes: &[NodeId]) -> Vec<usize> {
 }
 
 /// The node and its neighbors, if its active view is not full.
-fn lacking(world: &World, node: usize) -> Option<(usize, Vec<usize>)> {
+fn underfull_view(world: &World, node: usize) -> Option<(usize, Vec<usize>)> {
     let host = &world.hosts()[node];
     let (live, config) = host.node().zip(config_of(host))?;
     let active = numbers(world, &live.views().active);
@@ -195,7 +199,7 @@ fn lacking(world: &World, node: usize) -> Option<(usize, Vec<usize>)> {
 
 /// Describes a neighbor that is dead, has another incarnation, or does not have this node as its
 /// neighbor.
-fn astray(world: &World, node: &Node, active: &[usize]) -> Option<String> {
+fn invalid_neighbor(world: &World, node: &Node, active: &[usize]) -> Option<String> {
     for neighbor in node.neighbors().iter() {
         let number = world.number(neighbor.node)?;
         let Some(other) = world.hosts()[number].node() else {
@@ -212,24 +216,25 @@ fn astray(world: &World, node: &Node, active: &[usize]) -> Option<String> {
     (count != active.len()).then(|| format!("has {count} neighbors but the active view {active:?}"))
 }
 
-/// The maximum number of frames that nodes at rest may send within `seconds`. They send for
-/// keep-alive and shuffles, and nodes that lack neighbors search for some from time to time. X-BOT
-/// also measures candidates and exchanges neighbors.
+/// An upper bound on the frames that idle nodes send within `seconds`.
+///
+/// It covers keep-alive, shuffles, and the periodic neighbor search of nodes whose active view is
+/// not full. With X-BOT it also covers probing candidates and swapping neighbors.
 #[must_use]
 pub fn frames_at_rest(world: &World, seconds: u64) -> u64 {
     let walks = world.live().count() as u64 * (seconds / 10 + 1) * 12;
-    let short = world.live().filter(|node| {
+    let underfull = world.live().filter(|node| {
         let host = &world.hosts()[*node];
         let size = config_of(host).map_or(0, |config| config.active_size);
         host.node().is_some_and(|node| node.neighbors().len() < size)
     });
-    // A random walk, and requests to some nodes that decline.
-    let searches = short.count() as u64 * (seconds / 20 + 1) * 60;
+    // Each search is a random walk, plus neighbor requests that are declined.
+    let searches = underfull.count() as u64 * (seconds / 20 + 1) * 60;
     let exchanges: u64 = world
         .live()
         .filter_map(|node| config_of(&world.hosts()[node])?.xbot.as_ref())
-        // For each candidate a handshake, a round trip, a question and a goodbye, and sometimes a
-        // new link.
+        // Each candidate costs a handshake, a latency probe, a request and a disconnect, and
+        // sometimes a new link.
         .map(|xbot| 20 * xbot.candidates as u64 * (seconds / xbot.interval.as_secs().max(1) + 1))
         .sum();
     mesh::frames_at_rest(world, seconds) + walks + searches + exchanges

@@ -1,4 +1,4 @@
-//! A key belongs to one lane (invariant 10).
+//! Checks that an ordering key maps to one lane (invariant 10 in `ARCHITECTURE.md`).
 
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
@@ -8,10 +8,10 @@ use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// The messages with one key stay on their connection for as long as it is open.
+/// Messages with the same ordering key stay on one connection for as long as it is open.
 ///
-/// [`Order`](super::Order) notices a key that moves only if a message then overtakes another one,
-/// which is rare. This checks the messages of the [workload](crate::run::workload).
+/// [`Order`](super::Order) detects a change of lane only if it causes reordering, which is rare.
+/// This checks the messages of the [workload](crate::run::workload).
 #[derive(Debug, Default)]
 pub struct Keys {
     /// The connection of the last message, by sender, receiver, channel and key.

@@ -1,4 +1,4 @@
-//! Properties of each node by itself.
+//! Checks invariants that involve only a single node.
 
 use partisan_proto::{Action, Node, Timer};
 
@@ -6,8 +6,8 @@ use super::{Checker, Violation, ViolationKind};
 use crate::world::node_host::NodeHost;
 use crate::world::{Happened, Step, World};
 
-/// A node is among its own members, asks to be woken in the future, and keeps no timer of a
-/// connection that it closes.
+/// Checks that a node is in its own member list, requests wake-ups only in the future, and cancels
+/// the timers of each connection that it closes.
 ///
 /// The world itself checks that a node sends only on open connections.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl Checker for Local {
         if let Some(node) = node
             && node.member(node.instance().node).is_none()
         {
-            report(ViolationKind::NotSelf, "is not among its own members".into());
+            report(ViolationKind::NotSelf, "is missing from its own member list".into());
         }
         if let Some(timer) = node.and_then(|node| timer_of_closed(node, step.actions)) {
             report(ViolationKind::Leak, format!("closes a connection and keeps {timer:?}"));
@@ -37,8 +37,8 @@ impl Checker for Local {
     }
 }
 
-/// A timer of a connection that the actions close. It would have fired before the cluster is at
-/// rest, so the check at the end of a run cannot find it.
+/// Returns a timer that is still set for a connection that `actions` close. The leak check at the
+/// end of a run would miss it, because it would have fired by then.
 fn timer_of_closed(node: &Node, actions: &[Action]) -> Option<Timer> {
     actions.iter().find_map(|action| {
         let Action::Close { connection, .. } = *action else { return None };

@@ -1,4 +1,4 @@
-//! The state that a full mesh must reach after all faults are healed.
+//! Checks that a full mesh has converged after all faults are healed.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +7,16 @@ use partisan_proto::{ConnectionId, Node, Timer};
 use super::{Violation, ViolationKind, broadcast};
 use crate::world::World;
 
-/// The expected groups of live nodes. The nodes of a group know exactly each other.
+/// The expected clusters of live nodes. Each node's member list must be exactly its group.
 pub type Groups = [Vec<usize>];
 
-/// Returns the first problem of a mesh, if there is one.
+/// Checks members, connections and leaks, and returns the first violation.
 #[must_use]
 pub fn problem(world: &World, groups: &Groups) -> Option<Violation> {
     members(world, groups).or_else(|| connections(world, groups)).or_else(|| leaks(world, groups))
 }
 
-/// Checks that each node knows exactly its group.
+/// Checks that each node's member list is exactly its group.
 #[must_use]
 pub fn members(world: &World, groups: &Groups) -> Option<Violation> {
     for group in groups {
@@ -26,7 +26,7 @@ pub fn members(world: &World, groups: &Groups) -> Option<Violation> {
             if members != expected {
                 let more: Vec<_> = members.difference(&expected).collect();
                 let less: Vec<_> = expected.difference(&members).collect();
-                let text = format!("has the wrong members {more:?} and lacks {less:?}");
+                let text = format!("has the unexpected members {more:?} and lacks {less:?}");
                 return Some(violation(world, ViolationKind::Membership, *node, text));
             }
         }
@@ -34,7 +34,7 @@ pub fn members(world: &World, groups: &Groups) -> Option<Violation> {
     None
 }
 
-/// Checks that each two nodes of a group have one session, with the same identity at both ends and
+/// Checks that every pair of nodes in a group has one session, with the same epoch at both ends and
 /// every lane open, and that no node has other connections.
 #[must_use]
 pub fn connections(world: &World, groups: &Groups) -> Option<Violation> {
@@ -44,7 +44,7 @@ pub fn connections(world: &World, groups: &Groups) -> Option<Violation> {
                 .iter()
                 .filter(|peer| *peer != node)
                 .find_map(|peer| session(world, *node, *peer).err())
-                .or_else(|| surplus(world, *node));
+                .or_else(|| unused_connection(world, *node));
             if let Some(text) = found {
                 return Some(violation(world, ViolationKind::Connections, *node, text));
             }
@@ -80,16 +80,16 @@ pub(super) fn session(world: &World, node: usize, peer: usize) -> Result<(), Str
     Ok(())
 }
 
-/// Returns a connection that no session uses.
-pub(super) fn surplus(world: &World, node: usize) -> Option<String> {
+/// Describes a connection that no session uses, or a route whose connection does not exist.
+pub(super) fn unused_connection(world: &World, node: usize) -> Option<String> {
     let here = live(world, node).ok()?;
     let sessions = here.routes().peers().chain(here.routes().on_demand());
     let used: BTreeSet<ConnectionId> = sessions.flat_map(|routes| routes.connections()).collect();
     let known: BTreeSet<ConnectionId> = world.network().links(node).map(|link| link.id).collect();
-    // From time to time, a node dials addresses at which nobody may listen: those of a join that
-    // has not succeeded, and those of members that were down for too long.
-    let mut surplus = world.network().links(node).filter(|link| !used.contains(&link.id));
-    if let Some(link) = surplus.find(|link| !link.is_unanswered()) {
+    // Pending dials are allowed, because a node periodically retries addresses that may be dead:
+    // those of an unfinished join, and those of members that were down for too long.
+    let mut unused_connection = world.network().links(node).filter(|link| !used.contains(&link.id));
+    if let Some(link) = unused_connection.find(|link| !link.is_unanswered()) {
         return Some(format!("{link:?} belongs to no session"));
     }
     used.difference(&known)
@@ -97,8 +97,8 @@ pub(super) fn surplus(world: &World, node: usize) -> Option<String> {
         .map(|id| format!("{id:?} is used for sending but does not exist"))
 }
 
-/// Checks that nothing is left at rest: no timers of dials, handshakes and joins, no sessions with
-/// other nodes than the members.
+/// Checks that a quiescent cluster has leaked nothing: no dial, handshake or join timers, and no
+/// sessions with non-members.
 #[must_use]
 pub fn leaks(world: &World, groups: &Groups) -> Option<Violation> {
     for group in groups {
@@ -112,43 +112,43 @@ pub fn leaks(world: &World, groups: &Groups) -> Option<Violation> {
     None
 }
 
-/// Returns what is left on a node that may be connected to the nodes of `group` only.
+/// Describes a leaked timer, or a session with a node outside `group`.
 pub(super) fn leak(world: &World, number: usize, group: &[usize]) -> Option<String> {
     let node = live(world, number).ok()?;
-    overdue(world, number).or_else(|| {
-        let stranger = node.routes().peers().find(|routes| {
+    leaked_timer(world, number).or_else(|| {
+        let non_member = node.routes().peers().find(|routes| {
             let peer = world.number(routes.instance.node);
             !peer.is_some_and(|peer| group.contains(&peer))
         });
-        stranger.map(|routes| {
-            format!("is connected to a node that is no member: {:?}", routes.instance)
+        non_member.map(|routes| {
+            format!("is connected to a node that is not a member: {:?}", routes.instance)
         })
     })
 }
 
-/// Returns a timer of an operation that must be over at rest.
-pub(super) fn overdue(world: &World, number: usize) -> Option<String> {
+/// Describes a timer whose operation should have completed in a quiescent cluster.
+pub(super) fn leaked_timer(world: &World, number: usize) -> Option<String> {
     let node = live(world, number).ok()?;
-    let vain = world.has_vain_join(number);
+    let has_unreachable_contact = world.has_vain_join(number);
     let timer = node.timers().find(|(_, timer)| match timer {
         Timer::EndHandshake(_) | Timer::Dial(..) | Timer::EndJoin(_) => true,
-        Timer::DialContact(_) => !vain,
+        Timer::DialContact(_) => !has_unreachable_contact,
         Timer::KeepAlive(id) => !world.network().is_open(number, *id),
         _ => false,
     });
     timer.map(|(at, timer)| format!("{timer:?} is still set for {at}"))
 }
 
-/// The maximum number of frames that nodes at rest may send within `seconds`, for keep-alive and
+/// An upper bound on the frames that idle nodes send within `seconds`, mostly for keep-alive and
 /// gossip.
 #[must_use]
 pub fn frames_at_rest(world: &World, seconds: u64) -> u64 {
     let links: usize = world.live().map(|node| world.network().links(node).count()).sum();
     let nodes = world.live().count() as u64;
     // Keep-alive sends a ping and a pong every 20 s on each connection. Each link is counted at
-    // both ends, which leaves room for twice as many. Each node also pings the few peers that it
-    // watches closely every 3 s. Each round of gossip (10 s) is a digest to a few peers, and as
-    // many answers.
+    // both ends, which leaves a margin of 2x. Each node also pings the few peers that it monitors
+    // closely every 3 s. Each gossip round (10 s) sends a digest to a few peers, and gets as many
+    // replies.
     let close = nodes * nodes.saturating_sub(1).min(8);
     let pings = links as u64 * (seconds / 10 + 1) + close * (seconds / 3 + 1);
     let gossip = nodes * (seconds / 10 + 1) * 8;

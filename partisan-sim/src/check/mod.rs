@@ -1,7 +1,7 @@
-//! Checkers of the properties that every run must have.
+//! Checkers for the safety and liveness properties of a run.
 //!
-//! A [`Checker`] watches safety at each step. Liveness is checked after all faults are healed and
-//! some time has passed (for example by [`mesh`]).
+//! A [`Checker`] checks safety at each step. Liveness is checked once all faults are healed and the
+//! cluster has had time to converge, for example by [`mesh`].
 
 mod alternation;
 mod arrival;
@@ -50,7 +50,7 @@ pub fn watch(world: &mut World) {
     watch_with(world, &Ledger::default());
 }
 
-/// Like [`watch`], with a ledger that records which node got which broadcast.
+/// Like [`watch`], and records in `ledger` which node received which broadcast.
 pub fn watch_with(world: &mut World, ledger: &Ledger) {
     world.check(NoResurrection::default());
     world.check(Alternation::default());

@@ -1,5 +1,5 @@
-//! Messages with the same key arrive in the order in which they were sent, none arrives twice, and
-//! none changes its channel.
+//! Checks that messages with the same ordering key are delivered in FIFO order, at most once, and
+//! on their own channel.
 
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Action, ChannelId};
@@ -8,17 +8,20 @@ use super::payloads::Stamp;
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// First in, first out for each start of a sender, receiver, channel and key, without duplicates. A
-/// message arrives on the channel on which it was sent, if the receiver has that channel.
-/// This checks the messages of the [workload](crate::run::workload), which carry a [`Stamp`].
+/// Checks FIFO, at-most-once delivery for each sender, receiver, channel and ordering key.
+///
+/// A restart of the sender begins a new stream. A message must arrive on the channel on which it
+/// was sent, if the receiver has that channel. This checks the messages of the
+/// [workload](crate::run::workload), which carry a [`Stamp`].
 #[derive(Debug, Default)]
 pub struct Order {
-    /// The greatest number that arrived in each ordered stream.
+    /// The highest sequence number delivered so far, by stream and receiver.
     last: OrderedMap<(Stream, usize), u64>,
-    /// The numbers of all messages that arrived.
+    /// The sequence numbers of all delivered messages.
     seen: OrderedSet<u64>,
 }
 
+/// The sender, its start count, the channel and the ordering key.
 type Stream = (u32, u32, ChannelId, Option<u64>);
 
 impl Checker for Order {
@@ -38,7 +41,7 @@ impl Checker for Order {
                 report(ViolationKind::Duplicate, format!("{stamp:?} arrived twice"));
                 continue;
             }
-            let config = world.hosts()[step.node].rest.config.clone();
+            let config = world.hosts()[step.node].env.config.clone();
             let lanes = config.channels.options(stamp.channel).map(|options| options.parallelism);
             if lanes.is_some() && delivery.channel != stamp.channel {
                 let text = format!("{stamp:?} arrived on {:?}", delivery.channel);

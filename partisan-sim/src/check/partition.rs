@@ -8,20 +8,20 @@ use super::{Checker, Violation, ViolationKind, relay};
 use crate::world::node_host::NodeHost;
 use crate::world::{Step, World};
 
-/// While a node is part of a partition, it sends no application messages to the nodes that were its
-/// neighbors when the partition began. A partition that has ended for a node does not begin again
-/// there. The node's list of partitions matches its notifications.
+/// While an injected partition is active on a node, the node sends no application messages to the
+/// peers that were its neighbors when the partition began. A resolved partition never takes effect
+/// again on that node. The node's list of partitions matches its notifications.
 #[derive(Debug, Default)]
 pub struct Partitions {
-    nodes: OrderedMap<usize, Told>,
+    nodes: OrderedMap<usize, Reported>,
 }
 
 /// The partitions that a node reported in its current incarnation.
 #[derive(Debug, Default)]
-struct Told {
+struct Reported {
     incarnation: Incarnation,
     active: OrderedMap<PartitionId, OrderedSet<NodeId>>,
-    over: OrderedSet<PartitionId>,
+    resolved: OrderedSet<PartitionId>,
 }
 
 impl Checker for Partitions {
@@ -38,22 +38,23 @@ impl Checker for Partitions {
             match action {
                 Action::Notify(Notification::PartitionInjected { id }) => {
                     changed = true;
-                    if let Some(text) = self.told(step.node, node).begins(*id, node) {
+                    if let Some(text) = self.reported(step.node, node).on_injected(*id, node) {
                         report(text);
                     }
                 }
                 Action::Notify(Notification::PartitionResolved { id }) => {
                     changed = true;
-                    if let Some(text) = self.told(step.node, node).ends(*id) {
+                    if let Some(text) = self.reported(step.node, node).on_resolved(*id) {
                         report(text);
                     }
                 }
                 Action::Send { connection, frame: Frame::App { .. } | Frame::Relayed { .. } } => {
-                    let parted = self.nodes.get(&step.node).filter(|told| !told.active.is_empty());
-                    let peer = parted.and_then(|_| relay::peer(world, step.node, *connection));
+                    let partitioned =
+                        self.nodes.get(&step.node).filter(|reported| !reported.active.is_empty());
+                    let peer = partitioned.and_then(|_| relay::peer(world, step.node, *connection));
                     let peer = peer.map(|peer| world.hosts()[peer].name().id());
-                    if let (Some(told), Some(peer)) = (parted, peer)
-                        && told.active.values().any(|nodes| nodes.contains(&peer))
+                    if let (Some(reported), Some(peer)) = (partitioned, peer)
+                        && reported.active.values().any(|nodes| nodes.contains(&peer))
                     {
                         report(format!("sends to {peer} across a partition"));
                     }
@@ -61,7 +62,9 @@ impl Checker for Partitions {
                 _ => {}
             }
         }
-        if changed && let Some(text) = self.nodes.get(&step.node).and_then(|told| told.lists(node))
+        if changed
+            && let Some(text) =
+                self.nodes.get(&step.node).and_then(|reported| reported.list_mismatch(node))
         {
             report(text);
         }
@@ -73,36 +76,39 @@ impl Checker for Partitions {
 }
 
 impl Partitions {
-    /// The reports of a node. The ended partitions are forgotten when the node has a new
-    /// incarnation.
-    fn told(&mut self, number: usize, node: &Node) -> &mut Told {
-        let told = self.nodes.entry(number).or_default();
+    /// The partitions that a node has reported. A new incarnation clears the resolved ones.
+    fn reported(&mut self, number: usize, node: &Node) -> &mut Reported {
+        let reported = self.nodes.entry(number).or_default();
         let incarnation = node.instance().incarnation;
-        if told.incarnation != incarnation {
-            *told =
-                Told { incarnation, active: std::mem::take(&mut told.active), ..Told::default() };
+        if reported.incarnation != incarnation {
+            *reported = Reported {
+                incarnation,
+                active: std::mem::take(&mut reported.active),
+                ..Reported::default()
+            };
         }
-        told
+        reported
     }
 }
 
-impl Told {
-    fn begins(&mut self, id: PartitionId, node: &Node) -> Option<String> {
+impl Reported {
+    fn on_injected(&mut self, id: PartitionId, node: &Node) -> Option<String> {
         let neighbors = node.neighbors().iter().map(|neighbor| neighbor.node).collect();
-        let again = self.active.insert(id, neighbors).is_some() || self.over.contains(&id);
+        let again = self.active.insert(id, neighbors).is_some() || self.resolved.contains(&id);
         again.then(|| format!("partition {id} begins again"))
     }
 
-    fn ends(&mut self, id: PartitionId) -> Option<String> {
-        self.over.insert(id);
+    fn on_resolved(&mut self, id: PartitionId) -> Option<String> {
+        self.resolved.insert(id);
         let known = self.active.remove(&id).is_some();
         (!known).then(|| format!("partition {id} ends but had not begun"))
     }
 
-    fn lists(&self, node: &Node) -> Option<String> {
-        let told = self.active.iter().flat_map(|(id, nodes)| nodes.iter().map(|node| (*id, *node)));
-        let (told, listed): (OrderedSet<_>, OrderedSet<_>) =
-            (told.collect(), node.partitions().into_iter().collect());
-        (told != listed).then(|| format!("lists {listed:?} but reported {told:?}"))
+    fn list_mismatch(&self, node: &Node) -> Option<String> {
+        let reported =
+            self.active.iter().flat_map(|(id, nodes)| nodes.iter().map(|node| (*id, *node)));
+        let (reported, listed): (OrderedSet<_>, OrderedSet<_>) =
+            (reported.collect(), node.partitions().into_iter().collect());
+        (reported != listed).then(|| format!("lists {listed:?} but notified {reported:?}"))
     }
 }

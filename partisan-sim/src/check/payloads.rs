@@ -1,5 +1,5 @@
-//! The contents of the messages and broadcasts of a workload. Each says who sent it, and when, so
-//! that a checker can judge its arrival.
+//! The payloads of workload messages and broadcasts. Each carries its sender and a global sequence
+//! number, so that checkers can verify its delivery.
 
 use bytes::{Buf, BufMut, Bytes};
 use partisan_proto::ChannelId;
@@ -7,29 +7,30 @@ use partisan_proto::ChannelId;
 use crate::draw::mix;
 use crate::world::World;
 
-/// The content of a message of the workload, from which the checkers judge its arrival.
+/// The payload of a workload message, with the metadata that checkers need to verify its delivery.
+#[doc(alias = "message payload")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The number of the sender.
     pub from: u32,
     /// The number of the receiver.
     pub to: u32,
-    /// The start of the sender in which it sent the message, counted from 1.
+    /// The sender's start count when it sent the message.
     pub life: u32,
     /// The channel on which it was sent.
     pub channel: ChannelId,
-    /// The key with which it was sent.
+    /// The ordering key with which it was sent.
     pub key: Option<u64>,
     /// Whether other nodes may relay it.
     pub relay: bool,
-    /// The number of the message, greater than that of every message that any node sent before.
+    /// A global sequence number, higher than that of every earlier message from any node.
     pub number: u64,
 }
 
 const MAGIC: u32 = 0x5354_4d50;
 /// The first bytes of a long message, before its stamp.
 const LONG: &[u8] = b"LONG";
-const STAMP: usize = 42;
+const STAMP_LEN: usize = 42;
 const KEYED: u8 = 1;
 const RELAY: u8 = 2;
 
@@ -56,7 +57,7 @@ impl Stamp {
     #[must_use]
     pub fn read_any(bytes: &[u8]) -> Option<Self> {
         match bytes.strip_prefix(LONG) {
-            Some(rest) => Self::read(rest.get(..STAMP)?),
+            Some(rest) => Self::read(rest.get(..STAMP_LEN)?),
             None => Self::read(bytes),
         }
     }
@@ -64,7 +65,7 @@ impl Stamp {
     /// Encodes the stamp with a checksum.
     #[must_use]
     pub fn write(&self) -> Bytes {
-        let mut out = Vec::with_capacity(STAMP);
+        let mut out = Vec::with_capacity(STAMP_LEN);
         out.put_u32(MAGIC);
         out.put_u32(self.from);
         out.put_u32(self.to);
@@ -81,8 +82,8 @@ impl Stamp {
     /// Decodes a stamp; `None` if the bytes are not a valid stamp.
     #[must_use]
     pub fn read(mut bytes: &[u8]) -> Option<Self> {
-        let sum = checksum(bytes.get(..STAMP - 8)?);
-        if bytes.len() != STAMP || bytes.get_u32() != MAGIC {
+        let sum = checksum(bytes.get(..STAMP_LEN - 8)?);
+        if bytes.len() != STAMP_LEN || bytes.get_u32() != MAGIC {
             return None;
         }
         let from = bytes.get_u32();
@@ -97,16 +98,17 @@ impl Stamp {
         (bytes.get_u64() == sum).then_some(Self { from, to, life, channel, key, relay, number })
     }
 
-    /// Whether the bytes look like a stamp but are damaged.
+    /// Whether the bytes look like a stamp but are corrupted.
+    #[doc(alias = "is_corrupted")]
     #[must_use]
     pub fn is_spoilt(bytes: &[u8]) -> bool {
-        let like_one = bytes.len() == STAMP || bytes.starts_with(&MAGIC.to_be_bytes());
-        like_one && !is_of_library(bytes) && Self::read(bytes).is_none()
+        let looks_like_stamp = bytes.len() == STAMP_LEN || bytes.starts_with(&MAGIC.to_be_bytes());
+        looks_like_stamp && !is_library_message(bytes) && Self::read(bytes).is_none()
     }
 }
 
-/// Whether a payload has the mark of the library's own messages, which may be as long as a stamp.
-const fn is_of_library(bytes: &[u8]) -> bool {
+/// Whether a payload has the prefix of the library's own messages, whose length may match a stamp.
+const fn is_library_message(bytes: &[u8]) -> bool {
     matches!(bytes, [0xFF, _, _, 1, 0x9D, 0xC4, 0xE7, 0xB1, ..])
 }
 
@@ -114,16 +116,17 @@ fn checksum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |sum, byte| mix(sum ^ u64::from(*byte)))
 }
 
-/// The content of a broadcast of the workload, from which the checkers judge its deliveries.
+/// The payload of a workload broadcast, with the metadata that checkers need to verify it.
+#[doc(alias = "broadcast payload")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// The number of the sender.
     pub from: u32,
-    /// The number of the message, greater than that of every message that any node sent before.
+    /// A global sequence number, higher than that of every earlier message from any node.
     pub number: u64,
 }
 
-const NOTICE: usize = 16;
+const NOTICE_HEADER_LEN: usize = 16;
 
 impl Notice {
     /// The first bytes of each notice.
@@ -133,14 +136,14 @@ impl Notice {
     /// the number. Most texts are short. Some are as long as several packets.
     #[must_use]
     pub fn write(&self) -> Bytes {
-        let dice = mix(mix(u64::from(self.from)) ^ self.number);
-        let most = if dice.is_multiple_of(16) { 1 << 14 } else { 1 << 7 };
-        let length = 8 + (dice >> 32) as usize % most;
-        let mut out = Vec::with_capacity(NOTICE + length);
+        let random = mix(mix(u64::from(self.from)) ^ self.number);
+        let max_length = if random.is_multiple_of(16) { 1 << 14 } else { 1 << 7 };
+        let length = 8 + (random >> 32) as usize % max_length;
+        let mut out = Vec::with_capacity(NOTICE_HEADER_LEN + length);
         out.put_slice(&Self::MAGIC);
         out.put_u32(self.from);
         out.put_u64(self.number);
-        let text = (0_u64..).flat_map(|n| mix(dice ^ n).to_be_bytes());
+        let text = (0_u64..).flat_map(|n| mix(random ^ n).to_be_bytes());
         out.extend(text.take(length));
         out.into()
     }
@@ -149,7 +152,7 @@ impl Notice {
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let mut header = bytes.strip_prefix(&Self::MAGIC)?;
-        if bytes.len() < NOTICE {
+        if bytes.len() < NOTICE_HEADER_LEN {
             return None;
         }
         let notice = Self { from: header.get_u32(), number: header.get_u64() };

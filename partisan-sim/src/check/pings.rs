@@ -1,4 +1,4 @@
-//! Nodes give up connections to silent peers.
+//! Checks that nodes close their connections to unresponsive peers.
 
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::{ControlMessage, Frame};
@@ -11,13 +11,13 @@ use crate::world::{Happened, Step, World};
 /// pings only measure the round trip.
 const SPARE_PINGS: usize = 5;
 
-/// A node that hears nothing from a peer sends only a few more pings on each connection to it.
+/// A node that receives nothing from a peer sends only a few more pings on each connection to it.
 ///
-/// The checker counts pings instead of seconds, since a paused node notices nothing. The check at
-/// the end of a run cannot replace it: by then TCP has given up every dead connection.
+/// The checker counts pings instead of seconds, because a paused node cannot detect a failure. The
+/// check at the end of a run is no substitute: by then TCP has timed out every dead connection.
 #[derive(Debug, Default)]
 pub struct Pings {
-    /// By node and peer, the pings that count since the node last heard the peer.
+    /// The pings counted since the node last received anything from the peer, by node and peer.
     unanswered: OrderedMap<(usize, usize), Vec<(ConnectionId, Instant)>>,
 }
 
@@ -34,9 +34,9 @@ impl Checker for Pings {
                 && let Frame::Control(ControlMessage::Ping { .. }) = frame
                 && let Some(peer) = peer_of(*connection)
             {
-                let config = &world.hosts()[step.node].rest.config.connections.keep_alive;
+                let config = &world.hosts()[step.node].env.config.connections.keep_alive;
                 let pings = self.unanswered.entry((step.node, peer)).or_default();
-                // X-BOT may measure a round trip at any time, so one ping counts for each idle time.
+                // X-BOT may ping at any time to measure latency, so count one per idle timeout.
                 if pings
                     .iter()
                     .all(|(by, at)| by != connection || *at + config.idle_timeout <= step.now)

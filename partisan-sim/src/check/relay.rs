@@ -12,23 +12,24 @@ use super::{Checker, Violation, ViolationKind};
 use crate::world::node_host::NodeHost;
 use crate::world::{Happened, Step, World};
 
-/// A message arrives at its target and unchanged. A relayed one arrives at most once during each
-/// run of its receiver. A node passes a message on to each peer at most once and never back, and the
-/// numbers of hops add up. The sender is told at most once about a failure, and only if the message
-/// never arrives.
+/// Checks that workload messages arrive unchanged at their target, and that relaying is correct.
+///
+/// Between two restarts, a node delivers a relayed message at most once. It forwards the message to
+/// each peer at most once and never back, and hop count plus TTL stays constant. The sender is
+/// notified of a failure at most once, and only if the message is never delivered.
 #[derive(Debug, Default)]
 pub struct Relays {
-    /// The relayed messages that arrived, by receiver and its start.
+    /// The delivered relayed messages: receiver, its start count, and sequence number.
     delivered: OrderedSet<(usize, u32, u64)>,
-    /// The numbers of the relayed messages that arrived anywhere.
+    /// The sequence numbers of the relayed messages that were delivered anywhere.
     arrived: OrderedSet<u64>,
-    /// The number of each message that a node began to relay.
+    /// The workload's sequence number for each relay ID.
     numbers: OrderedMap<RelayId, u64>,
-    /// The messages that a node passed on, by node and its start, and the peers that got them.
-    passed: OrderedMap<(usize, u32, RelayId), OrderedSet<usize>>,
-    /// The nodes that passed a message on to a node.
+    /// The peers to which a node forwarded a message, by node, start count and relay ID.
+    forwarded: OrderedMap<(usize, u32, RelayId), OrderedSet<usize>>,
+    /// The nodes from which a node was sent a message, by node and relay ID.
     sources: OrderedMap<(usize, RelayId), OrderedSet<usize>>,
-    /// The messages whose sender was told about a failure.
+    /// The messages whose sender was notified of a failure.
     failed: OrderedSet<u64>,
 }
 
@@ -39,22 +40,22 @@ impl Checker for Relays {
         };
         for action in step.actions {
             let problem = match action {
-                Action::Deliver(delivery) => self.delivery(step.node, world, delivery),
+                Action::Deliver(delivery) => self.on_delivery(step.node, world, delivery),
                 Action::Send { connection, frame: Frame::Relayed { header, payload } } => {
                     if let (1, Some(stamp)) = (header.hops, Stamp::read(payload)) {
                         self.numbers.insert(header.id, stamp.number);
                     }
                     let peer = peer(world, step.node, *connection);
-                    self.hop(step, world, header, peer)
+                    self.on_forward(step, world, header, peer)
                 }
                 Action::Notify(Notification::RelayFailed { to, sequence, .. }) => {
-                    self.failure(step.node, world, *to, *sequence)
+                    self.on_failure(step.node, world, *to, *sequence)
                 }
                 _ => None,
             };
             problem.into_iter().for_each(|(kind, text)| report(kind, text));
         }
-        if let Some(text) = wrong_answer(step, world) {
+        if let Some(text) = reply_mismatch(step, world) {
             report(ViolationKind::FalseFailure, text);
         }
     }
@@ -63,10 +64,10 @@ impl Checker for Relays {
 type Problem = Option<(ViolationKind, String)>;
 
 impl Relays {
-    fn delivery(&mut self, node: usize, world: &World, delivery: &Delivery) -> Problem {
+    fn on_delivery(&mut self, node: usize, world: &World, delivery: &Delivery) -> Problem {
         let Some(stamp) = Stamp::read(&delivery.payload) else {
-            let text = || format!("{:?} is not what was sent", delivery.payload);
-            // Only applications send to names, and their messages may be as long as a stamp.
+            let text = || format!("{:?} was corrupted in transit", delivery.payload);
+            // Payloads sent to names come from applications, and may have a stamp's length.
             let to_name = matches!(delivery.destination, Destination::Name(_));
             return (!to_name && Stamp::is_spoilt(&delivery.payload))
                 .then(|| (ViolationKind::Misdelivered, text()));
@@ -87,11 +88,11 @@ impl Relays {
         if !self.delivered.insert((node, world.hosts()[node].starts(), stamp.number)) {
             return Some((ViolationKind::Duplicate, format!("{stamp:?} arrived twice")));
         }
-        let text = || format!("{stamp:?} arrived after its sender was told about a failure");
+        let text = || format!("{stamp:?} arrived after its sender was notified of a failure");
         self.failed.contains(&stamp.number).then(|| (ViolationKind::FalseFailure, text()))
     }
 
-    fn hop(
+    fn on_forward(
         &mut self,
         step: &Step<'_>,
         world: &World,
@@ -100,9 +101,9 @@ impl Relays {
     ) -> Problem {
         let node = step.node;
         let host = &world.hosts()[step.node];
-        let life = (node, host.starts(), header.id);
-        let passed = self.passed.entry(life).or_default();
-        if peer.is_some_and(|peer| !passed.insert(peer)) {
+        let key = (node, host.starts(), header.id);
+        let forwarded = self.forwarded.entry(key).or_default();
+        if peer.is_some_and(|peer| !forwarded.insert(peer)) {
             let text = format!("sends {:?} to {peer:?} twice", header.id);
             return Some((ViolationKind::Loop, text));
         }
@@ -116,17 +117,17 @@ impl Relays {
             let text = format!("sends {:?} back to {peer:?}", header.id);
             return Some((ViolationKind::Loop, text));
         }
-        let most = host.rest.config.relay.ttl;
-        let handed_over = peer.is_some() && peer == world.number(header.target);
-        let last = handed_over && header.ttl == 0 && header.hops == most + 1;
-        if header.ttl + header.hops != most && !last {
-            let text = format!("{header:?} does not add up to {most} hops");
+        let max_hops = host.env.config.relay.ttl;
+        let is_to_target = peer.is_some() && peer == world.number(header.target);
+        let last = is_to_target && header.ttl == 0 && header.hops == max_hops + 1;
+        if header.ttl + header.hops != max_hops && !last {
+            let text = format!("{header:?} does not add up to {max_hops} hops");
             return Some((ViolationKind::Loop, text));
         }
         None
     }
 
-    fn failure(&mut self, node: usize, world: &World, to: NodeId, sequence: u64) -> Problem {
+    fn on_failure(&mut self, node: usize, world: &World, to: NodeId, sequence: u64) -> Problem {
         let instance = world.hosts()[node].node()?.instance();
         let origin = instance.node;
         let incarnation = instance.incarnation;
@@ -134,10 +135,10 @@ impl Relays {
         let problem = |what: &str| {
             Some((ViolationKind::FalseFailure, format!("the failure of {id:?} to {to} {what}")))
         };
-        // The message is from a test, not from the workload.
+        // A forwarded message without a stamp comes from a test, and is not checked.
         let number = match self.numbers.get(&id) {
             Some(number) => *number,
-            None if self.passed.keys().any(|(.., passed)| *passed == id) => return None,
+            None if self.forwarded.keys().any(|(.., forwarded)| *forwarded == id) => return None,
             None => return problem("is reported, but it was never sent"),
         };
         if self.arrived.contains(&number) {
@@ -157,35 +158,35 @@ pub(super) fn peer(world: &World, node: usize, connection: ConnectionId) -> Opti
 }
 
 /// Checks the reply to a send that may be relayed: a failed command must have sent nothing, and a
-/// successful one must have sent the message. Other commands are not checked, since they may
-/// release waiting messages. For example, the end of an injected partition sends the reliable
-/// messages that waited.
-fn wrong_answer(step: &Step<'_>, world: &World) -> Option<String> {
+/// successful one must have sent the message. Other commands are not checked, because they may
+/// release queued messages. For example, resolving an injected partition sends the reliable
+/// messages that it had blocked.
+fn reply_mismatch(step: &Step<'_>, world: &World) -> Option<String> {
     let Some(Event::Command { command: Command::Send(_), .. }) = step.told else {
         return None;
     };
-    let Happened::Command(asked) = step.happened else {
+    let Happened::Command(command_ticket) = step.happened else {
         return None;
     };
     let own = world.hosts().get(step.node).and_then(NodeHost::node)?.instance().node;
     // Reliable messages are sent when they are due, independently of this command.
-    let asked_for = |header: &RelayHeader| header.cargo == RelayedFrame::Message;
+    let is_plain_message = |header: &RelayHeader| header.cargo == RelayedFrame::Message;
     let numbers = step.actions.iter().filter_map(|action| match action {
         Action::Send { frame: Frame::Relayed { header, .. }, .. }
-            if header.id.origin == own && asked_for(header) =>
+            if header.id.origin == own && is_plain_message(header) =>
         {
             Some(header.id.sequence)
         }
         _ => None,
     });
     let sent: OrderedSet<u64> = numbers.collect();
-    let said = step.actions.iter().find_map(|action| match action {
-        Action::Reply { ticket, result } if *ticket == asked => Some(result),
+    let reply = step.actions.iter().find_map(|action| match action {
+        Action::Reply { ticket, result } if *ticket == command_ticket => Some(result),
         _ => None,
     });
-    let expected = match said? {
+    let expected = match reply? {
         Ok(Answer::Relayed(number)) => OrderedSet::from_iter([*number]),
         _ => OrderedSet::new(),
     };
-    (sent != expected).then(|| format!("replies {said:?} but has relayed {sent:?}"))
+    (sent != expected).then(|| format!("replies {reply:?} but has relayed {sent:?}"))
 }

@@ -8,24 +8,23 @@ use super::{Checker, Violation, ViolationKind};
 use crate::world::node_host::NodeHost;
 use crate::world::{Step, World};
 
-/// No incarnation of a node becomes a member again after it left or was removed, for as long as
-/// members remember that. This is checked for each observing node, for as long as the observer itself
-/// stays in the cluster.
+/// An incarnation that left or was removed never becomes a member again while its tombstone lasts.
+/// This is checked separately for each observing node, until that node restarts or rejoins.
 #[derive(Debug, Default)]
 pub struct NoResurrection {
     /// For each observer and member: the newest incarnation that was a member.
     known: OrderedMap<(usize, NodeId), Incarnation>,
-    gone: OrderedMap<(usize, NodeId), Gone>,
+    gone: OrderedMap<(usize, NodeId), Tombstone>,
     /// For each observer: its own incarnation.
     observers: OrderedMap<usize, Incarnation>,
 }
 
-/// What an observer knows of a former member.
+/// An observer's tombstone for a former member.
 #[derive(Debug)]
-struct Gone {
+struct Tombstone {
     /// The newest incarnation that left or was removed.
     last: Incarnation,
-    /// How often the node had been started by then.
+    /// The member's start count at that time.
     starts: u32,
     at: Instant,
 }
@@ -33,7 +32,7 @@ struct Gone {
 impl Checker for NoResurrection {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         let observer = step.node;
-        if !never_returns(world, observer) {
+        if !has_permanent_removals(world, observer) {
             return;
         }
         for action in step.actions {
@@ -41,13 +40,13 @@ impl Checker for NoResurrection {
                 Action::Notify(Notification::MemberJoined { spec, incarnation }) => {
                     let key = (observer, spec.id());
                     self.known.insert(key, *incarnation);
-                    let memory = memory(world, observer);
+                    let tombstone_lifetime = tombstone_lifetime(world, observer);
                     let gone = self.gone.get(&key).filter(|gone| {
                         *incarnation <= gone.last
-                            && step.now.since(gone.at) < memory
-                            && !is_back(world, spec.id(), *incarnation, gone.starts)
+                            && step.now.since(gone.at) < tombstone_lifetime
+                            && !has_restarted(world, spec.id(), *incarnation, gone.starts)
                     });
-                    if let Some(Gone { last, .. }) = gone {
+                    if let Some(Tombstone { last, .. }) = gone {
                         let text = format!(
                             "{} joined as incarnation {incarnation} after {last} had left",
                             spec.name()
@@ -58,11 +57,11 @@ impl Checker for NoResurrection {
                 }
                 Action::Notify(Notification::MemberLeft { node }) => {
                     if let Some(last) = self.known.remove(&(observer, *node)) {
-                        let gone = Gone { last, starts: starts(world, *node), at: step.now };
+                        let gone = Tombstone { last, starts: starts(world, *node), at: step.now };
                         self.gone.insert((observer, *node), gone);
                     }
                 }
-                // A forgotten member may come back with the same incarnation.
+                // A member that was evicted as unreachable may return with the same incarnation.
                 Action::Notify(Notification::MemberForgotten { node }) => {
                     self.gone.remove(&(observer, *node));
                 }
@@ -74,20 +73,22 @@ impl Checker for NoResurrection {
         if let Some(own) = own
             && self.observers.insert(observer, own).is_some_and(|before| before != own)
         {
-            self.forget(observer);
+            self.reset_observer(observer);
         }
     }
 
     fn on_crash(&mut self, _: &World, node: usize) {
-        self.forget(node);
+        self.reset_observer(node);
         self.observers.remove(&node);
     }
 }
 
-/// Whether a node was restarted after it left, in this incarnation or a later one. Such a node may
-/// join with an old incarnation. Its clock may have gone back, and a member that has forgotten the
-/// removal lets it in. Or an earlier incarnation of it is announced before the current one.
-fn is_back(world: &World, node: NodeId, incarnation: Incarnation, starts_then: u32) -> bool {
+/// Whether a node has restarted since it left, and now has this incarnation or a later one.
+///
+/// Such a node may legitimately join with an old incarnation, in two ways. Its clock may have
+/// jumped back, and a member whose tombstone has expired admits it. Or one of its earlier
+/// incarnations is announced before the current one.
+fn has_restarted(world: &World, node: NodeId, incarnation: Incarnation, starts_then: u32) -> bool {
     let host = world.number(node).and_then(|number| world.hosts().get(number));
     let present = host.and_then(NodeHost::node).map(|node| node.instance().incarnation);
     present.is_some_and(|present| present >= incarnation) && starts(world, node) > starts_then
@@ -98,19 +99,19 @@ fn starts(world: &World, node: NodeId) -> u32 {
     host.map_or(0, NodeHost::starts)
 }
 
-/// For how long a node remembers removals.
-fn memory(world: &World, observer: usize) -> Duration {
-    match world.hosts().get(observer).map(|host| &host.rest.config.manager) {
+/// How long a node keeps the tombstone of a removed member.
+fn tombstone_lifetime(world: &World, observer: usize) -> Duration {
+    match world.hosts().get(observer).map(|host| &host.env.config.manager) {
         Some(ManagerConfig::Pluggable(config)) => config.removal_memory,
         Some(ManagerConfig::ClientServer(config)) => config.removal_memory,
         _ => Duration::MAX,
     }
 }
 
-/// Whether a departed member never returns under the node's manager. A static list may get it back,
-/// and a partial view loses members that nobody removed.
-fn never_returns(world: &World, observer: usize) -> bool {
-    match world.hosts().get(observer).map(|host| &host.rest.config.manager) {
+/// Whether the node's manager makes removals permanent. A static list may add a member again, and a
+/// partial view drops members that nobody removed.
+fn has_permanent_removals(world: &World, observer: usize) -> bool {
+    match world.hosts().get(observer).map(|host| &host.env.config.manager) {
         Some(ManagerConfig::Static(_) | ManagerConfig::HyParView(_) | ManagerConfig::Custom) => {
             false
         }
@@ -120,8 +121,8 @@ fn never_returns(world: &World, observer: usize) -> bool {
 }
 
 impl NoResurrection {
-    /// Clears the memory of an observer that restarted or joined again.
-    fn forget(&mut self, observer: usize) {
+    /// Clears the state of an observer that restarted or rejoined.
+    fn reset_observer(&mut self, observer: usize) {
         self.gone.retain(|(other, _), _| *other != observer);
         self.known.retain(|(other, _), _| *other != observer);
     }

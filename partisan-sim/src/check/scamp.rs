@@ -1,4 +1,4 @@
-//! The state that an overlay of SCAMP's partial views must reach after all faults are healed.
+//! Checks that a SCAMP overlay has converged after all faults are healed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ fn views(world: &World, node: usize) -> (BTreeSet<usize>, BTreeSet<usize>) {
     (numbers(views.active), numbers(views.passive))
 }
 
-/// The connected parts of the live nodes if views are followed in both directions. The part with
-/// the first live node comes first.
+/// The weakly connected components of the overlay, ordered by their lowest node.
+#[doc(alias = "connected components")]
 #[must_use]
 pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
     let mut links: BTreeMap<usize, BTreeSet<usize>> =
@@ -31,17 +31,17 @@ pub fn parts(world: &World) -> Vec<BTreeSet<usize>> {
     let mut left: BTreeSet<usize> = world.live().collect();
     let mut parts = Vec::new();
     while let Some(first) = left.pop_first() {
-        let mut part = BTreeSet::from([first]);
-        let mut border = vec![first];
-        while let Some(node) = border.pop() {
+        let mut component = BTreeSet::from([first]);
+        let mut frontier = vec![first];
+        while let Some(node) = frontier.pop() {
             for peer in links.get(&node).into_iter().flatten() {
-                if part.insert(*peer) {
+                if component.insert(*peer) {
                     left.remove(peer);
-                    border.push(*peer);
+                    frontier.push(*peer);
                 }
             }
         }
-        parts.push(part);
+        parts.push(component);
     }
     parts
 }
@@ -53,9 +53,10 @@ pub fn mean_view(world: &World) -> f64 {
     sizes.sum::<usize>() as f64 / world.live().count().max(1) as f64
 }
 
-/// Returns the first problem, if there is one. The nodes must form the expected parts. No view may
-/// hold a dead node or a node of another part. Views and in-views must agree, and the connections
-/// must match them.
+/// Checks that the overlay has converged, and returns the first violation.
+///
+/// Each node in `alone` must be isolated, and the others must form one connected component. No view
+/// may hold a dead node. Views and in-views must agree, and the connections must match them.
 #[must_use]
 pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
     let violation = |kind, node, text| Some(Violation::new(kind, world.now(), node, text));
@@ -66,7 +67,7 @@ pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
     let mut found = parts(world);
     found.sort();
     if found != expected {
-        let text = format!("the parts are {found:?} instead of {expected:?}");
+        let text = format!("the connected components are {found:?} instead of {expected:?}");
         return violation(ViolationKind::Membership, None, text);
     }
     for node in world.live() {
@@ -84,7 +85,7 @@ pub fn problem(world: &World, alone: &[usize]) -> Option<Violation> {
         let peers: Vec<usize> = view.union(&in_view).copied().collect();
         let sessions = peers.iter().map(|peer| mesh::session(world, node, *peer));
         let session = sessions.into_iter().find_map(Result::err);
-        if let Some(text) = session.or_else(|| mesh::surplus(world, node)) {
+        if let Some(text) = session.or_else(|| mesh::unused_connection(world, node)) {
             return violation(ViolationKind::Connections, Some(node), text);
         }
         if let Some(text) = mesh::leak(world, node, &peers) {

@@ -1,4 +1,4 @@
-//! Nodes respect the send queues of their connections.
+//! Checks that nodes respect the backpressure of their connections.
 
 use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::wire::Frame;
@@ -7,7 +7,7 @@ use partisan_proto::{Action, ConnectionId};
 use super::{Checker, Violation, ViolationKind};
 use crate::world::{Happened, Step, World};
 
-/// A node sends no messages of applications on a connection whose send queue is full.
+/// A node sends no application messages on a connection whose send queue is full.
 #[derive(Debug, Default)]
 pub struct SendQueues {
     /// The connections with a full send queue, by node.
@@ -15,9 +15,9 @@ pub struct SendQueues {
 }
 
 impl SendQueues {
-    /// Returns the connection on which the node sends although its send queue is full, if any. The
-    /// signals of processes are sent nevertheless, since none may be lost.
-    fn flooded(&mut self, step: &Step<'_>) -> Option<ConnectionId> {
+    /// Returns a congested connection on which the node sends in this step, if any. Process signals
+    /// are exempt, because they must never be dropped.
+    fn congested_send(&mut self, step: &Step<'_>) -> Option<ConnectionId> {
         match step.happened {
             Happened::Congested(connection) => _ = self.full.insert((step.node, connection)),
             Happened::Drained(connection) | Happened::Closed(connection) => {
@@ -40,7 +40,7 @@ impl SendQueues {
 
 impl Checker for SendQueues {
     fn on_step(&mut self, step: &Step<'_>, _: &World, found: &mut Vec<Violation>) {
-        if let Some(connection) = self.flooded(step) {
+        if let Some(connection) = self.congested_send(step) {
             let text = format!("sends a message on {connection:?}, whose send queue is full");
             found.push(Violation::new(ViolationKind::Flooded, step.now, Some(step.node), text));
         }

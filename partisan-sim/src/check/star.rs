@@ -1,4 +1,4 @@
-//! The state that a client-server cluster must reach after all faults are healed.
+//! Checks that a client-server cluster has converged after all faults are healed.
 
 use std::collections::BTreeSet;
 
@@ -17,15 +17,18 @@ pub fn is_server(world: &World, node: usize, config: &ClientServerConfig) -> boo
 }
 
 /// The servers that a client keeps connections to.
+#[doc(alias = "connected servers")]
 #[must_use]
 pub fn kept(world: &World, client: usize) -> BTreeSet<usize> {
     let views = world.hosts()[client].node().map(|node| node.views()).unwrap_or_default();
     views.active.into_iter().filter_map(|node| world.number(node)).collect()
 }
 
-/// Returns the first problem, if there is one. In each group the servers must know all nodes and be
-/// connected to each other. Each client must know itself and the servers, and be connected to as
-/// many servers as it wants, or to all if there are fewer, and to no other node.
+/// Checks that each group has converged, and returns the first violation.
+///
+/// Servers must list all nodes as members and be connected to each other. A client must list itself
+/// and the servers. It must be connected only to servers: to the configured number of them, or to
+/// all if there are fewer.
 #[must_use]
 pub fn problem(world: &World, groups: &Groups, config: &ClientServerConfig) -> Option<Violation> {
     let found = |group: &Vec<usize>| {
@@ -54,7 +57,7 @@ fn of_node(
     };
     let members = world.members(node);
     if members != known {
-        let text = format!("knows {members:?} instead of {known:?}");
+        let text = format!("has the members {members:?} instead of {known:?}");
         return Some((ViolationKind::Membership, text));
     }
     let wanted = config.servers.min(servers.len());
@@ -74,7 +77,7 @@ fn of_node(
     }
     let others = peers.iter().filter(|peer| **peer != node);
     let session = others.map(|peer| mesh::session(world, node, *peer)).find_map(Result::err);
-    if let Some(text) = session.or_else(|| mesh::surplus(world, node)) {
+    if let Some(text) = session.or_else(|| mesh::unused_connection(world, node)) {
         return Some((ViolationKind::Connections, text));
     }
     let peers: Vec<_> = peers.into_iter().collect();

@@ -5,8 +5,8 @@
 //!   reached. It is 0 if every node gets the payload once.
 //! - *Last delivery hop* (LDH) is the number of hops of the last delivery.
 //!
-//! A [`Tally`] watches the deliveries of a running world. The nodes themselves count the payloads
-//! ([`payloads`]).
+//! A [`Tally`] records the deliveries in a running world. The nodes count the payloads that they
+//! send ([`payloads`]).
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -19,15 +19,16 @@ use super::Overlay;
 use crate::network::latency::Latency;
 use crate::world::{Checker, Step, Violation, World};
 
-/// The deliveries of one message.
+/// Delivery statistics of one broadcast.
+#[doc(alias = "delivery statistics")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spread {
-    /// The time of the first delivery. If the sender gets its own messages, this is the time of
-    /// sending.
+    /// The time of the first delivery. If the sender delivers its own messages, this is the send
+    /// time.
     pub first: Instant,
     /// The time of the last delivery.
     pub last: Instant,
-    /// The number of nodes that got the message.
+    /// The number of nodes that received the message.
     pub deliveries: u64,
     /// The maximum number of hops of a delivery.
     pub last_hop: u8,
@@ -94,13 +95,13 @@ pub struct Cost {
     pub last_hop: u8,
     /// The longest time from the first to the last delivery of a message.
     pub last_arrival: Duration,
-    /// The mean number of hops of a delivery, without those at the senders.
+    /// The mean hop count of a delivery, excluding the senders' local deliveries.
     pub mean_hops: f64,
 }
 
 impl Cost {
-    /// The cost of messages that `nodes` nodes should have got, their senders included, if
-    /// `payloads` payloads were sent for them.
+    /// Computes the cost of broadcasts that should each have reached `nodes` nodes, including the
+    /// sender. `payloads` is the total number of payloads sent for them.
     #[must_use]
     pub fn of<'a>(
         spreads: impl IntoIterator<Item = &'a Spread>,
@@ -108,24 +109,24 @@ impl Cost {
         payloads: u64,
     ) -> Self {
         let mut cost = Self::default();
-        let mut elsewhere = 0;
+        let mut remote_deliveries = 0;
         let mut hops = 0;
         for spread in spreads {
             cost.messages += 1;
             cost.missed += (nodes as u64).saturating_sub(spread.deliveries);
             cost.last_hop = cost.last_hop.max(spread.last_hop);
             cost.last_arrival = cost.last_arrival.max(spread.span());
-            elsewhere += spread.deliveries.saturating_sub(1);
+            remote_deliveries += spread.deliveries.saturating_sub(1);
             hops += spread.hops;
         }
-        cost.redundancy = redundancy(payloads, elsewhere);
-        cost.mean_hops = hops as f64 / elsewhere.max(1) as f64;
+        cost.redundancy = redundancy(payloads, remote_deliveries);
+        cost.mean_hops = hops as f64 / remote_deliveries.max(1) as f64;
         cost
     }
 }
 
 /// The relative message redundancy, from the number of payloads and the number of deliveries
-/// without those at the senders.
+/// excluding the senders' local deliveries.
 #[must_use]
 pub fn redundancy(payloads: u64, deliveries: u64) -> f64 {
     payloads as f64 / deliveries.max(1) as f64 - 1.0
@@ -152,16 +153,16 @@ pub fn flood(overlay: &Overlay, latency: &Latency, seed: u64, from: usize) -> (u
     let mut front = BinaryHeap::from([Reverse((Duration::ZERO, 0_u8, from))]);
     let mut last_hop = 0;
     let mut last = Duration::ZERO;
-    while let Some(Reverse((at, hops, place))) = front.pop() {
-        if best[place].is_some() {
+    while let Some(Reverse((at, hops, vertex))) = front.pop() {
+        if best[vertex].is_some() {
             continue;
         }
-        best[place] = Some(at);
+        best[vertex] = Some(at);
         last_hop = last_hop.max(hops);
         last = last.max(at);
-        for next in overlay.neighbors(place) {
+        for next in overlay.neighbors(vertex) {
             let next = *next as usize;
-            let span = latency.least(seed, overlay.node(place), overlay.node(next));
+            let span = latency.least(seed, overlay.node(vertex), overlay.node(next));
             front.push(Reverse((at + span, hops.saturating_add(1), next)));
         }
     }

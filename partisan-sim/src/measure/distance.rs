@@ -4,7 +4,7 @@ use super::overlay::{Overlay, share};
 use crate::draw::{Label, Stream};
 
 /// In overlays of up to this size, distances are measured from every node. In larger ones they are
-/// measured from [`SAMPLED`] nodes that are drawn from the seed.
+/// measured from [`SAMPLED`] randomly chosen nodes.
 pub const EXACT: usize = 20_000;
 /// The number of nodes from which distances are measured in larger overlays.
 pub const SAMPLED: usize = 1_024;
@@ -27,13 +27,13 @@ pub struct Distances {
     pub reach: f64,
 }
 
-/// A flood from one node. Each node sends its first copy on to all neighbors except the one that it
-/// came from.
+/// A flood from one node. Each node forwards the first copy that it receives to all neighbors
+/// except the sender of that copy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Flood {
-    /// The number of hops to each place; `None` if the flood does not reach it.
+    /// The hop count to each vertex; `None` if the flood does not reach it.
     pub hops: Vec<Option<u32>>,
-    /// The neighbor from which each place got its first copy; `None` at the source and at places
+    /// The neighbor from which each vertex got its first copy; `None` at the source and at vertices
     /// that the flood does not reach.
     pub parents: Vec<Option<u32>>,
     /// The number of nodes that the flood reaches, the source included.
@@ -61,7 +61,7 @@ impl Flood {
 }
 
 impl Overlay {
-    /// The distances from every node, or from nodes drawn from the seed in a large overlay.
+    /// The distances from every node, or from a random sample of nodes in a large overlay.
     #[must_use]
     pub fn distances(&self, seed: u64) -> Distances {
         let sources: Vec<u32> = if self.len() <= EXACT {
@@ -72,26 +72,26 @@ impl Overlay {
         self.distances_from(&sources)
     }
 
-    /// Draws `count` different places from the seed, or returns all places if there are not more.
+    /// Picks `count` distinct vertices at random, or all of them if there are no more than that.
     #[must_use]
     pub fn sample(&self, seed: u64, count: usize) -> Vec<u32> {
-        let mut places: Vec<u32> = (0..self.len() as u32).collect();
-        let count = count.min(places.len());
+        let mut vertices: Vec<u32> = (0..self.len() as u32).collect();
+        let count = count.min(vertices.len());
         let mut stream = Stream::new(seed, Label::Graph, u64::MAX);
         for i in 0..count {
-            let other = i + stream.below(places.len() - i);
-            places.swap(i, other);
+            let other = i + stream.below(vertices.len() - i);
+            vertices.swap(i, other);
         }
-        places.truncate(count);
-        places
+        vertices.truncate(count);
+        vertices
     }
 
-    /// The distances from these places.
+    /// The distances from these vertices.
     #[must_use]
     pub fn distances_from(&self, sources: &[u32]) -> Distances {
         let mut distances = Distances { sources: sources.len(), ..Distances::default() };
         let mut last_hops = 0_u64;
-        // Searches from 64 places at once, with one bit for each.
+        // A bit-parallel breadth-first search handles 64 sources at once.
         for batch in sources.chunks(64) {
             last_hops += self.search(batch, &mut distances.pairs);
         }
@@ -105,8 +105,8 @@ impl Overlay {
         distances
     }
 
-    /// Counts pairs by distance from up to 64 sources. Returns the sum of the distances to the
-    /// farthest nodes.
+    /// Runs a breadth-first search from up to 64 sources, and counts the pairs at each distance.
+    /// Returns the sum of the sources' eccentricities (distances to their farthest nodes).
     fn search(&self, sources: &[u32], pairs: &mut Vec<u64>) -> u64 {
         let mut seen = vec![0_u64; self.len()];
         for (bit, source) in sources.iter().enumerate() {
@@ -116,8 +116,8 @@ impl Overlay {
         let mut next = vec![0_u64; self.len()];
         let mut last_hops = 0;
         for hops in 0.. {
-            for (place, bits) in frontier.iter().enumerate().filter(|(_, bits)| **bits != 0) {
-                for to in self.neighbors(place) {
+            for (vertex, bits) in frontier.iter().enumerate().filter(|(_, bits)| **bits != 0) {
+                for to in self.neighbors(vertex) {
                     next[*to as usize] |= bits;
                 }
             }
@@ -143,7 +143,7 @@ impl Overlay {
         last_hops
     }
 
-    /// Simulates a flood from this place.
+    /// Simulates a flood from this vertex.
     #[must_use]
     pub fn flood(&self, from: usize) -> Flood {
         let mut hops = vec![None; self.len()];
@@ -153,18 +153,18 @@ impl Overlay {
         let mut copies = 0;
         let mut last_hop = 0;
         let mut next = 0;
-        while let Some(place) = order.get(next).copied() {
+        while let Some(vertex) = order.get(next).copied() {
             next += 1;
-            let hop = hops[place].unwrap_or(0) + 1;
-            for to in self.neighbors(place) {
-                if parents[place] == Some(*to) {
+            let hop = hops[vertex].unwrap_or(0) + 1;
+            for to in self.neighbors(vertex) {
+                if parents[vertex] == Some(*to) {
                     continue;
                 }
                 copies += 1;
                 let to = *to as usize;
                 if hops[to].is_none() {
                     hops[to] = Some(hop);
-                    parents[to] = Some(place as u32);
+                    parents[to] = Some(vertex as u32);
                     last_hop = hop;
                     order.push(to);
                 }

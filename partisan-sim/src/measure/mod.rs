@@ -1,11 +1,11 @@
-//! Properties of an overlay in numbers.
+//! Graph metrics of an overlay.
 //!
 //! Everything here is a pure function of an [`Overlay`], a plain adjacency structure.
-//! [`Overlay::of`] takes it from a world. So the same code measures simulated, random and hand-made
-//! graphs. The measures are those of the HyParView paper (section 5): the degrees, the clustering
-//! coefficient, the average shortest path, and how many nodes a flood reaches in how many hops.
-//! Distances are searched from 64 nodes at once, one bit each, which makes exact paths affordable
-//! up to 20,000 nodes.
+//! [`Overlay::of`] extracts it from a world, so the same code measures simulated, random and
+//! explicitly built graphs. The metrics are those of the HyParView paper (section 5): degrees,
+//! clustering coefficient, average shortest path, and the reach and hop count of a flood. A
+//! bit-parallel breadth-first search from 64 nodes at once makes exact path lengths affordable up
+//! to 20,000 nodes.
 //!
 //! ```
 //! use partisan_sim::measure::Overlay;

@@ -5,21 +5,19 @@ use partisan_proto::types::ordered::OrderedSet;
 use crate::draw::{Label, Stream};
 use crate::world::World;
 
-/// How often [`Overlay::random`] tries to swap the ends of another link with a pair that cannot be
-/// linked.
+/// How often [`Overlay::random`] tries an edge swap to repair a self-loop or a duplicate edge.
 const MAX_SWAPS: usize = 10_000;
 
 /// A directed graph of the live nodes of a world, with a link from each node to each of its
-/// neighbors. Nodes are identified by their *places*, counted from 0. [`Overlay::node`] returns the
-/// node of the world at a place.
+/// neighbors. Vertices are identified by an index from 0, which the API calls a *place*.
+/// [`Overlay::node`] maps it to the node's number in the world.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overlay {
     nodes: Vec<u32>,
-    /// The index in `links` at which the links of each place begin, with one more entry for the
-    /// end.
+    /// The offset of each vertex's links in `links`, plus a final end offset (the CSR format).
     starts: Vec<u32>,
     links: Vec<u32>,
-    astray: usize,
+    stale_links: usize,
 }
 
 impl Overlay {
@@ -27,14 +25,14 @@ impl Overlay {
     #[must_use]
     pub fn of(world: &World) -> Self {
         let nodes: Vec<u32> = world.live().map(|node| node as u32).collect();
-        let mut places = vec![u32::MAX; world.hosts().len()];
-        for (place, node) in nodes.iter().enumerate() {
-            places[*node as usize] = place as u32;
+        let mut vertices = vec![u32::MAX; world.hosts().len()];
+        for (vertex, node) in nodes.iter().enumerate() {
+            vertices[*node as usize] = vertex as u32;
         }
         let mut overlay = Self { nodes, starts: vec![0], ..Self::default() };
-        for place in 0..overlay.nodes.len() {
+        for vertex in 0..overlay.nodes.len() {
             let from = overlay.links.len();
-            let host = &world.hosts()[overlay.nodes[place] as usize];
+            let host = &world.hosts()[overlay.nodes[vertex] as usize];
             for neighbor in host.node().into_iter().flat_map(|node| node.neighbors().iter()) {
                 let number = world.number(neighbor.node);
                 let alive = number.filter(|number| {
@@ -42,8 +40,8 @@ impl Overlay {
                     node.is_some_and(|node| node.instance() == neighbor)
                 });
                 match alive {
-                    Some(number) => overlay.links.push(places[number]),
-                    None => overlay.astray += 1,
+                    Some(number) => overlay.links.push(vertices[number]),
+                    None => overlay.stale_links += 1,
                 }
             }
             overlay.links[from..].sort_unstable();
@@ -52,8 +50,8 @@ impl Overlay {
         overlay
     }
 
-    /// Creates a graph of `nodes` nodes from directed links between places. Loops and duplicates
-    /// are left out.
+    /// Creates a graph with `nodes` vertices from directed links. Self-loops and duplicates are
+    /// ignored.
     ///
     /// # Panics
     /// If a link has an end outside the graph.
@@ -61,7 +59,7 @@ impl Overlay {
     pub fn from_links(nodes: usize, links: impl IntoIterator<Item = (u32, u32)>) -> Self {
         let mut lists = vec![OrderedSet::new(); nodes];
         for (from, to) in links {
-            assert!((to as usize) < nodes, "a link to place {to} of {nodes}");
+            assert!((to as usize) < nodes, "link to vertex {to}, but the graph has {nodes}");
             if from != to {
                 lists[from as usize].insert(to);
             }
@@ -108,7 +106,7 @@ impl Overlay {
             }
         }
         for (a, b) in left {
-            change_partners(&mut lists, a, b, &mut stream);
+            swap_edges(&mut lists, a, b, &mut stream);
         }
         lists.iter_mut().for_each(|list| list.sort_unstable());
         Self::from_lists(&lists)
@@ -126,28 +124,29 @@ impl Overlay {
         self.nodes.is_empty()
     }
 
-    /// The node of the world at this place.
+    /// The number in the world of the node at this vertex index.
     #[must_use]
-    pub fn node(&self, place: usize) -> usize {
-        self.nodes[place] as usize
+    pub fn node(&self, vertex: usize) -> usize {
+        self.nodes[vertex] as usize
     }
 
-    /// The place of this node of the world, if the node is live.
+    /// The vertex index of the node with this number, if the node is live.
+    #[doc(alias = "vertex index")]
     #[must_use]
     pub fn place(&self, node: usize) -> Option<usize> {
         self.nodes.binary_search(&(node as u32)).ok()
     }
 
-    /// The neighbors of a place, in ascending order.
+    /// The neighbors of a vertex, in ascending order.
     #[must_use]
-    pub fn neighbors(&self, place: usize) -> &[u32] {
-        &self.links[self.starts[place] as usize..self.starts[place + 1] as usize]
+    pub fn neighbors(&self, vertex: usize) -> &[u32] {
+        &self.links[self.starts[vertex] as usize..self.starts[vertex + 1] as usize]
     }
 
-    /// All links as pairs of places.
+    /// All links as pairs of vertex indices.
     pub fn links(&self) -> impl Iterator<Item = (usize, usize)> {
-        let places = 0..self.len();
-        places.flat_map(|from| self.neighbors(from).iter().map(move |to| (from, *to as usize)))
+        let vertices = 0..self.len();
+        vertices.flat_map(|from| self.neighbors(from).iter().map(move |to| (from, *to as usize)))
     }
 
     /// The number of links, with each direction counted.
@@ -156,22 +155,23 @@ impl Overlay {
         self.links.len()
     }
 
-    /// Whether there is a link from one place to another.
+    /// Whether there is a link from one vertex to another.
     #[must_use]
     pub fn has_link(&self, from: usize, to: usize) -> bool {
         self.neighbors(from).binary_search(&(to as u32)).is_ok()
     }
 
-    /// The number of listed neighbors that are dead or have another incarnation.
+    /// The number of stale links: listed neighbors that are down or have a new incarnation.
+    #[doc(alias = "stale links")]
     #[must_use]
     pub const fn astray(&self) -> usize {
-        self.astray
+        self.stale_links
     }
 
     /// The share of listed neighbors that are live; 1 if none is listed.
     #[must_use]
     pub fn accuracy(&self) -> f64 {
-        share(self.links.len(), self.links.len() + self.astray)
+        share(self.links.len(), self.links.len() + self.stale_links)
     }
 
     /// The share of links that exist in both directions; 1 if there are no links.
@@ -192,7 +192,11 @@ impl Overlay {
             }
         }
         lists.iter_mut().for_each(|list| list.sort_unstable());
-        Self { nodes: self.nodes.clone(), astray: self.astray, ..Self::from_lists(&lists) }
+        Self {
+            nodes: self.nodes.clone(),
+            stale_links: self.stale_links,
+            ..Self::from_lists(&lists)
+        }
     }
 
     /// The mean cost of a link, given the cost between two nodes of the world; 0 if there are no
@@ -218,9 +222,9 @@ fn link(lists: &mut [Vec<u32>], a: u32, b: u32) -> bool {
     free
 }
 
-/// Links `a` and `b`, which cannot be linked to each other, with the two ends of another link,
-/// which is removed.
-fn change_partners(lists: &mut [Vec<u32>], a: u32, b: u32, stream: &mut Stream) {
+/// Repairs a pair that cannot be linked with an edge swap: replaces a random link `x`-`y` with
+/// `a`-`x` and `b`-`y`.
+fn swap_edges(lists: &mut [Vec<u32>], a: u32, b: u32, stream: &mut Stream) {
     for _ in 0..MAX_SWAPS {
         let x = stream.below(lists.len()) as u32;
         if lists[x as usize].is_empty() {
@@ -261,9 +265,9 @@ mod tests {
     }
 
     #[test]
-    fn a_random_graph_is_regular_and_follows_from_its_seed() {
+    fn a_random_graph_is_regular_and_deterministic() {
         let graph = Overlay::random(5, 200, 5);
-        assert!((0..200).all(|place| graph.neighbors(place).len() == 5));
+        assert!((0..200).all(|vertex| graph.neighbors(vertex).len() == 5));
         assert!(graph.symmetric_share() >= 1.0 && graph.links().all(|(a, b)| a != b));
         assert_eq!(graph, Overlay::random(5, 200, 5));
         assert_ne!(graph, Overlay::random(6, 200, 5));

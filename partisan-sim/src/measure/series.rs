@@ -9,7 +9,7 @@ use crate::world::World;
 /// The maximum number of links in all snapshots of a recorder together.
 const MAX_LINKS: usize = 400_000;
 
-/// The numbers of a world at one time that are cheap to count.
+/// The metrics of a world at one instant that are cheap to compute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Sample {
     /// The time in seconds.
@@ -42,7 +42,7 @@ pub struct Snapshot {
     pub overlay: Overlay,
 }
 
-/// Watches a world: takes samples at regular intervals and keeps the overlays.
+/// Samples a running world at regular intervals, and optionally keeps snapshots of its overlay.
 #[derive(Clone, Debug)]
 pub struct Recorder {
     every: Duration,
@@ -103,12 +103,12 @@ impl Recorder {
         if self.keep && (self.samples.len() - 1).is_multiple_of(self.stride) {
             self.links += overlay.link_count();
             self.snapshots.push(Snapshot { at, overlay });
-            self.thin_out();
+            self.downsample();
         }
     }
 
     /// Drops every second snapshot until they hold few enough links.
-    fn thin_out(&mut self) {
+    fn downsample(&mut self) {
         while self.links > MAX_LINKS && self.snapshots.len() > 2 {
             let mut keep = false;
             self.snapshots.retain(|_| {
@@ -169,14 +169,17 @@ mod tests {
         let mut recorder = Recorder::new(Duration::from_secs(1), true);
         recorder.take(&world);
         (1..5).for_each(|node| _ = world.join(node, 0));
-        let mut told = Vec::new();
+        let mut progress_times = Vec::new();
         let until = Instant::ZERO + Duration::from_secs(20);
-        recorder.run(&mut world, until, &mut |now| told.push(now));
+        recorder.run(&mut world, until, &mut |now| progress_times.push(now));
         let first = &recorder.samples[0];
         let last = recorder.samples.last().unwrap();
         assert_eq!((first.components, first.cut_off, first.degrees.2), (5, 4, 0));
         assert_eq!((last.components, last.cut_off, last.degrees), (1, 0, (4, 4.0, 4)));
-        assert_eq!((recorder.samples.len(), recorder.snapshots.len(), told.len()), (21, 21, 20));
+        assert_eq!(
+            (recorder.samples.len(), recorder.snapshots.len(), progress_times.len()),
+            (21, 21, 20)
+        );
         assert!(recorder.samples[1].frames > 1.0 && last.passive.is_none());
     }
 
@@ -187,7 +190,7 @@ mod tests {
         for at in 0..10 {
             recorder.links += overlay.link_count();
             recorder.snapshots.push(Snapshot { at: f64::from(at), overlay: overlay.clone() });
-            recorder.thin_out();
+            recorder.downsample();
         }
         assert!(recorder.links <= MAX_LINKS && recorder.stride > 1);
         assert!(recorder.snapshots.len() >= 2 && recorder.snapshots[0].at < 0.5);

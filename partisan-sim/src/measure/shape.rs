@@ -1,4 +1,4 @@
-//! The shape of an overlay in numbers: degrees, clustering and components.
+//! Structural metrics of an overlay: degrees, clustering and connected components.
 
 use serde::Serialize;
 
@@ -53,12 +53,14 @@ impl Histogram {
     }
 
     /// The smallest number that occurs; 0 if there is none.
+    #[doc(alias = "min")]
     #[must_use]
     pub fn least(&self) -> usize {
         self.counts.iter().position(|count| *count > 0).unwrap_or(0)
     }
 
     /// The greatest number that occurs; 0 if there is none.
+    #[doc(alias = "max")]
     #[must_use]
     pub fn most(&self) -> usize {
         self.counts.len().saturating_sub(1)
@@ -72,18 +74,18 @@ impl Histogram {
     }
 }
 
-/// All measures of an overlay.
+/// All graph metrics of an overlay.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Shape {
     /// The number of nodes.
     pub nodes: usize,
-    /// The number of components. Links connect in both directions.
+    /// The number of weakly connected components.
     pub components: usize,
     /// The share of nodes in the largest component.
     pub largest: f64,
-    /// The numbers of neighbors.
+    /// The out-degree distribution: how many neighbors the nodes have.
     pub degrees: Histogram,
-    /// The numbers of nodes that list a node as their neighbor.
+    /// The in-degree distribution: by how many nodes each node is listed as a neighbor.
     pub in_degrees: Histogram,
     /// The share of links that exist in both directions.
     pub symmetric: f64,
@@ -128,19 +130,19 @@ impl Shape {
 }
 
 impl Overlay {
-    /// The numbers of neighbors.
+    /// The out-degree distribution: how many neighbors the nodes have.
     #[must_use]
     pub fn degrees(&self) -> Histogram {
-        (0..self.len()).map(|place| self.neighbors(place).len()).collect()
+        (0..self.len()).map(|vertex| self.neighbors(vertex).len()).collect()
     }
 
-    /// The numbers of nodes that list a node as their neighbor.
+    /// The in-degree distribution: by how many nodes each node is listed as a neighbor.
     #[must_use]
     pub fn in_degrees(&self) -> Histogram {
         self.in_degree_of_each().into_iter().collect()
     }
 
-    /// For each place, the number of nodes that list it as their neighbor.
+    /// The in-degree of each vertex.
     #[must_use]
     pub fn in_degree_of_each(&self) -> Vec<usize> {
         let mut degrees = vec![0; self.len()];
@@ -154,16 +156,17 @@ impl Overlay {
     #[must_use]
     pub fn clustering(&self) -> f64 {
         let graph = self.undirected();
-        let steps: usize = (0..graph.len()).map(|place| graph.neighbors(place).len().pow(2)).sum();
-        let places = if steps <= MAX_STEPS {
+        let steps: usize =
+            (0..graph.len()).map(|vertex| graph.neighbors(vertex).len().pow(2)).sum();
+        let vertices = if steps <= MAX_STEPS {
             (0..graph.len() as u32).collect()
         } else {
             graph.sample(steps as u64, graph.len() * MAX_STEPS / steps + 1)
         };
         let mut near = vec![false; graph.len()];
         let mut sum = 0.0;
-        for place in &places {
-            let neighbors = graph.neighbors(*place as usize);
+        for vertex in &vertices {
+            let neighbors = graph.neighbors(*vertex as usize);
             neighbors.iter().for_each(|other| near[*other as usize] = true);
             let ends = neighbors.iter().flat_map(|other| graph.neighbors(*other as usize));
             let linked = ends.filter(|end| near[**end as usize]).count();
@@ -171,10 +174,10 @@ impl Overlay {
             let pairs = neighbors.len() * neighbors.len().saturating_sub(1);
             sum += linked as f64 / pairs.max(1) as f64;
         }
-        sum / places.len().max(1) as f64
+        sum / vertices.len().max(1) as f64
     }
 
-    /// The sizes of the components, the largest first. Links connect in both directions.
+    /// The sizes of the weakly connected components, largest first.
     #[must_use]
     pub fn components(&self) -> Vec<usize> {
         let mut sizes = vec![0; self.len()];
@@ -184,7 +187,7 @@ impl Overlay {
         sizes
     }
 
-    /// The component of each place, identified by the smallest place in it.
+    /// The component of each vertex, identified by the smallest vertex index in it.
     #[must_use]
     pub fn component_of_each(&self) -> Vec<u32> {
         let mut roots: Vec<u32> = (0..self.len() as u32).collect();
@@ -193,7 +196,7 @@ impl Overlay {
             let b = root(&mut roots, to as u32);
             roots[a.max(b) as usize] = a.min(b);
         }
-        (0..self.len() as u32).map(|place| root(&mut roots, place)).collect()
+        (0..self.len() as u32).map(|vertex| root(&mut roots, vertex)).collect()
     }
 
     /// A random graph with the same size and mean degree, for comparison.
@@ -204,13 +207,13 @@ impl Overlay {
     }
 }
 
-fn root(roots: &mut [u32], mut place: u32) -> u32 {
-    while roots[place as usize] != place {
-        // Halves the path, so that the next search is faster.
-        roots[place as usize] = roots[roots[place as usize] as usize];
-        place = roots[place as usize];
+fn root(roots: &mut [u32], mut vertex: u32) -> u32 {
+    while roots[vertex as usize] != vertex {
+        // Union-find with path halving, which speeds up later lookups.
+        roots[vertex as usize] = roots[roots[vertex as usize] as usize];
+        vertex = roots[vertex as usize];
     }
-    place
+    vertex
 }
 
 #[cfg(test)]
@@ -221,7 +224,7 @@ mod tests {
     fn a_triangle_with_a_tail_has_a_known_clustering() {
         let links = [(0, 1), (1, 2), (2, 0), (2, 3)];
         let graph = Overlay::from_links(4, links);
-        // Two nodes have 1, the third one has one linked pair of three, and the last one has none.
+        // Two nodes have coefficient 1, the third has 1/3, and the tail has 0.
         assert!((graph.clustering() - (1.0 + 1.0 + 1.0 / 3.0) / 4.0).abs() < 1e-9);
         let complete = Overlay::from_links(5, (0..25).map(|n| (n / 5, n % 5)));
         assert!((complete.clustering() - 1.0).abs() < 1e-9);

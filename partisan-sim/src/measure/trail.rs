@@ -1,4 +1,4 @@
-//! The paths of broadcasts, as seen by the nodes that got them.
+//! Records the path along which each broadcast reaches each node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,10 +8,11 @@ use partisan_proto::{Action, Instant, MessageId};
 
 use crate::world::{Checker, Happened, Step, Violation, World};
 
-/// One delivery of a message.
+/// One delivery of a broadcast.
+#[doc(alias = "delivery")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stop {
-    /// The node that got the message.
+    /// The node that received the message.
     pub node: usize,
     /// The node that sent it; `None` at the origin.
     pub from: Option<usize>,
@@ -23,6 +24,7 @@ pub struct Stop {
 
 /// Records the paths of broadcasts. It is a checker that reports no violations. Clones share their
 /// state: one is added to the world, and the other is queried.
+#[doc(alias = "broadcast paths")]
 #[derive(Clone, Debug, Default)]
 pub struct Trail(Rc<RefCell<BTreeMap<MessageId, Vec<Stop>>>>);
 

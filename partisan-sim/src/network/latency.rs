@@ -1,4 +1,4 @@
-//! How long packets take from node to node.
+//! Latency models for the simulated network.
 
 use std::fmt;
 
@@ -7,18 +7,18 @@ use partisan_proto::config::duration_text;
 
 use crate::draw::{Label, draw, scale};
 
-/// The time in nanoseconds that each packet on a plane takes in addition to the distance: 0.5 ms.
-const PLANE_LEAST: u64 = 500_000;
+/// The base latency of [`Latency::Plane`] in nanoseconds, added to the distance: 0.5 ms.
+const PLANE_BASE_LATENCY: u64 = 500_000;
 
-/// How long a packet takes from one node to another, one way.
+/// The one-way latency between nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Latency {
     /// Uniformly distributed between the two times, in nanoseconds.
     Uniform(u64, u64),
-    /// The nodes are assigned to regions in rotation. The table gives the one-way milliseconds
+    /// The nodes are assigned to regions round-robin. The table gives the one-way milliseconds
     /// between each pair of regions. Each packet takes up to 10 % longer.
     Regions(Vec<Vec<u32>>),
-    /// Each link has its own constant latency, equal in both directions. It is drawn uniformly
+    /// Each link has its own constant latency, equal in both directions. It is chosen uniformly
     /// between the two times, in nanoseconds.
     Links(u64, u64),
     /// The nodes have random positions in a square. The number is the time in nanoseconds that a
@@ -72,22 +72,22 @@ impl Latency {
             "zones" => Some(Self::zones()),
             "plane" => Some(Self::PLANE),
             spans => match spans.split_once("..") {
-                Some((least, most)) => Self::links(least, most),
+                Some((min, max)) => Self::links(min, max),
                 None => duration_text::parse(spans).map(Self::fixed),
             },
         }
     }
 
     /// Parses a range. The lower bound may omit its unit if the upper bound has one.
-    fn links(least: &str, most: &str) -> Option<Self> {
-        let unit = most.trim_start_matches(|c: char| c.is_ascii_digit());
-        let bare = least.ends_with(|c: char| c.is_ascii_digit());
-        let least = if bare { format!("{least}{unit}") } else { least.to_owned() };
-        let least = duration_text::parse(&least)?;
-        let most = duration_text::parse(most)?;
-        let least = least.as_nanos() as u64;
-        let most = most.as_nanos() as u64;
-        (least <= most).then_some(Self::Links(least, most))
+    fn links(min: &str, max: &str) -> Option<Self> {
+        let unit = max.trim_start_matches(|c: char| c.is_ascii_digit());
+        let bare = min.ends_with(|c: char| c.is_ascii_digit());
+        let min = if bare { format!("{min}{unit}") } else { min.to_owned() };
+        let min = duration_text::parse(&min)?;
+        let max = duration_text::parse(max)?;
+        let min = min.as_nanos() as u64;
+        let max = max.as_nanos() as u64;
+        (min <= max).then_some(Self::Links(min, max))
     }
 
     /// The region of a node, if there are regions.
@@ -109,44 +109,43 @@ impl Latency {
         matches!(self, Self::Plane(_)).then(|| (coordinate(0), coordinate(1)))
     }
 
-    /// The shortest time that a packet takes from one node to another.
+    /// The minimum latency from one node to another.
+    #[doc(alias = "min")]
     #[must_use]
     pub fn least(&self, seed: u64, from: usize, to: usize) -> Duration {
         let nanoseconds = match self {
-            Self::Uniform(least, _) => *least,
+            Self::Uniform(min, _) => *min,
             Self::Regions(rows) => u64::from(rows[from % rows.len()][to % rows.len()]) * 1_000_000,
-            Self::Links(least, most) => {
+            Self::Links(min, max) => {
                 let low = from.min(to) as u64;
                 let high = from.max(to) as u64;
                 let number = draw(seed, Label::Place, low, high);
-                least + scale(number, most - least + 1)
+                min + scale(number, max - min + 1)
             }
             Self::Plane(side) => {
                 let place = |node| self.position(seed, node).unwrap_or_default();
                 let (a, b) = place(from);
                 let (x, y) = place(to);
-                let way = ((a - x).powi(2) + (b - y).powi(2)).sqrt();
-                PLANE_LEAST + (way * *side as f64) as u64
+                let distance = ((a - x).powi(2) + (b - y).powi(2)).sqrt();
+                PLANE_BASE_LATENCY + (distance * *side as f64) as u64
             }
         };
         Duration::from_nanos(nanoseconds)
     }
 
-    /// The time that one packet takes in the run of `seed`, given a uniform `number`.
+    /// The latency of one packet in the run with this `seed`, given a uniformly random `number`.
     #[must_use]
     pub fn sample(&self, seed: u64, from: usize, to: usize, number: u64) -> Duration {
         match self {
-            Self::Uniform(least, most) => {
-                Duration::from_nanos(least + scale(number, most - least + 1))
-            }
+            Self::Uniform(min, max) => Duration::from_nanos(min + scale(number, max - min + 1)),
             Self::Regions(rows) => {
                 let base = u64::from(rows[from % rows.len()][to % rows.len()]) * 1_000_000;
                 Duration::from_nanos(base + scale(number, base / 10 + 1))
             }
             Self::Links(..) => self.least(seed, from, to),
             Self::Plane(_) => {
-                let least = self.least(seed, from, to).as_nanos() as u64;
-                Duration::from_nanos(least + scale(number, least / 100 + 1))
+                let min = self.least(seed, from, to).as_nanos() as u64;
+                Duration::from_nanos(min + scale(number, min / 100 + 1))
             }
         }
     }
@@ -156,15 +155,15 @@ impl fmt::Display for Latency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let milliseconds = |nanoseconds: u64| nanoseconds as f64 / 1e6;
         match self {
-            Self::Uniform(least, most) if least == most => write!(f, "{} ms", milliseconds(*least)),
-            Self::Uniform(least, most) => {
-                write!(f, "{} to {} ms", milliseconds(*least), milliseconds(*most))
+            Self::Uniform(min, max) if min == max => write!(f, "{} ms", milliseconds(*min)),
+            Self::Uniform(min, max) => {
+                write!(f, "{} to {} ms", milliseconds(*min), milliseconds(*max))
             }
             Self::Regions(rows) => write!(f, "by {} regions", rows.len()),
-            Self::Links(least, most) => {
-                let least = milliseconds(*least);
-                let most = milliseconds(*most);
-                write!(f, "{least} to {most} ms, one for each link")
+            Self::Links(min, max) => {
+                let min = milliseconds(*min);
+                let max = milliseconds(*max);
+                write!(f, "{min} to {max} ms, one for each link")
             }
             Self::Plane(side) => write!(f, "by distance on a square of {} ms", milliseconds(*side)),
         }
@@ -189,14 +188,14 @@ mod tests {
     }
 
     #[test]
-    fn a_link_keeps_its_span_in_both_directions() {
+    fn a_link_has_the_same_latency_in_both_directions() {
         let links = Latency::parse("10..50ms").unwrap();
         assert_eq!(links, Latency::Links(10_000_000, 50_000_000));
         assert_eq!(links.sample(3, 4, 9, 0), links.sample(3, 9, 4, u64::MAX));
         assert_ne!(links.sample(3, 4, 9, 0), links.sample(4, 4, 9, 0));
         let spans: Vec<_> = (0..1_000).map(|to| links.sample(3, 1_000, to, 0)).collect();
-        let least = Duration::from_millis(10);
-        assert!(spans.iter().all(|span| (least..=least * 5).contains(span)));
+        let min = Duration::from_millis(10);
+        assert!(spans.iter().all(|span| (min..=min * 5).contains(span)));
         let mean = spans.iter().sum::<Duration>() / 1_000;
         assert!((29..31).contains(&mean.as_millis()));
         for bad in ["50..10ms", "1..", "..5ms", "1ms..x"] {
@@ -209,11 +208,11 @@ mod tests {
         let plane = Latency::parse("plane").unwrap();
         let a = plane.position(1, 0).unwrap();
         let b = plane.position(1, 1).unwrap();
-        let way = ((a.0 - b.0).powi(2) + (a.1 - b.1).powi(2)).sqrt();
-        let expected = (way * 50_000_000.0) as u64 + PLANE_LEAST;
-        let least = plane.sample(1, 0, 1, 0);
-        assert_eq!(least, Duration::from_nanos(expected));
-        assert!(plane.sample(1, 1, 0, u64::MAX) <= least + least / 100 + Duration::from_nanos(1));
+        let distance = ((a.0 - b.0).powi(2) + (a.1 - b.1).powi(2)).sqrt();
+        let expected = (distance * 50_000_000.0) as u64 + PLANE_BASE_LATENCY;
+        let min = plane.sample(1, 0, 1, 0);
+        assert_eq!(min, Duration::from_nanos(expected));
+        assert!(plane.sample(1, 1, 0, u64::MAX) <= min + min / 100 + Duration::from_nanos(1));
         assert_ne!(plane.position(2, 0), plane.position(1, 0));
         assert_eq!((plane.region(3), Latency::LAN.position(1, 0)), (None, None));
         assert_eq!(Latency::zones().region(5), Some(2));

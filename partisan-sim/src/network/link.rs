@@ -6,10 +6,10 @@ use std::sync::Arc;
 use partisan_proto::wire::Frame;
 use partisan_proto::{Address, CloseReason, ConnectionId, Duration, Instant};
 
-/// A reference to a connection in the network's table. It becomes invalid when the place is reused.
+/// A generational index into the network's connection table. It goes stale when its slot is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkRef {
-    pub(super) place: u32,
+    pub(super) slot: u32,
     pub(super) generation: u32,
 }
 
@@ -39,28 +39,29 @@ impl Side {
     }
 }
 
-/// The place of a frame in flight in the network's table of frames.
+/// A handle to a frame in flight: its slot in the network's frame slab.
+#[doc(alias = "frame handle")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parcel(u32);
 
-/// The frames in flight.
+/// A slab of the frames in flight.
 ///
-/// Only a few frames are in flight at a time, and their places are reused at once, so they stay in
-/// the cache. The events in the queue stay small because they contain just the place of a frame.
+/// Few frames are in flight at a time and freed slots are reused first, so the slab stays in the
+/// CPU cache. Queued events stay small, because they hold only a slot index.
 #[derive(Debug, Default)]
-pub(super) struct Parcels {
+pub(super) struct FrameSlab {
     frames: Vec<Option<Frame>>,
     free: Vec<u32>,
 }
 
-impl Parcels {
+impl FrameSlab {
     pub(super) fn put(&mut self, frame: Frame) -> Parcel {
-        let place = self.free.pop().unwrap_or_else(|| {
+        let slot = self.free.pop().unwrap_or_else(|| {
             self.frames.push(None);
             (self.frames.len() - 1) as u32
         });
-        self.frames[place as usize] = Some(frame);
-        Parcel(place)
+        self.frames[slot as usize] = Some(frame);
+        Parcel(slot)
     }
 
     /// Takes a frame out. Each frame can be taken once.
@@ -74,9 +75,11 @@ impl Parcels {
 /// A scheduled event of a connection.
 #[derive(Debug)]
 pub enum Signal {
-    /// The first packet of a dial reaches the address.
+    /// A dial's first packet (TCP's SYN) reaches the address.
+    #[doc(alias = "SYN")]
     Knock(LinkRef),
-    /// The answer to a dial reaches the dialing node.
+    /// The acceptance of a dial (TCP's SYN-ACK) reaches the dialing node.
+    #[doc(alias = "SYN-ACK")]
     Answer(LinkRef),
     /// The current address failed, so the next one is tried.
     NextAddress(LinkRef, partisan_proto::OpenError),
@@ -86,7 +89,7 @@ pub enum Signal {
         link: LinkRef,
         /// The end that sent the frame.
         from: Side,
-        /// The number of the frame in this direction, counted from 0.
+        /// The frame's sequence number in this direction, from 0.
         number: u32,
         /// The length of the frame in bytes.
         size: u32,
@@ -102,20 +105,21 @@ pub enum Signal {
         /// When the last part arrives.
         until: Instant,
     },
-    /// The end opposite to `from` learns that the connection is over.
+    /// A close notification (TCP's FIN or RST) reaches the end opposite to `from`.
     Notice {
         /// The connection.
         link: LinkRef,
         /// The end that closed the connection or disappeared.
         from: Side,
-        /// The reason that the other end is told.
+        /// The reason that is reported to the other end.
         reason: CloseReason,
     },
-    /// The next held-up frame from this side is delivered.
+    /// The next stalled frame from this side is delivered.
     Release(LinkRef, Side),
-    /// The sender gives the connection up, if its frames are still stuck.
+    /// The retransmission timeout expires: the sender closes if its frames are still stuck.
+    #[doc(alias = "retransmission timeout")]
     GiveUp(LinkRef, Side),
-    /// The sender on this side must stop sending for now.
+    /// The send buffer on this side is full, so the sender must pause.
     Congested(LinkRef, Side),
     /// The sender on this side may send again.
     Drained(LinkRef, Side),
@@ -125,7 +129,7 @@ pub enum Signal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndState {
     /// The connection is not established yet.
-    Dialling,
+    Dialing,
     Open,
     Closed,
 }
@@ -137,7 +141,7 @@ pub(super) struct End {
     pub(super) state: EndState,
 }
 
-/// A frame or a notice that a fault holds up.
+/// A frame or close notification that a fault is holding back.
 #[derive(Debug)]
 pub(super) enum Held {
     Frame { number: u32, size: u32, frame: Frame },
@@ -146,27 +150,27 @@ pub(super) enum Held {
 
 /// One direction of a connection.
 #[derive(Debug)]
-pub(super) struct Way {
-    /// When the last frame or notice arrives. Later ones must not arrive before it.
+pub(super) struct Direction {
+    /// When the last frame or close notification arrives. Later ones must not overtake it.
     pub(super) last_arrival: Instant,
     /// How many frames were sent.
     pub(super) sent: u32,
     /// How many frames arrived.
     pub(super) arrived: u32,
-    /// Frames with this number or a greater one are lost.
+    /// Frames with this sequence number or a higher one are lost.
     pub(super) cut: u32,
     /// Bytes that were sent and have not arrived.
     pub(super) in_flight: u32,
     pub(super) congested: bool,
-    /// Whether the notice that the connection is over is lost too.
-    pub(super) void: bool,
+    /// Whether the close notification is lost too.
+    pub(super) close_lost: bool,
     /// Whether a [`Signal::Release`] is scheduled.
     pub(super) releasing: bool,
     /// Whether a [`Signal::GiveUp`] is scheduled.
-    pub(super) giving_up: bool,
+    pub(super) timeout_armed: bool,
 }
 
-impl Default for Way {
+impl Default for Direction {
     fn default() -> Self {
         Self {
             last_arrival: Instant::ZERO,
@@ -175,24 +179,24 @@ impl Default for Way {
             cut: u32::MAX,
             in_flight: 0,
             congested: false,
-            void: false,
+            close_lost: false,
             releasing: false,
-            giving_up: false,
+            timeout_armed: false,
         }
     }
 }
 
-/// State that most connections do not need most of the time.
+/// Rarely needed connection state, which is boxed to keep [`Link`] small.
 #[derive(Debug, Default)]
-pub(super) struct Rare {
+pub(super) struct ColdState {
     dial: Option<Dial>,
-    /// For each sending side: when its line is free again, if its speed is limited.
-    line_free: [Instant; 2],
-    /// For each sending side: the frames and notices that a fault holds up.
+    /// For each sending side: when it finishes transmitting, if its bandwidth is limited.
+    busy_until: [Instant; 2],
+    /// For each sending side: the frames and close notifications that a fault is holding back.
     held: [VecDeque<Held>; 2],
 }
 
-impl Rare {
+impl ColdState {
     pub(super) fn of(dial: Dial) -> Self {
         Self { dial: Some(dial), ..Self::default() }
     }
@@ -214,55 +218,54 @@ pub(super) struct Dial {
 pub(super) struct Link {
     pub(super) generation: u32,
     pub(super) packets: u32,
-    /// Part of the hash of every choice about this connection. It does not depend on other events
-    /// of the run.
+    /// An input to every random choice about this connection. It is independent of the other events
+    /// in the run.
     pub(super) key: u64,
     pub(super) ends: [End; 2],
-    pub(super) rare: Option<Box<Rare>>,
+    pub(super) cold: Option<Box<ColdState>>,
     /// For each sending side.
-    pub(super) ways: [Way; 2],
+    pub(super) directions: [Direction; 2],
 }
 
 const _: () = assert!(size_of::<Link>() <= 128);
 
 impl Link {
     pub(super) fn dial(&self) -> Option<&Dial> {
-        self.rare.as_ref()?.dial.as_ref()
+        self.cold.as_ref()?.dial.as_ref()
     }
 
     pub(super) fn dial_mut(&mut self) -> Option<&mut Dial> {
-        self.rare.as_mut()?.dial.as_mut()
+        self.cold.as_mut()?.dial.as_mut()
     }
 
-    /// Ends the dial, whether it succeeded or not. After that most connections need no [`Rare`]
-    /// state.
+    /// Clears the dial state after success or failure, and frees the [`ColdState`] if it is unused.
     pub(super) fn end_dial(&mut self) {
-        if let Some(rare) = &mut self.rare {
-            rare.dial = None;
-            let held = rare.held.iter().any(|held| !held.is_empty());
-            if !held && rare.line_free == [Instant::ZERO; 2] {
-                self.rare = None;
+        if let Some(cold) = &mut self.cold {
+            cold.dial = None;
+            let held = cold.held.iter().any(|held| !held.is_empty());
+            if !held && cold.busy_until == [Instant::ZERO; 2] {
+                self.cold = None;
             }
         }
     }
 
-    /// Whether frames from this side are held up.
+    /// Whether a fault is holding back frames from this side.
     pub(super) fn is_held(&self, from: Side) -> bool {
-        self.rare.as_ref().is_some_and(|rare| !rare.held[from as usize].is_empty())
+        self.cold.as_ref().is_some_and(|cold| !cold.held[from as usize].is_empty())
     }
 
     pub(super) fn hold(&mut self, from: Side, item: Held) {
-        self.rare.get_or_insert_default().held[from as usize].push_back(item);
+        self.cold.get_or_insert_default().held[from as usize].push_back(item);
     }
 
-    /// Takes the first held-up frame or notice from this side.
+    /// Pops the first held frame or close notification from this side.
     pub(super) fn next_held(&mut self, from: Side) -> Option<Held> {
-        self.rare.as_mut()?.held[from as usize].pop_front()
+        self.cold.as_mut()?.held[from as usize].pop_front()
     }
 
-    /// When the sender's line is free again, if its speed is limited.
-    pub(super) fn line_free_mut(&mut self, from: Side) -> &mut Instant {
-        &mut self.rare.get_or_insert_default().line_free[from as usize]
+    /// When this side finishes transmitting, if its bandwidth is limited.
+    pub(super) fn busy_until_mut(&mut self, from: Side) -> &mut Instant {
+        &mut self.cold.get_or_insert_default().busy_until[from as usize]
     }
 
     pub(super) const fn end(&self, side: Side) -> &End {
@@ -273,11 +276,11 @@ impl Link {
         &mut self.ends[side as usize]
     }
 
-    pub(super) const fn way_mut(&mut self, from: Side) -> &mut Way {
-        &mut self.ways[from as usize]
+    pub(super) const fn direction_mut(&mut self, from: Side) -> &mut Direction {
+        &mut self.directions[from as usize]
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.ends.iter().all(|end| end.state == EndState::Closed)
     }
 }

@@ -1,22 +1,22 @@
-//! The simulated network. It simulates whole connections, not just messages.
+//! The simulated network. It models TCP connections, not just individual messages.
 //!
-//! A dial is accepted, refused, or lost because the address does not answer. A connection carries
-//! frames in order in each direction. It can fill up and stall. It is closed in order, or it breaks
-//! and loses an unknown part of the frames in flight. Each end notices the end of the connection by
-//! itself: at once, later, or not at all.
+//! A dial is accepted, is refused, or times out. A connection carries frames in FIFO order in each
+//! direction, and can become congested or stall. It either closes gracefully, or breaks and loses a
+//! random suffix of the frames in flight. Each end detects the close independently: immediately,
+//! after a delay, or never.
 
+mod active_faults;
+mod addresses;
+mod connection_index;
+mod fault_injection;
 pub mod latency;
 mod link;
-mod numbers;
-mod obstacles;
-mod places;
 pub mod rules;
 mod transit;
-mod trouble;
 
+pub use addresses::{Bandwidth, CLUSTER_NAME, cluster_address};
+pub use fault_injection::{Cut, Death};
 pub use link::{LinkRef, Parcel, Side, Signal};
-pub use places::{Bandwidth, CLUSTER_NAME, cluster_address};
-pub use trouble::{Cut, Death};
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use partisan_proto::{
     Address, CloseReason, ConnectionId, Duration, Event, Host, Instant, OpenError,
 };
 
-use self::link::{Dial, End, EndState, Link, Parcels, Rare, Way};
-use self::numbers::Numbers;
-use self::obstacles::Obstacles;
-use self::places::Places;
+use self::active_faults::ActiveFaults;
+use self::addresses::HostMap;
+use self::connection_index::ConnectionIndex;
+use self::link::{ColdState, Dial, Direction, End, EndState, FrameSlab, Link};
 use crate::draw::{Label, draw};
 use crate::network::latency::Latency;
 use crate::network::rules::Rules;
@@ -43,12 +43,13 @@ pub const FIRST_PORT: u16 = 9000;
 /// The properties of the network without faults.
 #[derive(Clone, Debug)]
 pub struct NetworkOptions {
-    /// How long packets take from node to node.
+    /// The one-way latency between nodes.
     pub latency: Latency,
-    /// How many bytes may be in flight in one direction of a connection. Beyond that the sender is
-    /// told to stop. It may continue when half of `capacity` or less is in flight.
+    /// The maximum bytes in flight in one direction of a connection. Above it the sender gets
+    /// `Event::Congested`, and at half of it or less `Event::Drained`.
     pub capacity: u32,
-    /// How long the frames of a sender may be stuck before it treats the connection as broken.
+    /// The retransmission timeout: how long frames may be stuck before the connection breaks.
+    #[doc(alias = "retransmission timeout")]
     pub give_up_after: Duration,
 }
 
@@ -60,16 +61,16 @@ impl Default for NetworkOptions {
 
 /// A node as the network sees it.
 #[derive(Debug)]
-struct Station {
+struct NodeState {
     alive: bool,
-    /// How often the node was started. It is part of the hash, so that the connections of each run
-    /// of the node draw different numbers.
+    /// The node's start count. It is mixed into each connection's key, so that connections make
+    /// different random choices after a restart.
     starts: u32,
     port: u16,
     /// How many connections the node accepted since its start.
     accepted: u64,
     /// The connections that the node has open or is dialing.
-    links: Numbers,
+    links: ConnectionIndex,
 }
 
 /// An open connection, seen from one of its nodes.
@@ -84,13 +85,14 @@ pub struct LinkView {
     pub peer_id: Option<ConnectionId>,
     /// Bytes that this node sent and that have not arrived yet.
     pub in_flight: u32,
-    /// Whether the network dropped the connection without telling both ends. An end that was not
-    /// told notices by keep-alive only.
+    /// Whether the connection is half-open: the network dropped it without notifying both ends. An
+    /// end that was not notified detects this only through keep-alive.
+    #[doc(alias = "half-open")]
     pub severed: bool,
 }
 
 impl LinkView {
-    /// Whether this node dials, and no node has answered yet.
+    /// Whether this node is dialing and no node has accepted yet.
     #[must_use]
     pub const fn is_unanswered(&self) -> bool {
         self.peer == u32::MAX as usize && self.peer_id.is_none()
@@ -104,10 +106,10 @@ pub struct Network {
     options: NetworkOptions,
     links: Vec<Link>,
     free: Vec<u32>,
-    stations: Vec<Station>,
-    parcels: Parcels,
-    obstacles: Obstacles,
-    places: Places,
+    nodes: Vec<NodeState>,
+    frames: FrameSlab,
+    faults: ActiveFaults,
+    hosts: HostMap,
     /// The rules that are applied to every frame.
     pub rules: Rules,
 }
@@ -121,10 +123,10 @@ impl Network {
             options,
             links: Vec::new(),
             free: Vec::new(),
-            stations: Vec::new(),
-            parcels: Parcels::default(),
-            obstacles: Obstacles::default(),
-            places: Places::default(),
+            nodes: Vec::new(),
+            frames: FrameSlab::default(),
+            faults: ActiveFaults::default(),
+            hosts: HostMap::default(),
             rules: Rules::default(),
         }
     }
@@ -135,36 +137,37 @@ impl Network {
         &self.options.latency
     }
 
-    /// The longest time that a packet takes from one node to another.
+    /// The maximum latency from one node to another.
     pub(crate) fn longest(&self, from: usize, to: usize) -> Duration {
         self.options.latency.sample(self.seed, from, to, u64::MAX)
     }
 
     /// Adds a node that is not started yet. Returns its number.
+    #[doc(alias = "add node")]
     pub fn add_station(&mut self) -> usize {
-        let station = Station {
+        let node_state = NodeState {
             alive: false,
             starts: 0,
             port: FIRST_PORT,
             accepted: 0,
-            links: Numbers::default(),
+            links: ConnectionIndex::default(),
         };
-        push(&mut self.stations, station)
+        push(&mut self.nodes, node_state)
     }
 
-    /// The node starts to listen, at another port than before if `new_port` is set.
+    /// Makes the node listen, on a new port if `new_port` is set.
     pub fn start(&mut self, node: usize, new_port: bool) {
-        let station = &mut self.stations[node];
-        station.alive = true;
-        station.starts += 1;
-        station.accepted = 0;
+        let node_state = &mut self.nodes[node];
+        node_state.alive = true;
+        node_state.starts += 1;
+        node_state.accepted = 0;
         if new_port {
-            station.port = station.port.wrapping_add(1).max(FIRST_PORT);
+            node_state.port = node_state.port.wrapping_add(1).max(FIRST_PORT);
         }
     }
 
-    /// The node that a dial reaches at an address, and whether the node listens there. `key`
-    /// selects the node if the address is a name that stands for several.
+    /// Resolves an address to a node, and returns whether that node listens there. `key` selects
+    /// the node if the address is a name that resolves to several.
     fn resolve(&self, address: &Address, key: u64) -> Option<(u32, bool)> {
         let ip = match &address.host {
             Host::Ip(IpAddr::V4(ip)) => ip,
@@ -177,15 +180,15 @@ impl Network {
         let [10, a, b, c] = ip.octets() else {
             return None;
         };
-        let node = self.places.node(u32::from_be_bytes([0, a, b, c]));
-        let station = self.stations.get(node as usize)?;
-        Some((node, station.alive && station.port == address.port))
+        let node = self.hosts.node(u32::from_be_bytes([0, a, b, c]));
+        let node_state = self.nodes.get(node as usize)?;
+        Some((node, node_state.alive && node_state.port == address.port))
     }
 
     /// The connections of a node.
     pub fn links(&self, node: usize) -> impl Iterator<Item = LinkView> {
-        self.stations[node].links.iter().map(|(place, mine)| {
-            let link = &self.links[place as usize];
+        self.nodes[node].links.iter().map(|(slot, mine)| {
+            let link = &self.links[slot as usize];
             let own = link.end(mine);
             let other = link.end(mine.other());
             let open = other.state == EndState::Open && own.state == EndState::Open;
@@ -193,13 +196,13 @@ impl Network {
                 id: own.id,
                 peer: other.node as usize,
                 peer_id: open.then_some(other.id),
-                in_flight: link.ways[mine as usize].in_flight,
-                severed: link.ways.iter().any(|way| way.void),
+                in_flight: link.directions[mine as usize].in_flight,
+                severed: link.directions.iter().any(|direction| direction.close_lost),
             }
         })
     }
 
-    /// The node dials a list of addresses, one after the other.
+    /// Starts a dial from `node`, which tries the addresses in order.
     pub fn dial(
         &mut self,
         now: Instant,
@@ -209,66 +212,66 @@ impl Network {
         timeout: Duration,
         queue: &mut Queue<Happening>,
     ) {
-        let starts = u64::from(self.stations[node].starts);
+        let starts = u64::from(self.nodes[node].starts);
         let key = draw(starts << 32 | node as u64, Label::Latency, id.as_u64(), 0);
-        let dialler = End { node: node as u32, id, state: EndState::Dialling };
-        let nobody = End { node: u32::MAX, id: ConnectionId::accepted(0), state: EndState::Closed };
+        let dialer = End { node: node as u32, id, state: EndState::Dialing };
+        let no_listener =
+            End { node: u32::MAX, id: ConnectionId::accepted(0), state: EndState::Closed };
         let dial = Dial { addresses, timeout, attempt: 0, began: now };
-        let link = self.insert(key, [dialler, nobody], dial);
-        self.stations[node].links.insert(id, link.place);
+        let link = self.insert(key, [dialer, no_listener], dial);
+        self.nodes[node].links.insert(id, link.slot);
         self.try_address(now, link, queue);
     }
 
     fn insert(&mut self, key: u64, ends: [End; 2], dial: Dial) -> LinkRef {
-        let place = self.free.pop();
-        let generation = place.map_or(0, |place| self.links[place as usize].generation + 1);
+        let slot = self.free.pop();
+        let generation = slot.map_or(0, |slot| self.links[slot as usize].generation + 1);
         let link = Link {
             generation,
             key,
             packets: 0,
             ends,
-            ways: [Way::default(), Way::default()],
-            rare: Some(Box::new(Rare::of(dial))),
+            directions: [Direction::default(), Direction::default()],
+            cold: Some(Box::new(ColdState::of(dial))),
         };
-        let place = match place {
-            Some(place) => {
-                self.links[place as usize] = link;
-                place
+        let slot = match slot {
+            Some(slot) => {
+                self.links[slot as usize] = link;
+                slot
             }
             None => push(&mut self.links, link) as u32,
         };
-        LinkRef { place, generation }
+        LinkRef { slot, generation }
     }
 
     fn link(&mut self, link: LinkRef) -> Option<&mut Link> {
-        let found = &mut self.links[link.place as usize];
-        (found.generation == link.generation && !found.is_over()).then_some(found)
+        let found = &mut self.links[link.slot as usize];
+        (found.generation == link.generation && !found.is_closed()).then_some(found)
     }
 
     fn find(&self, node: usize, id: ConnectionId) -> Option<(LinkRef, Side)> {
-        let place = self.stations[node].links.place(id)?;
-        let generation = self.links[place as usize].generation;
-        Some((LinkRef { place, generation }, Side::of(id)))
+        let slot = self.nodes[node].links.slot(id)?;
+        let generation = self.links[slot as usize].generation;
+        Some((LinkRef { slot, generation }, Side::of(id)))
     }
 
     /// Whether the connection is open at this node, so that it may send.
     #[must_use]
     pub fn is_open(&self, node: usize, id: ConnectionId) -> bool {
         self.find(node, id).is_some_and(|(link, side)| {
-            self.links[link.place as usize].end(side).state == EndState::Open
+            self.links[link.slot as usize].end(side).state == EndState::Open
         })
     }
 
     /// The node at the other end of an established connection.
     pub(crate) fn peer_of(&self, node: usize, id: ConnectionId) -> Option<usize> {
         let (link, side) = self.find(node, id)?;
-        Some(self.links[link.place as usize].end(side.other()).node as usize)
+        Some(self.links[link.slot as usize].end(side.other()).node as usize)
     }
 
-    /// Ends one side of a connection. If the other side has ended too, the place in the table
-    /// becomes free.
+    /// Closes one end of a connection, and frees its slot if the other end is closed too.
     fn end(&mut self, link: LinkRef, side: Side) {
-        let found = &mut self.links[link.place as usize];
+        let found = &mut self.links[link.slot as usize];
         let end = found.end_mut(side);
         if end.state == EndState::Closed {
             return;
@@ -276,15 +279,15 @@ impl Network {
         end.state = EndState::Closed;
         let node = end.node as usize;
         let id = end.id;
-        if found.is_over() {
-            found.rare = None;
-            self.free.push(link.place);
+        if found.is_closed() {
+            found.cold = None;
+            self.free.push(link.slot);
         }
-        self.stations[node].links.remove(id);
+        self.nodes[node].links.remove(id);
     }
 
-    fn travel_time(&mut self, link: LinkRef, from: u32, to: u32) -> Duration {
-        let found = &mut self.links[link.place as usize];
+    fn sample_latency(&mut self, link: LinkRef, from: u32, to: u32) -> Duration {
+        let found = &mut self.links[link.slot as usize];
         found.packets += 1;
         let number = draw(self.seed, Label::Latency, found.key, u64::from(found.packets));
         self.options.latency.sample(self.seed, from as usize, to as usize, number)
@@ -307,7 +310,7 @@ impl Network {
         };
         match self.resolve(&address, key) {
             Some((to, _)) => {
-                let span = self.travel_time(link, from, to);
+                let span = self.sample_latency(link, from, to);
                 queue.push(now + span, Happening::Net(Signal::Knock(link)));
             }
             None => {
@@ -317,8 +320,8 @@ impl Network {
         }
     }
 
-    /// The first packet of a dial reaches the address, which accepts, refuses or ignores it.
-    fn knock(
+    /// Handles a dial's first packet at the address, which accepts, refuses or drops it.
+    fn on_dial_arrival(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -332,45 +335,46 @@ impl Network {
         let timeout = dial.timeout;
         let address = dial.addresses.get(dial.attempt)?.clone();
         let (to, listens) = self.resolve(&address, key)?;
-        let back = self.travel_time(link, to, from);
-        let lost = self.obstacles.blocks(from, to)
-            || self.obstacles.blocks(to, from)
-            || self.obstacles.is_black_hole(to)
+        let back = self.sample_latency(link, to, from);
+        let lost = self.faults.blocks(from, to)
+            || self.faults.blocks(to, from)
+            || self.faults.is_black_hole(to)
             || (now + back).since(began) > timeout;
         if lost {
             let next = Signal::NextAddress(link, OpenError::TimedOut);
             queue.push(began + timeout, Happening::Net(next));
             return None;
         }
-        if !listens || self.obstacles.refuses(to) {
+        if !listens || self.faults.refuses(to) {
             let next = Signal::NextAddress(link, OpenError::Refused);
             queue.push(now + back, Happening::Net(next));
             return None;
         }
-        let station = &mut self.stations[to as usize];
-        let id = ConnectionId::accepted(station.accepted);
-        station.accepted += 1;
-        station.links.insert(id, link.place);
+        let node_state = &mut self.nodes[to as usize];
+        let id = ConnectionId::accepted(node_state.accepted);
+        node_state.accepted += 1;
+        node_state.links.insert(id, link.slot);
         let listener = End { node: to, id, state: EndState::Open };
         *self.link(link)?.end_mut(Side::Listener) = listener;
-        self.links[link.place as usize].ways[Side::Listener as usize].last_arrival = now + back;
+        self.links[link.slot as usize].directions[Side::Listener as usize].last_arrival =
+            now + back;
         queue.push(now + back, Happening::Net(Signal::Answer(link)));
         Some((to as usize, Event::Accepted { connection: id }))
     }
 
-    fn answer(&mut self, link: LinkRef) -> Option<(usize, Event)> {
+    fn on_dial_accepted(&mut self, link: LinkRef) -> Option<(usize, Event)> {
         let end = self.link(link)?.end_mut(Side::Dialler);
-        if end.state != EndState::Dialling {
+        if end.state != EndState::Dialing {
             return None;
         }
         end.state = EndState::Open;
         let node = end.node as usize;
         let connection = end.id;
-        self.links[link.place as usize].end_dial();
+        self.links[link.slot as usize].end_dial();
         Some((node, Event::Opened { connection }))
     }
 
-    fn next_address(
+    fn on_address_failed(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -406,13 +410,12 @@ impl Network {
             | Signal::Congested(link, side)
             | Signal::Drained(link, side) => (link, *side),
         };
-        self.links[link.place as usize].end(side).node
+        self.links[link.slot as usize].end(side).node
     }
 
-    /// The place of a node's first connection. Asking for it brings the node's list of connections
-    /// into the cache.
-    pub(crate) fn first_place(&self, node: usize) -> Option<u32> {
-        self.stations[node].links.iter().next().map(|(place, _)| place)
+    /// The slot of a node's first connection. Used to prefetch the node's connection list.
+    pub(crate) fn first_slot(&self, node: usize) -> Option<u32> {
+        self.nodes[node].links.iter().next().map(|(slot, _)| slot)
     }
 
     /// Handles a signal that is due. Returns the event that results from it and its node, if any.
@@ -423,19 +426,21 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) -> Option<(usize, Event)> {
         match signal {
-            Signal::Knock(link) => self.knock(now, link, queue),
-            Signal::Answer(link) => self.answer(link),
-            Signal::NextAddress(link, error) => self.next_address(now, link, error, queue),
+            Signal::Knock(link) => self.on_dial_arrival(now, link, queue),
+            Signal::Answer(link) => self.on_dial_accepted(link),
+            Signal::NextAddress(link, error) => self.on_address_failed(now, link, error, queue),
             Signal::Arrive { link, from, number, size, frame } => {
-                let frame = self.parcels.take(frame)?;
-                self.arrive(now, link, from, number, size, frame, queue)
+                let frame = self.frames.take(frame)?;
+                self.on_frame_arrival(now, link, from, number, size, frame, queue)
             }
             Signal::Part { link, from, until } => {
-                self.arrive_in_part(now, link, from, until, queue)
+                self.on_partial_arrival(now, link, from, until, queue)
             }
-            Signal::Notice { link, from, reason } => self.notice(now, link, from, reason, queue),
+            Signal::Notice { link, from, reason } => {
+                self.on_close_arrival(now, link, from, reason, queue)
+            }
             Signal::Release(link, from) => self.release(now, link, from, queue),
-            Signal::GiveUp(link, side) => self.give_up(now, link, side, queue),
+            Signal::GiveUp(link, side) => self.on_retransmission_timeout(now, link, side, queue),
             Signal::Congested(link, side) => {
                 let end = self.open_end(link, side)?;
                 Some((end.0, Event::Congested { connection: end.1 }))

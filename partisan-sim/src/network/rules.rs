@@ -1,6 +1,6 @@
-//! Rules with which a test decides about every frame in the network.
+//! Rules that let a test drop, delay, duplicate or rewrite any frame in the network.
 //!
-//! To change just the messages of applications, as is also possible over TCP, use
+//! To affect only application messages, which also works over real TCP, use
 //! [`World::interpose`](crate::World::interpose).
 
 use std::fmt;
@@ -25,8 +25,8 @@ pub struct InFlight<'a> {
 }
 
 /// What happens to a frame. The verdicts are those of an interposer, but rules apply to every
-/// frame. TCP itself only passes or stalls frames. The other verdicts model worse networks than
-/// real ones.
+/// frame. TCP itself only delivers or stalls frames, so the other verdicts model a network that is
+/// worse than a real one.
 pub type Verdict = interposition::Verdict<Box<Frame>>;
 
 /// Decides what happens to a frame.

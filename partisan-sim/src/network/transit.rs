@@ -1,4 +1,4 @@
-//! Frames in flight: how they are sent, delivered, held up and released; and how connections close.
+//! Frames in flight: sending, delivery, stalls and their release, and the closing of connections.
 
 use partisan_proto::wire::Frame;
 use partisan_proto::{CloseReason, ConnectionId, Duration, Event, Instant};
@@ -10,16 +10,15 @@ use crate::network::rules::{InFlight, Verdict};
 use crate::world::Happening;
 use crate::world::queue::Queue;
 
-/// The longest delay of a frame on a slow line. Without this limit a line that is fast again would
-/// still be late.
-const SLOWEST: Duration = Duration::from_secs(5);
+/// The maximum queueing delay on a slow link. Without this cap, the backlog would keep delaying
+/// frames long after the link has recovered.
+const MAX_QUEUEING_DELAY: Duration = Duration::from_secs(5);
 
-/// How often a node is told that a long frame is arriving.
-const PART_EVERY: Duration = Duration::from_millis(500);
+/// How often a receiver gets `Event::Heard` while a large frame is arriving.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Network {
-    /// The node sends a frame of `size` bytes. Returns `false` if the connection is not open at the
-    /// node.
+    /// Sends a frame of `size` bytes. Returns `false` if the connection is not open at `node`.
     pub fn send(
         &mut self,
         now: Instant,
@@ -32,7 +31,7 @@ impl Network {
         let Some((link, side)) = self.find(node, id) else {
             return false;
         };
-        let found = &self.links[link.place as usize];
+        let found = &self.links[link.slot as usize];
         if found.end(side).state != EndState::Open {
             return false;
         }
@@ -66,63 +65,63 @@ impl Network {
         delay: Option<Duration>,
         queue: &mut Queue<Happening>,
     ) {
-        let found = &self.links[link.place as usize];
+        let found = &self.links[link.slot as usize];
         let from = found.end(side).node;
         let to = found.end(side.other()).node;
-        let span = self.travel_time(link, from, to);
-        let speed = self.obstacles.speed(from, to);
+        let span = self.sample_latency(link, from, to);
+        let speed = self.faults.speed(from, to);
         let capacity = self.options.capacity;
-        let found = &mut self.links[link.place as usize];
+        let found = &mut self.links[link.slot as usize];
         let mut ready = now;
         if let Some(speed) = speed {
             let line = Duration::from_nanos(u64::from(size) * 1_000_000_000 / speed);
-            let line_free = found.line_free_mut(side);
-            *line_free = ((*line_free).max(now) + line).min(now + SLOWEST);
-            ready = *line_free;
+            let busy_until = found.busy_until_mut(side);
+            *busy_until = ((*busy_until).max(now) + line).min(now + MAX_QUEUEING_DELAY);
+            ready = *busy_until;
         }
-        if self.obstacles.is_narrow(from, to) {
-            let line_free = found.line_free_mut(side);
-            let times = (now, *line_free);
-            let left = self.obstacles.leave_narrow((from, to), link.place, size, times);
-            *line_free = left.unwrap_or(times.1);
-            ready = ready.max(*line_free);
-            let first = times.1.max(now) + PART_EVERY;
+        if self.faults.is_narrow(from, to) {
+            let busy_until = found.busy_until_mut(side);
+            let times = (now, *busy_until);
+            let left = self.faults.transmit_limited((from, to), link.slot, size, times);
+            *busy_until = left.unwrap_or(times.1);
+            ready = ready.max(*busy_until);
+            let first = times.1.max(now) + PROGRESS_INTERVAL;
             let until = ready + span;
             if first < until {
                 queue.push(first, Happening::Net(Signal::Part { link, from: side, until }));
             }
         }
-        let way = found.way_mut(side);
+        let direction = found.direction_mut(side);
         let at = match delay {
             Some(delay) => ready + span + delay,
             None => {
-                way.last_arrival = way.last_arrival.max(ready + span);
-                way.last_arrival
+                direction.last_arrival = direction.last_arrival.max(ready + span);
+                direction.last_arrival
             }
         };
-        let number = way.sent;
-        way.sent += 1;
-        way.in_flight = way.in_flight.saturating_add(size);
-        let in_flight = way.in_flight;
-        let congested = way.congested;
+        let number = direction.sent;
+        direction.sent += 1;
+        direction.in_flight = direction.in_flight.saturating_add(size);
+        let in_flight = direction.in_flight;
+        let congested = direction.congested;
         if in_flight > capacity && !congested {
-            way.congested = true;
+            direction.congested = true;
             queue.push(now, Happening::Net(Signal::Congested(link, side)));
         }
         let control = !frame.has_payload();
-        let frame = self.parcels.put(frame);
+        let frame = self.frames.put(frame);
         queue.push(at, Happening::Net(Signal::Arrive { link, from: side, number, size, frame }));
         if control && in_flight > capacity.saturating_mul(4) {
-            // A driver without space for control frames closes the connection and reports the
-            // reason.
+            // Like a real driver, close the connection as stalled when even control frames no
+            // longer fit in the send queue.
             self.abort(now, link, side, queue);
             let reason = CloseReason::Stalled;
             queue.push(now, Happening::Net(Signal::Notice { link, from: side.other(), reason }));
         }
     }
 
-    /// A frame reaches the other end, or a fault in front of it.
-    pub(super) fn arrive(
+    /// Handles a frame's arrival. A fault may still drop it or hold it back.
+    pub(super) fn on_frame_arrival(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -135,26 +134,26 @@ impl Network {
         let found = self.link(link)?;
         let sender = found.end(from).node;
         let receiver = found.end(from.other()).node;
-        let cut = found.way_mut(from).cut;
+        let cut = found.direction_mut(from).cut;
         let is_held = found.is_held(from);
         if number >= cut {
-            self.start_give_up_timer(now, link, from, queue);
+            self.start_retransmission_timer(now, link, from, queue);
             return None;
         }
-        let blocked = self.obstacles.blocks(sender, receiver);
-        if blocked || is_held || self.obstacles.stalls(sender, receiver) {
-            let found = &mut self.links[link.place as usize];
+        let blocked = self.faults.blocks(sender, receiver);
+        if blocked || is_held || self.faults.stalls(sender, receiver) {
+            let found = &mut self.links[link.slot as usize];
             found.hold(from, Held::Frame { number, size, frame });
             if blocked {
-                self.start_give_up_timer(now, link, from, queue);
+                self.start_retransmission_timer(now, link, from, queue);
             }
             return None;
         }
-        self.take_in(now, link, from, size, frame, queue)
+        self.deliver_frame(now, link, from, size, frame, queue)
     }
 
-    /// A part of a long frame reaches the other end, or a fault in front of it.
-    pub(super) fn arrive_in_part(
+    /// Reports progress on a large frame to its receiver, unless a fault is holding it back.
+    pub(super) fn on_partial_arrival(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -168,17 +167,17 @@ impl Network {
         let found = self.link(link)?;
         let sender = found.end(from).node;
         let receiver = found.end(from.other()).node;
-        let is_stuck = found.is_held(from) || found.way_mut(from).cut != u32::MAX;
-        queue.push(now + PART_EVERY, Happening::Net(Signal::Part { link, from, until }));
-        if is_stuck || self.obstacles.hold_up(sender, receiver) {
+        let is_stuck = found.is_held(from) || found.direction_mut(from).cut != u32::MAX;
+        queue.push(now + PROGRESS_INTERVAL, Happening::Net(Signal::Part { link, from, until }));
+        if is_stuck || self.faults.is_obstructed(sender, receiver) {
             return None;
         }
         let (node, connection) = self.open_end(link, from.other())?;
         Some((node, Event::Heard { connection }))
     }
 
-    /// The end opposite to `from` reads a frame.
-    fn take_in(
+    /// Delivers a frame to the end opposite to `from`.
+    fn deliver_frame(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -189,11 +188,11 @@ impl Network {
     ) -> Option<(usize, Event)> {
         let half = self.options.capacity / 2;
         let found = self.link(link)?;
-        let way = found.way_mut(from);
-        way.arrived += 1;
-        way.in_flight = way.in_flight.saturating_sub(size);
-        if way.congested && way.in_flight <= half {
-            way.congested = false;
+        let direction = found.direction_mut(from);
+        direction.arrived += 1;
+        direction.in_flight = direction.in_flight.saturating_sub(size);
+        if direction.congested && direction.in_flight <= half {
+            direction.congested = false;
             queue.push(now, Happening::Net(Signal::Drained(link, from)));
         }
         let end = found.end(from.other());
@@ -201,43 +200,43 @@ impl Network {
         let connection = end.id;
         match end.state {
             EndState::Open => Some((node, Event::Received { connection, frame })),
-            EndState::Dialling => None,
+            EndState::Dialing => None,
             EndState::Closed => {
-                self.answer_for_closed_end(now, link, from, queue);
+                self.reset_from_closed_end(now, link, from, queue);
                 None
             }
         }
     }
 
-    /// A frame reached a closed end. A live machine answers that it has no such connection. A dead
-    /// machine does not answer.
-    fn answer_for_closed_end(
+    /// Handles a frame that reached a closed end. A live machine replies with a reset, as in TCP. A
+    /// dead one stays silent, so the sender times out.
+    fn reset_from_closed_end(
         &mut self,
         now: Instant,
         link: LinkRef,
         from: Side,
         queue: &mut Queue<Happening>,
     ) {
-        let end = self.links[link.place as usize].end(from.other());
+        let end = self.links[link.slot as usize].end(from.other());
         let dead = end.node;
-        let sender = self.links[link.place as usize].end(from).node;
-        if dead != u32::MAX && self.stations[dead as usize].alive {
-            let span = self.travel_time(link, dead, sender);
-            // The other end was not told when the connection ended. This answer is a new packet, so
-            // it is not void. It still arrives after everything that was sent before the end.
-            let way = self.links[link.place as usize].way_mut(from.other());
-            way.void = false;
-            let at = way.last_arrival.max(now + span);
+        let sender = self.links[link.slot as usize].end(from).node;
+        if dead != u32::MAX && self.nodes[dead as usize].alive {
+            let span = self.sample_latency(link, dead, sender);
+            // The original close notification may have been lost, but this reset is a new packet.
+            // It still arrives after everything that was sent before the close.
+            let direction = self.links[link.slot as usize].direction_mut(from.other());
+            direction.close_lost = false;
+            let at = direction.last_arrival.max(now + span);
             let reason = CloseReason::Broken;
             let notice = Signal::Notice { link, from: from.other(), reason };
             queue.push(at, Happening::Net(notice));
         } else {
-            self.start_give_up_timer(now, link, from, queue);
+            self.start_retransmission_timer(now, link, from, queue);
         }
     }
 
-    /// Starts the sender's time-out for stuck frames, unless it is already running.
-    fn start_give_up_timer(
+    /// Starts the sender's retransmission timeout, unless it is already running.
+    fn start_retransmission_timer(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -245,15 +244,15 @@ impl Network {
         queue: &mut Queue<Happening>,
     ) {
         let after = self.options.give_up_after;
-        let way = self.links[link.place as usize].way_mut(side);
-        if !way.giving_up {
-            way.giving_up = true;
+        let direction = self.links[link.slot as usize].direction_mut(side);
+        if !direction.timeout_armed {
+            direction.timeout_armed = true;
             queue.push(now + after, Happening::Net(Signal::GiveUp(link, side)));
         }
     }
 
-    /// The time-out for stuck frames has expired.
-    pub(super) fn give_up(
+    /// Breaks the connection if its frames are still stuck when the retransmission timeout expires.
+    pub(super) fn on_retransmission_timeout(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -269,11 +268,11 @@ impl Network {
         let connection = end.id;
         let state = end.state;
         let held = found.is_held(side);
-        let way = found.way_mut(side);
-        way.giving_up = false;
-        let lost = way.cut <= way.sent && way.cut != u32::MAX;
+        let direction = found.direction_mut(side);
+        direction.timeout_armed = false;
+        let lost = direction.cut <= direction.sent && direction.cut != u32::MAX;
         let stuck =
-            lost || other == EndState::Closed || (held && self.obstacles.blocks(sender, receiver));
+            lost || other == EndState::Closed || (held && self.faults.blocks(sender, receiver));
         if !stuck || state != EndState::Open {
             return None;
         }
@@ -282,7 +281,7 @@ impl Network {
         Some((node, Event::Closed { connection, reason: CloseReason::Broken }))
     }
 
-    /// Delivers the next held-up frame or notice, and schedules the one after it.
+    /// Delivers the next held frame or close notification, and schedules the one after it.
     pub(super) fn release(
         &mut self,
         now: Instant,
@@ -293,27 +292,29 @@ impl Network {
         let found = self.link(link)?;
         let sender = found.end(from).node;
         let receiver = found.end(from.other()).node;
-        found.way_mut(from).releasing = false;
-        if self.obstacles.hold_up(sender, receiver) {
+        found.direction_mut(from).releasing = false;
+        if self.faults.is_obstructed(sender, receiver) {
             return None;
         }
-        let found = &mut self.links[link.place as usize];
+        let found = &mut self.links[link.slot as usize];
         let next = found.next_held(from)?;
         let more = found.is_held(from);
-        let way = found.way_mut(from);
-        way.releasing = more;
-        let cut = way.cut;
+        let direction = found.direction_mut(from);
+        direction.releasing = more;
+        let cut = direction.cut;
         if more {
             queue.push(now, Happening::Net(Signal::Release(link, from)));
         }
         match next {
             Held::Frame { number, .. } if number >= cut => None,
-            Held::Frame { size, frame, .. } => self.take_in(now, link, from, size, frame, queue),
-            Held::Notice(reason) => self.learn(link, from.other(), reason),
+            Held::Frame { size, frame, .. } => {
+                self.deliver_frame(now, link, from, size, frame, queue)
+            }
+            Held::Notice(reason) => self.close_end_and_notify(link, from.other(), reason),
         }
     }
 
-    /// The node closes its end.
+    /// Closes a node's end, gracefully if `flush` is set. Returns `false` for an unknown `id`.
     pub fn close(
         &mut self,
         now: Instant,
@@ -327,7 +328,7 @@ impl Network {
         };
         if flush {
             let reason = CloseReason::ClosedByPeer;
-            self.announce(now, link, side, reason, queue);
+            self.send_close(now, link, side, reason, queue);
         } else {
             self.abort(now, link, side, queue);
         }
@@ -335,8 +336,7 @@ impl Network {
         true
     }
 
-    /// Ends a connection abruptly: a part of the frames in flight is lost, then the other end is
-    /// told.
+    /// Aborts a connection: some frames in flight may be lost, and then the other end is notified.
     pub(super) fn abort(
         &mut self,
         now: Instant,
@@ -344,28 +344,28 @@ impl Network {
         side: Side,
         queue: &mut Queue<Happening>,
     ) {
-        self.lose(link, side);
-        self.announce(now, link, side, CloseReason::ClosedByPeer, queue);
+        self.drop_in_flight(link, side);
+        self.send_close(now, link, side, CloseReason::ClosedByPeer, queue);
     }
 
-    /// Loses all, some or none of the frames in flight from `side`. The first ones survive.
-    pub(super) fn lose(&mut self, link: LinkRef, side: Side) {
+    /// Drops a random suffix of the frames in flight from `side`: all, some or none of them.
+    pub(super) fn drop_in_flight(&mut self, link: LinkRef, side: Side) {
         let seed = self.seed;
-        let found = &mut self.links[link.place as usize];
+        let found = &mut self.links[link.slot as usize];
         let key = found.key;
-        let way = found.way_mut(side);
+        let direction = found.direction_mut(side);
         let number = draw(seed, Label::PrefixLoss, key, side as u64);
-        let under_way = u64::from(way.sent.saturating_sub(way.arrived));
+        let in_flight = u64::from(direction.sent.saturating_sub(direction.arrived));
         let kept = match number % 3 {
-            0 => under_way,
+            0 => in_flight,
             1 => 0,
-            _ => scale(number, under_way + 1),
+            _ => scale(number, in_flight + 1),
         };
-        way.cut = way.cut.min(way.arrived + kept as u32);
+        direction.cut = direction.cut.min(direction.arrived + kept as u32);
     }
 
-    /// Tells the other end that the connection is over. The notice arrives after all frames.
-    pub(super) fn announce(
+    /// Sends a close notification to the other end. It arrives after all frames.
+    pub(super) fn send_close(
         &mut self,
         now: Instant,
         link: LinkRef,
@@ -373,21 +373,21 @@ impl Network {
         reason: CloseReason,
         queue: &mut Queue<Happening>,
     ) {
-        let found = &self.links[link.place as usize];
+        let found = &self.links[link.slot as usize];
         let from = found.end(side).node;
         let to = found.end(side.other()).node;
         if found.end(side.other()).state == EndState::Closed || to == u32::MAX {
             return;
         }
-        let span = self.travel_time(link, from, to);
-        let way = self.links[link.place as usize].way_mut(side);
-        way.last_arrival = way.last_arrival.max(now + span);
-        let at = way.last_arrival;
+        let span = self.sample_latency(link, from, to);
+        let direction = self.links[link.slot as usize].direction_mut(side);
+        direction.last_arrival = direction.last_arrival.max(now + span);
+        let at = direction.last_arrival;
         queue.push(at, Happening::Net(Signal::Notice { link, from: side, reason }));
     }
 
-    /// A notice that the connection is over reaches the other end, or a fault in front of it.
-    pub(super) fn notice(
+    /// Handles a close notification's arrival. A fault may still drop it or hold it back.
+    pub(super) fn on_close_arrival(
         &mut self,
         _now: Instant,
         link: LinkRef,
@@ -398,21 +398,22 @@ impl Network {
         let found = self.link(link)?;
         let sender = found.end(from).node;
         let receiver = found.end(from.other()).node;
-        // An end learns of a stalled connection from its own system, without the network.
+        // `Stalled` comes from the node's own driver, so network faults do not affect it.
         let local = reason == CloseReason::Stalled;
-        if found.way_mut(from).void && !local {
+        if found.direction_mut(from).close_lost && !local {
             return None;
         }
         let held = found.is_held(from);
-        let obstacle = held || self.obstacles.hold_up(sender, receiver);
+        let obstacle = held || self.faults.is_obstructed(sender, receiver);
         if obstacle && !local {
-            self.links[link.place as usize].hold(from, Held::Notice(reason));
+            self.links[link.slot as usize].hold(from, Held::Notice(reason));
             return None;
         }
-        self.learn(link, from.other(), reason)
+        self.close_end_and_notify(link, from.other(), reason)
     }
 
-    pub(super) fn learn(
+    /// Closes one end, and returns the event that reports this to its node.
+    pub(super) fn close_end_and_notify(
         &mut self,
         link: LinkRef,
         side: Side,
@@ -425,7 +426,7 @@ impl Network {
         self.end(link, side);
         match state {
             EndState::Open => Some((node, Event::Closed { connection, reason })),
-            EndState::Dialling => {
+            EndState::Dialing => {
                 let error = partisan_proto::OpenError::Refused;
                 Some((node, Event::OpenFailed { connection, error }))
             }

@@ -1,4 +1,4 @@
-//! The configuration of broadcasts in a scenario. The options are drawn, so that all are tested.
+//! The broadcast configuration of a scenario. It is randomized, so that sweeps cover all options.
 
 use partisan_proto::config::{BroadcastConfig, CacheConfig, ExchangeSelection, OwnTrees};
 use partisan_proto::{ChannelName, Duration};
@@ -7,11 +7,11 @@ use super::Scenario;
 use crate::draw::{Label, Stream};
 use crate::world::store;
 
-/// How long messages are kept: long enough for every message of a run to reach all nodes once the
-/// faults are healed.
-const KEPT: Duration = Duration::from_secs(600);
-/// After this time without a message a tree is forgotten.
-const IDLE: Duration = Duration::from_secs(60);
+/// How long messages stay cached: long enough for every message of a run to reach all nodes once
+/// the faults are healed.
+const CACHE_AGE: Duration = Duration::from_secs(600);
+/// A tree expires after this long without a message.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The configuration of every node; the default one if the scenario has no broadcasts.
 pub(super) fn config(scenario: &Scenario) -> BroadcastConfig {
@@ -20,8 +20,8 @@ pub(super) fn config(scenario: &Scenario) -> BroadcastConfig {
         return config;
     }
     let mut stream = Stream::new(scenario.seed, Label::Application, 0);
-    config.cache = CacheConfig { age: KEPT, ..config.cache };
-    config.idle_timeout = IDLE;
+    config.cache = CacheConfig { age: CACHE_AGE, ..config.cache };
+    config.idle_timeout = IDLE_TIMEOUT;
     config.heartbeats = !stream.one_in(4);
     config.own_trees = match stream.below(4) {
         0 => OwnTrees::Never,
@@ -31,15 +31,15 @@ pub(super) fn config(scenario: &Scenario) -> BroadcastConfig {
     if stream.one_in(4) {
         config.exchange.selection = ExchangeSelection::Normal;
     }
-    // Nodes of a small cluster have more neighbors than that, so the limit takes effect.
+    // Low enough to take effect even in a small cluster.
     if stream.one_in(4) {
         config.max_links = 4;
     }
     let mut options = store::options();
     if super::has_bulk(scenario) && stream.one_in(2) {
-        options.channel = ChannelName::new(super::BULK).expect("a short plain name is good");
+        options.channel = ChannelName::new(super::BULK).expect("the name is valid");
         let default = BroadcastConfig::DEFAULT_HANDLER;
-        let default = default.parse().expect("a constant name is a good one");
+        let default = default.parse().expect("the constant name is valid");
         let channel = options.channel.clone();
         config.handlers.entry(default).or_default().channel = channel;
     }

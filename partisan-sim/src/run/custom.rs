@@ -1,4 +1,4 @@
-//! An overlay from outside this workspace, as scenarios and the explorer take it.
+//! Describes a user-defined overlay to scenarios and to the model checker.
 
 use std::fmt::Debug;
 
@@ -12,19 +12,20 @@ use crate::world::trace::ShowMessage;
 /// Creates the manager of a node, at each of its starts. The options contain the stored state.
 pub type CreateManager = fn(&NodeOptions) -> Result<Box<dyn Manager>, ConfigError>;
 
-/// Judges the nodes of one cluster once it has settled, and says what is wrong.
+/// Checks the nodes of one cluster after it has converged, and describes any violation.
 pub type CheckOverlay = fn(&[&Node]) -> Result<(), String>;
 
 /// A custom manager or strategy, and the check of the overlay that it must build.
 ///
 /// A [scenario](Self::scenario) with it has the usual faults, workloads and safety checkers. After
-/// the faults, the live nodes must become one connected overlay that passes the check. Parts may
-/// never have met, so after two minutes a simulated operator joins those that are still apart, and
-/// [the report says so](super::Report::help). A node may then leave: the others must pass the check
-/// again, and so must that node alone.
+/// the faults, the live nodes must form one connected overlay that passes the check. Components may
+/// never have been in contact, so after two minutes a simulated operator joins those that are still
+/// disconnected, and [the report says so](super::Report::help). A node may then leave: the others
+/// must pass the check again, and so must that node alone.
 ///
-/// At last a node may be cut off for 15 s, and one dies for good. Each time the overlay must heal by
-/// itself within five minutes, unless it [needs an operator](Self::with_operator).
+/// Finally, one node may be partitioned away for 15 s, and one crashes permanently. Each time the
+/// overlay must heal itself within five minutes, unless it
+/// [needs an operator](Self::with_operator).
 ///
 /// The fields are plain functions, so that a scenario can be cloned and sent to other threads.
 #[derive(Clone, Copy, Debug)]
@@ -56,8 +57,9 @@ impl CustomOverlay {
         self
     }
 
-    /// States that the overlay does not heal by itself, as a full mesh keeps a dead member until it
-    /// is removed. The simulated operator then also removes dead nodes, and helps after every fault.
+    /// Declares that the overlay does not heal itself. A full mesh, for example, keeps a dead
+    /// member until it is removed. The simulated operator then also removes dead nodes, and
+    /// intervenes after every fault.
     #[must_use]
     pub const fn with_operator(mut self) -> Self {
         self.needs_operator = true;

@@ -53,13 +53,13 @@ pub(super) fn add_node(
     }
 }
 
-/// How many nodes are servers in a client-server cluster. The first nodes are.
+/// The number of servers in a client-server cluster. They are the lowest-numbered nodes.
 pub(super) fn servers(nodes: usize) -> usize {
     (nodes / 3).max(2)
 }
 
-/// The peers that a node of the static manager lists: the next node and some others. The lists of
-/// two nodes need not agree.
+/// A node's peer list under the static manager: the next node and some random others. The lists
+/// need not be symmetric.
 fn listed(scenario: &Scenario, number: usize) -> Vec<StaticPeer> {
     let others = (0..scenario.nodes).filter(|other| *other != number);
     let next = (number + 1) % scenario.nodes.max(1);
@@ -69,7 +69,7 @@ fn listed(scenario: &Scenario, number: usize) -> Vec<StaticPeer> {
         *other == next || draw(scenario.seed, Label::Bootstrap, 1, pair).is_multiple_of(few)
     };
     let peer = |other| StaticPeer {
-        name: format!("n{other}@sim").parse().expect("a short plain name is good"),
+        name: format!("n{other}@sim").parse().expect("the name is valid"),
         addresses: vec![address(other)],
     };
     others.filter(drawn).map(peer).collect()

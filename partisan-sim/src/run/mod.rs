@@ -1,4 +1,9 @@
 //! A whole run: form a cluster, inject faults, heal them, and check that the cluster recovers.
+//!
+//! A [`Scenario`] runs in two phases. In the fault phase, the nodes form a cluster and execute a
+//! [`workload`] under a random [`fault`] schedule, while checkers verify safety at each step. In
+//! the recovery phase, all faults are healed and liveness is checked. [`sweep`] runs many seeds,
+//! and [`shrink`] minimizes a run that fails.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -17,7 +22,7 @@ use crate::run::story::Story;
 use crate::run::workload::{Bootstrap, Load, Sends, Work, draw_relays, draw_work};
 use crate::world::naming::NodeNames;
 use crate::world::node_name;
-use crate::world::trace::{HELP, Trace};
+use crate::world::trace::{INTERVENTION_PREFIX, Trace};
 use crate::world::{Filter, Wire, World, WorldOptions};
 
 mod broadcasts;
@@ -42,15 +47,14 @@ pub use sweep::{Swept, sweep};
 #[cfg(feature = "services")]
 pub(crate) use sweep::{number_in, selected};
 
-/// Clusters above this size are checked by samples only, since the cost of checking a full mesh is
-/// quadratic.
+/// Larger clusters are only spot-checked, because checking a full mesh takes quadratic time.
 const LARGE: usize = 300;
 
 /// The faults that delay messages but must not lose any.
-const SLOWING: [FaultClass; 2] = [FaultClass::LongMessage, FaultClass::Receiver];
+const LOSSLESS_FAULTS: [FaultClass; 2] = [FaultClass::LongMessage, FaultClass::Receiver];
 
-/// The trace of a run with at most this many faults, such as a shrunk one, shows the events around them.
-const FEW_FAULTS: usize = 6;
+/// A run with at most this many faults, such as a shrunk one, gets a trace excerpt around each.
+const MAX_EXCERPTED_FAULTS: usize = 6;
 
 /// The channel that has several lanes.
 const BULK: &str = "bulk";
@@ -66,15 +70,15 @@ pub struct Scenario {
     pub manager: ManagerConfig,
     /// A custom manager that runs in its place. See [`CustomOverlay::scenario`].
     pub overlay: Option<CustomOverlay>,
-    /// How long the first part of the run lasts, in which the cluster forms, works and has faults.
+    /// The length of the fault phase, in which the cluster forms and runs its workload.
     pub span: Duration,
     /// Which faults may happen.
     pub faults: Vec<FaultClass>,
     /// What the applications do.
     pub load: Load,
-    /// How the cluster is formed. If `None`, this is drawn.
+    /// How the cluster is formed. If `None`, it is chosen at random.
     pub bootstrap: Option<Bootstrap>,
-    /// A fixed scenario in addition to the drawn faults.
+    /// A scripted scenario that runs in addition to the random faults.
     pub story: Option<Story>,
     /// How long packets take from node to node.
     pub latency: Latency,
@@ -86,12 +90,12 @@ pub struct Scenario {
     pub without_faults: Vec<usize>,
     /// The planned work to leave out, by its index in the plan.
     pub without_work: Vec<usize>,
-    /// How many of the last lines of the trace to keep, and the only node to trace, if set. A run with up to
-    /// six faults also keeps the lines around each of them.
+    /// Enables the trace: how many of its last lines to keep, and optionally the only node to
+    /// trace. A run with up to six faults also keeps the lines around each fault.
     pub trace: Option<(usize, Option<usize>)>,
     /// Which events the trace has. By default all but pings and timers.
     pub filter: Filter,
-    /// The settings file of a service, whose keys replace the choices of the scenario.
+    /// The settings file of a service, whose settings override those of the scenario.
     pub settings: Option<SettingsFile>,
     /// Functions that measure the memory in use.
     pub memory: Option<MemoryProbe>,
@@ -154,11 +158,11 @@ pub struct Report {
     pub formed_seconds: Option<f64>,
     /// The peak of memory use in bytes, if it is measured.
     pub peak_bytes: usize,
-    /// Bytes in use per node at the end of the first part, if this is measured.
+    /// Bytes in use per node at the end of the fault phase, if this is measured.
     pub bytes_per_node: usize,
     /// How many faults were planned.
     pub planned_faults: usize,
-    /// How much work was planned.
+    /// How many workload operations were planned.
     pub planned_work: usize,
     /// The violations that were found.
     pub violations: Vec<Violation>,
@@ -174,10 +178,12 @@ impl Report {
         self.events as f64 / self.wall_seconds.max(1e-9)
     }
 
-    /// What the simulated operator had to do for a [`CustomOverlay`], one line for each deed.
+    /// The simulated operator's interventions in a [`CustomOverlay`], one line for each.
+    #[doc(alias = "operator interventions")]
     pub fn help(&self) -> impl Iterator<Item = &str> {
-        let is_help =
-            |line: &&str| line.split_once(" ** ").is_some_and(|(_, note)| note.starts_with(HELP));
+        let is_help = |line: &&str| {
+            line.split_once(" ** ").is_some_and(|(_, note)| note.starts_with(INTERVENTION_PREFIX))
+        };
         self.trace.iter().map(String::as_str).filter(is_help)
     }
 
@@ -188,12 +194,13 @@ impl Report {
     }
 }
 
-/// The faults and the work of a run, as planned from the seed.
+/// The schedule of a run: its faults and workload operations, as generated from the seed.
+#[doc(alias = "schedule")]
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The faults, by time.
     pub faults: Vec<(Instant, Fault)>,
-    /// The work besides the bootstrap, by time.
+    /// The workload operations after the bootstrap, by time.
     pub work: Vec<(Instant, Work)>,
     /// The joins that form the cluster.
     pub bootstrap: Vec<(Instant, Work)>,
@@ -208,7 +215,7 @@ impl Plan {
 }
 
 impl Scenario {
-    /// The faults and the work that the seed gives.
+    /// Generates the schedule of faults and workload operations from the seed.
     #[must_use]
     pub fn plan(&self) -> Plan {
         let (mut plan, sends) = self.plan_and_sends();
@@ -216,7 +223,7 @@ impl Scenario {
         plan
     }
 
-    /// The planned faults that strike: all but those of [`Scenario::without_faults`].
+    /// The faults that are injected: all planned ones except [`Scenario::without_faults`].
     #[must_use]
     pub fn faults_left(&self) -> Vec<(Instant, Fault)> {
         let faults = self.plan_and_sends().0.faults.into_iter().enumerate();
@@ -254,7 +261,7 @@ impl Scenario {
     /// to the built-in ones.
     #[must_use]
     pub fn config(&self) -> Arc<Config> {
-        let bulk = ChannelName::new(BULK).expect("a short plain name is good");
+        let bulk = ChannelName::new(BULK).expect("the name is valid");
         let several = has_bulk(self).then_some((bulk, ChannelOptions::lanes(3)));
         let more = several.into_iter().chain(processes::channels(self));
         let mut manager = self.manager.clone();
@@ -262,16 +269,17 @@ impl Scenario {
             && self.nodes > LARGE
             && self.faults.is_empty()
         {
-            // No node restarts in this case, and the stored state would be most of the memory.
+            // No node restarts without faults, and the persisted state would dominate memory use.
             Arc::make_mut(hyparview).store_interval = Duration::ZERO;
         }
-        // Only where a node is absent: short memories also hide a removal that does not spread.
+        // Shorten tombstones only if the run has an absence fault, because their early expiry would
+        // also hide a removal that fails to propagate.
         if self.faults.contains(&FaultClass::Absence)
             && !draw_faults(self.seed, self.nodes, self.span, &[FaultClass::Absence]).is_empty()
         {
-            specs::shorten_memories(&mut manager);
+            specs::shorten_tombstones(&mut manager);
         }
-        // Every fourth cluster has a secret, so its connections turn to TLS.
+        // One cluster in four has a secret, so that its connections upgrade to TLS.
         let secret = self.checks && crate::draw::mix(self.seed ^ 0x715).is_multiple_of(4);
         let secret = secret.then(|| Secret("a secret of simulated nodes".into()));
         let mut config = Config {
@@ -295,8 +303,8 @@ impl Scenario {
         self.run_watched(&mut |_| {})
     }
 
-    /// Like [`Scenario::run`], but repeats a run without violations. It is a violation if the two
-    /// runs differ.
+    /// Like [`Scenario::run`], but checks determinism: a run without violations is repeated, and it
+    /// is a violation if the two runs differ.
     #[must_use]
     pub fn run_twice(&self) -> Report {
         let mut report = self.run();
@@ -325,7 +333,7 @@ impl Scenario {
             report.planned_work = plan.work.len() + sends.len();
             let mut world = self.world_with((plan, sends), &ledger, &truth);
             let formed = || report.formed_seconds = Some(began.elapsed().as_secs_f64());
-            self.first_part(&mut world, progress, formed);
+            self.run_fault_phase(&mut world, progress, formed);
             if let Some(memory) = self.memory {
                 let used = (memory.in_use)().saturating_sub(before);
                 report.bytes_per_node = used / self.nodes.max(1);
@@ -388,7 +396,7 @@ impl Scenario {
         }
         if self.checks {
             managers::watch(&self.manager, &mut world, ledger);
-            if self.faults.iter().any(|class| SLOWING.contains(class)) {
+            if self.faults.iter().any(|class| LOSSLESS_FAULTS.contains(class)) {
                 world.check(check::Arrivals::default());
             }
             if self.load == Load::Processes {
@@ -427,7 +435,7 @@ impl Scenario {
 
     /// Runs the bootstrap, the work and the faults, and stops at the first violation. Calls
     /// `formed` when the cluster has formed.
-    fn first_part(
+    fn run_fault_phase(
         &self,
         world: &mut World,
         progress: &mut dyn FnMut(&World),
@@ -436,14 +444,14 @@ impl Scenario {
         let end = Instant::ZERO + self.span;
         let mut count = 0_u32;
         let mut formed = Some(formed);
-        let mut look = Instant::ZERO;
+        let mut next_check = Instant::ZERO;
         while world.violations().is_empty() && world.advance(end) {
             count = count.wrapping_add(1);
             if count.is_multiple_of(100_000) {
                 progress(world);
             }
-            if world.now() >= look {
-                look = world.now() + Duration::from_secs(1);
+            if world.now() >= next_check {
+                next_check = world.now() + Duration::from_secs(1);
                 if formed.is_some()
                     && has_formed(world)
                     && let Some(formed) = formed.take()
@@ -456,8 +464,8 @@ impl Scenario {
 
     /// The command line that repeats this run.
     ///
-    /// The program `partisan-sim` knows no custom overlay. For one of those, this is the command of
-    /// the running program, with the variable that lets each [`sweep`] run this seed alone.
+    /// The `partisan-sim` binary cannot run a custom overlay. For one of those, this is the current
+    /// program's command line, with the variable that restricts each [`sweep`] to this seed.
     #[must_use]
     pub fn command(&self, binary_arguments: &str) -> String {
         if self.overlay.is_some() {
@@ -476,16 +484,17 @@ impl Scenario {
     }
 }
 
-/// Adds the trace to a report. Trace and violations call each node by its number.
+/// Adds the trace to a report, and replaces node IDs with node numbers in trace and violations.
 fn name_nodes(scenario: &Scenario, report: &mut Report, world: &World) {
-    report.trace = world.help.lines().map(str::to_owned).collect();
+    report.trace = world.interventions.lines().map(str::to_owned).collect();
     if world.trace.is_none() && report.violations.is_empty() {
         return;
     }
     let name = |number| (node_name(number).id(), format!("node {number}"));
     let names = NodeNames::new((0..world.hosts().len()).map(name));
     if let Some((trace, (count, _))) = world.trace.as_ref().zip(scenario.trace) {
-        let lines = trace.report(count, scenario.faults_left().len() <= FEW_FAULTS, &names);
+        let lines =
+            trace.report(count, scenario.faults_left().len() <= MAX_EXCERPTED_FAULTS, &names);
         report.trace.retain(|help| !lines.contains(help));
         let nodes: Vec<_> = (0..world.hosts().len()).map(|number| number.to_string()).collect();
         report.trace.extend(scenario.filter.unknown_node(&nodes));

@@ -9,9 +9,9 @@ use crate::run::workload::{Load, processes};
 /// The channel on which only the newest message is delivered.
 const NEWEST: &str = "newest";
 
-/// The channel that the process workload needs in addition.
+/// The extra channel that the process workload needs.
 pub(super) fn channels(scenario: &Scenario) -> Option<(ChannelName, ChannelOptions)> {
-    let newest = ChannelName::new(NEWEST).expect("a short plain name is good");
+    let newest = ChannelName::new(NEWEST).expect("the name is valid");
     let options = ChannelOptions { monotonic: true, ..ChannelOptions::default() };
     (scenario.load == Load::Processes).then_some((newest, options))
 }
@@ -19,10 +19,10 @@ pub(super) fn channels(scenario: &Scenario) -> Option<(ChannelName, ChannelOptio
 /// How many calls each node serves. With the process workload the limit is low, so that some calls
 /// exceed it.
 pub(super) fn calls(scenario: &Scenario) -> CallConfig {
-    let most = CallConfig::default();
+    let defaults = CallConfig::default();
     match scenario.load {
-        Load::Processes => CallConfig { max_served: 4, ..most },
-        _ => most,
+        Load::Processes => CallConfig { max_served: 4, ..defaults },
+        _ => defaults,
     }
 }
 
@@ -31,7 +31,7 @@ pub(super) fn delivery(scenario: &Scenario) -> DeliveryConfig {
     if scenario.load != Load::Processes {
         return DeliveryConfig::default();
     }
-    // The time-outs are short, so that messages expire while the faults last.
+    // The timeouts are short, so that messages expire while faults are still active.
     DeliveryConfig {
         labels: processes::labels(),
         expire_after: Duration::from_secs(20),

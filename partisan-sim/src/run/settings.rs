@@ -6,8 +6,8 @@ use partisan_proto::Config;
 use partisan_proto::config::ManagerConfig;
 use toml::{Table, Value};
 
-/// The keys that a scenario needs for itself, by their tables.
-const OF_SCENARIO: [(Option<&str>, &str); 7] = [
+/// The settings that a file cannot override, as (table, key) pairs.
+const RESERVED_SETTINGS: [(Option<&str>, &str); 7] = [
     (None, "manager"),
     (None, "channels"),
     (None, "secret"),
@@ -21,11 +21,11 @@ const TABLES: [&str; 6] = ["app", "config", "discovery", "driver", "leases", "tl
 
 /// The `[config]` table of a settings file, for [`Scenario::settings`](super::Scenario::settings).
 ///
-/// Each key that the file writes replaces the scenario's choice. The exceptions are the secrets, channels,
-/// broadcast handlers and cache, causal labels and the static manager's list, because the workloads bring their own.
-/// As in a `Service`, sessions
-/// on demand are on where the overlay needs them, unless the file says otherwise. All other tables concern
-/// machines and services, and are ignored.
+/// Each setting in the file overrides the scenario's choice. The exceptions are the secrets,
+/// channels, broadcast handlers and cache, causal labels and the static manager's peer list,
+/// because the workloads bring their own. As in a `Service`, sessions on demand are enabled if the
+/// overlay needs them, unless the file disables them. All other tables concern machines and
+/// services, and are ignored.
 ///
 /// ```
 /// use partisan_sim::Scenario;
@@ -40,12 +40,12 @@ const TABLES: [&str; 6] = ["app", "config", "discovery", "driver", "leases", "tl
 #[derive(Clone, Debug)]
 pub struct SettingsFile {
     written: Table,
-    /// The written tables with their defaults.
+    /// The tables that appear in the file, with defaults filled in for their other settings.
     complete: Table,
     manager: Option<ManagerConfig>,
 }
 
-/// Why a text is no [`SettingsFile`]. The message names the key or the line.
+/// The error from parsing a [`SettingsFile`]. The message names the setting or the line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct SettingsError(String);
@@ -59,14 +59,15 @@ impl SettingsFile {
 
     pub(super) fn apply(&self, mut config: Config) -> Config {
         config.on_demand.enabled |= config.manager.needs_sessions_on_demand();
-        // No file can name a custom manager.
+        // Keep the manager out of the TOML round trip, because a custom one cannot be serialized.
         let manager = std::mem::take(&mut config.manager);
         let mut table = Table::try_from(config).expect("every configuration can be written");
         let mut with = |keys| -> Config {
             merge(&mut table, keys);
             table.clone().try_into().expect("each key has been read before")
         };
-        // A written key may conflict with another that the scenario has changed. Then its defaults apply too.
+        // A setting from the file may conflict with one that the scenario has changed. In that case
+        // the rest of its table is reset to the defaults.
         let config = Some(with(&self.written)).filter(|it| it.validate().is_ok());
         Config { manager, ..config.unwrap_or_else(|| with(&self.complete)) }
     }
@@ -102,16 +103,16 @@ impl FromStr for SettingsFile {
         let mut complete = Table::try_from(&config).expect("every configuration can be written");
         complete.retain(|key, _| written.contains_key(key));
         if let ManagerConfig::Static(fixed) = &mut config.manager {
-            // The lists of the simulated nodes do not agree.
+            // The peer lists of simulated nodes are not symmetric.
             fixed.refuse_unlisted = false;
         }
         let manager = written.contains_key("manager").then_some(config.manager);
-        [&mut written, &mut complete].into_iter().for_each(remove_keys_of_scenario);
+        [&mut written, &mut complete].into_iter().for_each(remove_reserved_settings);
         Ok(Self { written, complete, manager })
     }
 }
 
-/// Names the line of an error without quoting it, because it may hold a secret.
+/// Reports an error by line number without quoting the line, because it may hold a secret.
 fn explain(text: &str, error: &toml::de::Error) -> SettingsError {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     let is_secret = before.rsplit('\n').next().is_some_and(|line| line.contains("secret"))
@@ -120,8 +121,8 @@ fn explain(text: &str, error: &toml::de::Error) -> SettingsError {
     SettingsError(format!("line {}: {cause}", before.matches('\n').count() + 1))
 }
 
-fn remove_keys_of_scenario(config: &mut Table) {
-    for (table, key) in OF_SCENARIO {
+fn remove_reserved_settings(config: &mut Table) {
+    for (table, key) in RESERVED_SETTINGS {
         let table = match table {
             Some(name) => config.get_mut(name).and_then(Value::as_table_mut),
             None => Some(&mut *config),
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn written_keys_replace_those_of_the_scenario_and_nothing_else_changes() {
+    fn a_file_overrides_only_the_settings_that_it_contains() {
         for (seed, load) in (0..12).zip([Load::Processes, Load::Broadcast].into_iter().cycle()) {
             let scenario = Scenario { seed, load, ..Scenario::default() };
             let mut expected = Config::clone(&scenario.config());
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named_without_its_line_of_text() {
+    fn an_error_names_its_line_without_quoting_it() {
         let error = |text: &str| text.parse::<SettingsFile>().unwrap_err().to_string();
         assert!(error("[config]\n\nrelais = 1").starts_with("line 3: unknown field `relais`"));
         assert!(error("config.connections.max_frame = 1").contains("connections.max_frame"));
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_conflicts_with_the_scenario_brings_the_defaults_of_its_table() {
+    fn a_conflicting_setting_resets_its_table_to_the_defaults() {
         let scenario = Scenario { load: Load::Processes, ..Scenario::default() };
         let config = with("config.delivery.expire_after = '50s'", &scenario);
         assert_eq!((config.validate(), config.delivery.expire_after.as_secs()), (Ok(()), 50));

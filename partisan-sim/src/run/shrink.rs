@@ -1,4 +1,4 @@
-//! Shrinks failing runs: leaves out faults and work as long as the run still fails in the same way.
+//! Shrinks a failing run by dropping faults and operations while it still fails in the same way.
 
 use partisan_proto::types::ordered::OrderedSet;
 
@@ -40,8 +40,8 @@ fn complement(count: usize, of: &[usize]) -> Vec<usize> {
     (0..count).filter(|number| !of.contains(number)).collect()
 }
 
-/// The flag of `partisan-sim replay` that leaves these of `count` planned items out. It lists either
-/// those or the others, whichever is shorter.
+/// The `partisan-sim replay` flag that omits the items in `without`, out of `count` planned ones.
+/// It lists either the dropped or the kept items, whichever is shorter.
 pub(super) fn selection(what: &str, count: usize, without: &[usize]) -> String {
     if without.is_empty() {
         return String::new();

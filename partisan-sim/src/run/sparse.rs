@@ -20,7 +20,7 @@ use crate::network::{NetworkOptions, address};
 use crate::run::{MemoryProbe, Report};
 use crate::world::{FIRST_MILLISECOND, Wire, World, WorldOptions};
 
-/// How many peers each node has. A few nodes have less, because an edge was drawn twice.
+/// The number of peers per node. A few nodes have fewer, because an edge was generated twice.
 pub const DEGREE: usize = 5;
 
 /// How often each node sends a message to one of its peers.
@@ -71,7 +71,7 @@ impl Sparse {
     }
 
     /// The same world with another network and another configuration. The overlay is ideal for
-    /// measuring broadcasts: every node has the same number of neighbors, drawn uniformly.
+    /// measuring broadcasts: every node has the same number of neighbors, chosen uniformly.
     #[must_use]
     pub fn world_with(&self, config: Config, network: NetworkOptions) -> World {
         let config = Arc::new(config);
@@ -90,7 +90,7 @@ impl Sparse {
                 let stream = Stream::new(seed, Label::Work, node as u64);
                 let graph = graph.clone();
                 let peers = Vec::with_capacity(graph[node].len());
-                Box::new(FixedPeers { graph, node, stream, peers, me: None, heard: 0 })
+                Box::new(FixedPeers { graph, node, stream, peers, me: None, received: 0 })
             };
             world.add_node_with(config.clone(), Some(Rc::new(maker)));
         }
@@ -123,7 +123,7 @@ fn graph(seed: u64, nodes: usize) -> Vec<Box<[u32]>> {
     peers.into_iter().map(Vec::into_boxed_slice).collect()
 }
 
-/// A manager that stays connected to fixed peers and knows no other nodes.
+/// A manager that stays connected to fixed peers and tracks no other members.
 #[derive(Debug)]
 struct FixedPeers {
     graph: Arc<[Box<[u32]>]>,
@@ -131,12 +131,12 @@ struct FixedPeers {
     stream: Stream,
     peers: Vec<NodeId>,
     me: Option<Member>,
-    heard: u64,
+    received: u64,
 }
 
 impl FixedPeers {
     fn keep(&mut self, cx: &mut Context<'_>, peer: u32) {
-        let name = NodeName::new(&format!("n{peer}@sim")).expect("a short plain name is good");
+        let name = NodeName::new(&format!("n{peer}@sim")).expect("the name is valid");
         let node = name.id();
         self.peers.push(node);
         let addresses: Vec<Address> = vec![address(peer as usize)];
@@ -182,7 +182,7 @@ impl Manager for FixedPeers {
         _: Instance,
         _: ControlMessage,
     ) -> Result<(), Box<ControlMessage>> {
-        self.heard += 1;
+        self.received += 1;
         Ok(())
     }
 
@@ -205,7 +205,7 @@ impl Manager for FixedPeers {
     }
 
     fn fingerprint(&self) -> u64 {
-        self.heard
+        self.received
     }
 }
 

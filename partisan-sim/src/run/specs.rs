@@ -1,5 +1,5 @@
-//! Differences between the nodes of one run: channels and advertised addresses. Also short memories
-//! of removed nodes.
+//! Heterogeneous nodes: random lane counts and advertised addresses for each node. Also shortens
+//! the lifetime of tombstones.
 
 use std::sync::Arc;
 
@@ -13,16 +13,16 @@ use crate::run::fault::FaultClass;
 use crate::world::World;
 
 /// The maximum number of lanes of a channel.
-const LANES: usize = 4;
+const MAX_LANES: usize = 4;
 /// The maximum number of addresses that a node advertises besides its own.
-const MORE_ADDRESSES: usize = 3;
+const MAX_EXTRA_ADDRESSES: usize = 3;
 /// A host number that no node has.
-const NOWHERE: usize = 0x00ff_ffff;
+const UNUSED_HOST: usize = 0x00ff_ffff;
 
 /// Returns the configuration of one node, and sets the addresses that it advertises.
 ///
-/// At most one node advertises no address, since two such nodes could never connect to each other.
-/// A server always advertises its address, since clients could not find it otherwise.
+/// At most one node advertises no address, because two such nodes could never connect.
+/// A server always advertises its address, because clients could not find it otherwise.
 pub(super) fn config(
     scenario: &Scenario,
     world: &mut World,
@@ -40,14 +40,14 @@ pub(super) fn config(
     if silent == Some(number) && !server {
         world.tell_addresses(number, None);
     } else {
-        let count = stream.below(MORE_ADDRESSES + 1);
-        let more = (0..count).map(|_| useless(&mut stream, number)).collect();
+        let count = stream.below(MAX_EXTRA_ADDRESSES + 1);
+        let more = (0..count).map(|_| unreachable_address(&mut stream, number)).collect();
         world.tell_addresses(number, Some(more));
     }
     let lanes = |(_, name, options): (_, &ChannelName, ChannelOptions)| {
         let parallelism = match name.as_str() {
             Channels::MEMBERSHIP => 1,
-            _ => 1 + stream.below(LANES) as u8,
+            _ => 1 + stream.below(MAX_LANES) as u8,
         };
         (name.clone(), ChannelOptions { parallelism, ..options })
     };
@@ -56,17 +56,17 @@ pub(super) fn config(
     Arc::new(Config { channels, ..Config::clone(config) })
 }
 
-/// An address that refuses dials, or one that does not answer.
-fn useless(stream: &mut Stream, number: usize) -> Address {
+/// Generates an address that refuses dials, or one that silently drops them.
+fn unreachable_address(stream: &mut Stream, number: usize) -> Address {
     match stream.one_in(4) {
-        true => Address { port: 1 + stream.below(9) as u16, ..address(NOWHERE) },
+        true => Address { port: 1 + stream.below(9) as u16, ..address(UNUSED_HOST) },
         false => Address { port: 1 + stream.below(9) as u16, ..address(number) },
     }
 }
 
-/// Makes nodes forget removed and unreachable members before an absence ends, but not within the
-/// longest pause or partition.
-pub(super) fn shorten_memories(manager: &mut ManagerConfig) {
+/// Makes nodes evict removed and unreachable members before an absence fault ends, but not within
+/// the longest pause or partition.
+pub(super) fn shorten_tombstones(manager: &mut ManagerConfig) {
     let spread = Duration::from_secs(5);
     let memory = Duration::from_secs(22);
     match manager {

@@ -1,7 +1,7 @@
-//! Named scenarios, as in the papers: how a cluster is formed and which faults it has.
+//! Scripted scenarios, as in the papers: how a cluster forms, and which faults it suffers.
 //!
-//! Other faults are drawn by class. A story plans exact ones: for example, a percentage of the
-//! nodes that dies at once, or that is replaced each minute.
+//! Ordinary faults are generated at random by class. A [`Story`] prescribes them: for example, a
+//! percentage of the nodes that crashes at once, or that is replaced each minute.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,8 @@ use crate::run::fault::Fault;
 use crate::run::workload::{Bootstrap, Work};
 use crate::world::Restart;
 
-/// A named scenario.
+/// A named, scripted scenario.
+#[doc(alias = "scripted scenario")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Story {
     /// All nodes join one node, one after the other. No faults.
@@ -25,9 +26,9 @@ pub enum Story {
     Random,
     /// All nodes join one node at once. No faults.
     FlashCrowd,
-    /// This percentage of the nodes dies at the same time, halfway through the run, and stays dead.
+    /// This percentage of the nodes crashes simultaneously, halfway through the run, for good.
     MassFailure(u8),
-    /// During the last three quarters of the run, this percentage of the nodes dies each minute.
+    /// During the last three quarters of the run, this percentage of the nodes crashes each minute.
     /// Each is replaced a few seconds later by a node with the same name and no stored state, which
     /// joins again.
     Churn(u8),
@@ -86,7 +87,7 @@ pub struct Plan {
     pub work: Vec<(Instant, Work)>,
 }
 
-/// Draws different nodes.
+/// Picks `count` distinct nodes at random.
 fn victims(stream: &mut Stream, nodes: usize, count: usize) -> Vec<usize> {
     let mut all: Vec<_> = (0..nodes).collect();
     for i in 0..count.min(nodes) {
@@ -97,8 +98,8 @@ fn victims(stream: &mut Stream, nodes: usize, count: usize) -> Vec<usize> {
     all
 }
 
-/// Plans that in each minute between two times this percentage of the nodes dies and is replaced,
-/// as in [`Story::Churn`].
+/// Schedules churn between `begin` and `end`: each minute, `percent` of the nodes crash and are
+/// replaced, as in [`Story::Churn`].
 pub(crate) fn churn(
     stream: &mut Stream,
     nodes: usize,
@@ -149,7 +150,7 @@ impl FromStr for Story {
             Some((name, percent)) => {
                 let percent = percent.trim_end_matches('%').parse().ok();
                 let percent = percent.filter(|percent| *percent <= 100);
-                (name, Some(percent.ok_or("write a percentage up to 100 behind the `=`")?))
+                (name, Some(percent.ok_or("write a percentage up to 100 after the `=`")?))
             }
             None => (text, None),
         };

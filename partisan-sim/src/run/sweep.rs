@@ -11,6 +11,7 @@ use super::Report;
 use crate::tier::SEED;
 
 /// The result of a [`sweep`].
+#[doc(alias = "sweep result")]
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Swept {
@@ -22,17 +23,17 @@ pub struct Swept {
     pub wall_seconds: f64,
     /// The runs with a violation, by seed.
     pub failed: Vec<(u64, Report)>,
-    /// The other runs in which the simulated operator had to [help](Report::help), by seed.
+    /// The passing runs in which the simulated operator had to [intervene](Report::help), by seed.
     pub helped: Vec<(u64, Report)>,
 }
 
 /// Calls `run` with each seed, on `jobs` threads. `run` usually builds a
 /// [`Scenario`](super::Scenario) and runs it.
 ///
-/// The environment variable `PARTISAN_SIM_SEED` replaces the seeds by one.
+/// If the environment variable `PARTISAN_SIM_SEED` is set, only that seed is run.
 ///
 /// # Panics
-/// If that variable is no number.
+/// If that variable is not a number.
 pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync) -> Swept {
     let seeds = selected(seeds);
     let began = time::Instant::now();
@@ -68,7 +69,7 @@ pub fn sweep(seeds: Range<u64>, jobs: usize, run: impl Fn(u64) -> Report + Sync)
     swept
 }
 
-/// The seed that the environment selects, or else these.
+/// The single seed that the environment selects, or else `seeds`.
 #[track_caller]
 pub(crate) fn selected(seeds: Range<u64>) -> Range<u64> {
     number_in::<u64>(SEED).map_or(seeds, |seed| seed..seed.saturating_add(1))
@@ -81,7 +82,7 @@ pub(crate) fn number_in<T: FromStr>(variable: &str) -> Option<T> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
 }
 
-/// The command of a shell that runs this program again, with one seed in its sweeps.
+/// A shell command that reruns this program with its sweeps restricted to one seed.
 pub(super) fn command(seed: u64) -> String {
     let words = env::args_os().map(|word| quoted(&word.to_string_lossy()));
     format!("{SEED}={seed} {}", words.collect::<Vec<_>>().join(" "))
@@ -114,10 +115,10 @@ impl fmt::Display for Swept {
             write!(f, "\nagain: {}", command(*seed))?;
         }
         if let Some((seed, report)) = helped.first() {
-            let deed = report.help().next().unwrap_or_default().split_whitespace();
+            let intervention = report.help().next().unwrap_or_default().split_whitespace();
             let count = helped.len();
-            let deed = deed.collect::<Vec<_>>().join(" ");
-            write!(f, "\n{count} passed only with help, such as seed {seed}: {deed}")?;
+            let intervention = intervention.collect::<Vec<_>>().join(" ");
+            write!(f, "\n{count} passed only with help, such as seed {seed}: {intervention}")?;
         }
         Ok(())
     }
@@ -128,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_reads_each_word_of_a_command_as_it_was() {
+    fn quoting_preserves_each_shell_word() {
         let words = ["target/debug/it-1", "a b", "", "it's $HOME"].map(quoted);
         assert_eq!(words, ["target/debug/it-1", "'a b'", "''", r"'it'\''s $HOME'"]);
     }

@@ -1,4 +1,4 @@
-//! The trait by which a world shows each step to its checkers, and the violations that they find.
+//! The [`Checker`] trait, which observes each step of a run, and the violations that it reports.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ use serde::Serialize;
 
 use super::{Step, World};
 
-/// Watches a run.
+/// Observes a run and reports invariant violations by pushing them to `found`.
 #[doc(alias = "invariant")]
 pub trait Checker: fmt::Debug {
-    /// A node has handled an event. The actions that it requests are not performed yet.
+    /// Called after a node has handled an event, before its actions are performed.
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>);
 
-    /// A process is about to handle an input.
+    /// Called before a process handles an input.
     fn on_input(
         &mut self,
         _world: &World,
@@ -25,7 +25,7 @@ pub trait Checker: fmt::Debug {
     ) {
     }
 
-    /// A process reports something.
+    /// Called when a process emits a [`Report`].
     fn on_report(
         &mut self,
         _world: &World,
@@ -35,94 +35,105 @@ pub trait Checker: fmt::Debug {
     ) {
     }
 
-    /// A node has died, and everything that it still had to do is canceled.
+    /// Called after a node has crashed. All its pending work has been canceled.
     fn on_crash(&mut self, _world: &World, _node: usize) {}
 
-    /// All faults are healed and no message is in flight.
+    /// Called when the cluster is quiescent: all faults are healed and no message is in flight.
     fn at_rest(&mut self, _world: &World, _found: &mut Vec<Violation>) {}
 
-    /// The run is over.
+    /// Called at the end of the run.
     fn at_end(&mut self, _world: &World, _found: &mut Vec<Violation>) {}
 }
 
-/// The property that is violated.
+/// The safety or liveness property that a run violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub enum ViolationKind {
-    /// Notifications of up and down do not alternate.
+    /// Up and down notifications for a node or channel did not strictly alternate.
     Alternation,
-    /// A removed incarnation is a member again.
+    /// An incarnation that had left or been removed became a member again.
     Resurrection,
-    /// Messages with the same key arrived in a different order than they were sent, or took
-    /// different lanes.
+    /// FIFO violation: messages with the same ordering key were reordered, or used different lanes.
     Order,
-    /// A message arrived twice.
+    /// A message was delivered twice.
     Duplicate,
-    /// A message was damaged, reached the wrong node, or was attributed to the wrong sender.
+    /// A message was corrupted, reached the wrong node, or was attributed to the wrong sender.
     Misdelivered,
-    /// A monitor fired twice, with a wrong reason, or after its owner had ended it.
+    /// A monitor fired twice, with a wrong reason, or after its owner had removed it.
     Monitor,
-    /// An exit signal without a cause.
+    /// A process received a spurious exit signal.
     Exit,
     /// A link exists at only one of its two processes.
     Link,
-    /// A call had two outcomes, or the outcome of another call.
+    /// A call completed twice, with another call's reply, or with an unjustified error.
     Call,
     /// A message was acknowledged but not delivered.
     Acknowledgement,
     /// A message was delivered before one that causally precedes it.
     Causality,
-    /// A relayed message went back, went in a circle, or took too many hops.
+    /// Routing loop: a relayed message was sent back, went in a cycle, or exceeded its hop limit.
     Loop,
-    /// A sender was told about a failure that did not happen, or twice about the same one.
+    /// A sender was notified of a relay failure that did not happen, or twice of the same one.
     FalseFailure,
-    /// A message crossed an injected partition, or the partition began again after its end.
+    /// A message crossed an injected partition, or a resolved partition took effect again.
     Partition,
-    /// A command was replied to twice, or a reply belongs to no command.
+    /// Duplicate reply: a command got two replies, or a reply matches no command.
+    #[doc(alias = "duplicate reply")]
     AnsweredTwice,
-    /// A broadcast was changed on its way or delivered to the wrong handler.
+    /// Corrupted broadcast: it was modified in transit or delivered to the wrong handler.
+    #[doc(alias = "corrupted broadcast")]
     Altered,
-    /// The links of a broadcast tree do not match the neighbors, or do not form a tree at rest.
+    /// The links of a broadcast tree do not match the neighbors, or do not form a spanning tree in
+    /// a quiescent cluster.
     Tree,
-    /// A node is not among its own members.
+    /// A node is missing from its own member list.
+    #[doc(alias = "missing from own member list")]
     NotSelf,
     /// A node sent on a connection that is not open.
     SendOnClosed,
-    /// A node asked to be woken at a time that has passed.
+    /// A node requested a wake-up at a time that has already passed.
     WakeInThePast,
-    /// Encoding and decoding changed a frame.
+    /// A frame did not survive an encode and decode round trip.
     Codec,
-    /// Events keep happening while no time passes.
+    /// Events keep firing while virtual time does not advance.
     Livelock,
-    /// A command got no reply.
+    /// Missing reply: a command never completed.
+    #[doc(alias = "missing reply")]
     Unanswered,
-    /// The members are wrong although all faults are healed.
+    /// Membership did not converge after all faults were healed.
     Membership,
     /// The views of a node contradict each other or are too large.
     Views,
     /// The connections do not match the members, or a dead one stays open.
     Connections,
-    /// Timers, connections or queue entries are left at rest.
+    /// Timers, connections or queue entries are left over in a quiescent cluster.
     Leak,
-    /// A process did not get a signal that it must get.
+    /// Missing signal: a process never received a monitor, exit or node signal, or a call result.
+    #[doc(alias = "missing signal")]
     Untold,
-    /// An injected partition did not end.
+    /// Unresolved partition: an injected partition is still in effect after it was resolved.
+    #[doc(alias = "unresolved partition")]
     Parted,
     /// Although all faults are healed, a relayed message did not arrive, a broadcast did not reach
     /// every node, or stores differ.
     Undelivered,
-    /// An application broke one of its promises.
+    /// The application under test violated one of its own invariants.
+    #[doc(alias = "application invariant")]
     Promise,
-    /// The nodes send too many messages at rest.
+    /// Excessive idle traffic: a quiescent cluster sends more frames than its protocols need.
+    #[doc(alias("excessive idle traffic", "not quiescent"))]
     Restless,
     /// The node panicked.
     Panic,
     /// Two runs with the same seed differ.
     Nondeterminism,
-    /// A mailbox holds more messages than its limit.
+    /// Mailbox overflow: a mailbox holds more messages than its limit.
+    #[doc(alias = "mailbox overflow")]
     Overrun,
-    /// A node sent messages of applications on a connection whose send queue is full.
+    /// Ignored backpressure: a node sent application messages on a congested connection.
+    #[doc(alias = "ignored backpressure")]
     Flooded,
-    /// A node dialed a peer too often.
+    /// Missing backoff: a node redialed an unreachable peer too often.
+    #[doc(alias("missing backoff", "reconnect storm"))]
     Impatient,
 }
 

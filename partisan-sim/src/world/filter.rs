@@ -7,14 +7,15 @@ use partisan_proto::config::duration_text;
 
 /// Only the first faults get an excerpt. Shrinking rarely keeps more.
 const MAX_EXCERPTS: usize = 12;
-/// An excerpt has this many events before its fault,
+/// The number of events that an excerpt shows before its fault.
 const BEFORE: usize = 2;
-/// this many right after it,
+/// The number of events that an excerpt shows directly after its fault.
 const AFTER: usize = 6;
-/// and this many later changes and notes, because a fault may take seconds to be noticed.
+/// The number of later changes and notes that an excerpt also shows, because nodes may take seconds
+/// to detect a fault.
 const LATER: usize = 6;
 
-/// Selects the events of a report, in either simulator. It is written as terms, all of which must hold:
+/// Selects the events that a report shows, in either simulator. An event must match all terms:
 ///
 /// | Term | Selects |
 /// |---|---|
@@ -36,9 +37,9 @@ pub struct Filter {
     text: Option<String>,
 }
 
-/// Why a text is no [`Filter`].
+/// The error from parsing a [`Filter`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{term}` is no term of a filter; {advice}")]
+#[error("`{term}` is not a valid filter term; {advice}")]
 pub struct FilterError {
     term: String,
     advice: &'static str,
@@ -55,7 +56,7 @@ pub(crate) enum Kind {
     Ping,
     Timer,
     Note,
-    /// A node, a session or a server begins or ends.
+    /// A node, a session or a server starts or stops.
     Change,
     Fault,
 }
@@ -95,7 +96,7 @@ impl Filter {
             && if self.kinds.is_empty() { is_usual } else { self.kinds.contains(&kind) }
     }
 
-    /// Whether an event of these nodes passes.
+    /// Whether an event that involves these nodes matches. An event without nodes always does.
     pub(crate) fn has_node<T: ToString>(&self, nodes: impl IntoIterator<Item = T>) -> bool {
         let mut nodes = nodes.into_iter().peekable();
         self.nodes.is_empty()
@@ -103,7 +104,7 @@ impl Filter {
             || nodes.any(|node| self.nodes.iter().any(|name| is_called(&node.to_string(), name)))
     }
 
-    /// A line for the report, if the filter names a node that is not among these.
+    /// Returns a warning for the report if the filter names a node that is not in `nodes`.
     pub(crate) fn unknown_node(&self, nodes: &[String]) -> Option<String> {
         let unknown = self.nodes.iter().find(|name| !nodes.iter().any(|it| is_called(it, name)))?;
         Some(format!("the filter names {unknown:?}, but the nodes are {}", nodes.join(", ")))
@@ -118,14 +119,14 @@ impl Filter {
         self.text.as_ref().is_none_or(|wanted| text().contains(wanted))
     }
 
-    /// Whether it asks for the messages of the library.
+    /// Whether the filter explicitly selects library messages or pings.
     #[cfg(feature = "services")]
     pub(crate) fn asks_for_library(&self) -> bool {
         self.kinds.iter().any(|kind| matches!(kind, Kind::Library | Kind::Ping))
     }
 
-    /// Chooses among the matching events, which have these kinds: `count` at the end, or with `from` at the
-    /// beginning, and on request an excerpt around each fault.
+    /// Selects the rows to show, given the `kinds` of all matching events: the last `count` events
+    /// (the first, if `from` is set), plus an excerpt around each fault if `has_excerpts`.
     pub(crate) fn select(&self, kinds: &[Kind], count: usize, has_excerpts: bool) -> Vec<Row> {
         let all = kinds.len();
         let mut shown: Vec<usize> = match self.from {
@@ -157,7 +158,7 @@ fn is_called(node: &str, name: &str) -> bool {
     node.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('@'))
 }
 
-/// Also reads seconds with decimals, as reports print them.
+/// Parses a duration. Also accepts fractional seconds, because reports print times that way.
 fn parse_time(text: &str) -> Option<Duration> {
     let Some((whole, decimals)) = text.strip_suffix('s').and_then(|it| it.split_once('.')) else {
         return duration_text::parse(text);

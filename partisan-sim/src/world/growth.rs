@@ -1,6 +1,6 @@
-//! How the longest lists of a large cluster grow.
+//! A memory-saving growth policy for the largest vectors of a simulation.
 
-/// Adds an item and returns its index. A full list grows by a quarter, since doubling would waste
+/// Adds an item and returns its index. A full list grows by a quarter, because doubling would waste
 /// much of the memory of a large cluster.
 pub(crate) fn push<T>(items: &mut Vec<T>, item: T) -> usize {
     if items.len() == items.capacity() {
@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_has_at_most_a_quarter_in_reserve() {
+    fn spare_capacity_is_at_most_a_quarter() {
         let mut items = Vec::new();
         for number in 0..10_000 {
             assert_eq!(push(&mut items, number), number);

@@ -12,7 +12,7 @@ use super::{Happening, World};
 #[derive(Debug)]
 pub(super) struct Delayed {
     node: usize,
-    /// The start of the node in which the message was delayed, counted from 1.
+    /// The node's start count when the message was delayed. A restart discards the message.
     start: u32,
     side: Side,
     connection: ConnectionId,
@@ -25,13 +25,13 @@ impl World {
     /// stays when the node is restarted.
     pub fn interpose(&mut self, node: usize, name: &str, interposer: impl Interposer + 'static) {
         self.interposing = true;
-        let interposers = &mut self.hosts[node].rest.interposers;
+        let interposers = &mut self.hosts[node].env.interposers;
         interposers.get_or_insert_default().add(name, interposer);
     }
 
     /// Removes the interposer with this name from a node. Returns whether there was one.
     pub fn remove_interposer(&mut self, node: usize, name: &str) -> bool {
-        let interposers = &mut self.hosts[node].rest.interposers;
+        let interposers = &mut self.hosts[node].env.interposers;
         let removed = interposers.as_mut().is_some_and(|all| all.remove(name));
         interposers.take_if(|all| all.is_empty());
         removed
@@ -39,10 +39,10 @@ impl World {
 
     /// The names of the interposers of a node, in the order in which they see a message.
     pub fn interposers(&self, node: usize) -> impl Iterator<Item = &str> {
-        self.hosts[node].rest.interposers.iter().flat_map(|all| all.names())
+        self.hosts[node].env.interposers.iter().flat_map(|all| all.names())
     }
 
-    /// Shows a frame that a node sends to its interposers, and sends the result.
+    /// Runs an outgoing frame through the node's interposers, and transmits the result.
     pub(super) fn send_out(&mut self, number: usize, connection: ConnectionId, frame: Frame) {
         if !self.interposing {
             return self.transmit(number, connection, frame);
@@ -53,14 +53,14 @@ impl World {
         }
     }
 
-    /// Shows an event to the interposers; returns the event to handle, if any.
+    /// Runs a received frame through the node's interposers. Returns the event to handle, if any.
     pub(super) fn intercept_received(&mut self, number: usize, event: Event) -> Option<Event> {
         let Event::Received { connection, frame } = event else {
             return Some(event);
         };
         let passage = self.apply_interposers(number, Side::Receiving, connection, frame)?;
         for _ in 1..passage.times {
-            self.hand_over(number, Event::Received { connection, frame: passage.frame.clone() });
+            self.handle_event(number, Event::Received { connection, frame: passage.frame.clone() });
         }
         Some(Event::Received { connection, frame: passage.frame })
     }
@@ -73,7 +73,7 @@ impl World {
         connection: ConnectionId,
         frame: Frame,
     ) -> Option<Passage> {
-        let judged = self.judge_frame(node, side, connection, &frame);
+        let judged = self.consult_interposers(node, side, connection, &frame);
         let (fate, max_frame) = judged.unwrap_or((Fate::UNTOUCHED, usize::MAX));
         let may_delay = self.delayed.len() < DELAYED_MESSAGES
             || self.delayed.values().filter(|other| other.node == node).count() < DELAYED_MESSAGES;
@@ -81,15 +81,16 @@ impl World {
         if passage.delay.is_zero() {
             return Some(passage);
         }
-        let place = self.delayed.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.queue.push(self.now + passage.delay, Happening::Interposed(place));
-        let start = self.hosts[node].rest.starts;
-        self.delayed.insert(place, Delayed { node, start, side, connection, passage });
+        let id = self.delayed.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.queue.push(self.now + passage.delay, Happening::Interposed(id));
+        let start = self.hosts[node].env.starts;
+        self.delayed.insert(id, Delayed { node, start, side, connection, passage });
         None
     }
 
-    /// The fate of a frame and the greatest length that it may get. `None` if it is not shown.
-    fn judge_frame(
+    /// Returns the interposers' combined verdict and the maximum frame size. `None` if the node has
+    /// no interposers or they do not see this frame.
+    fn consult_interposers(
         &mut self,
         number: usize,
         side: Side,
@@ -97,7 +98,7 @@ impl World {
         frame: &Frame,
     ) -> Option<(Fate, usize)> {
         let host = &mut self.hosts[number];
-        let interposers = host.rest.interposers.as_mut()?;
+        let interposers = host.env.interposers.as_mut()?;
         let node = host.node.as_ref()?;
         let (kind, payload) = Kind::of(frame)?;
         // Interposers do not see handshakes.
@@ -110,13 +111,13 @@ impl World {
         Some((interposers.judge(&Passing { at, side, peer, channel, kind, payload }), max_frame))
     }
 
-    /// Passes a delayed message on, if its connection is still open.
-    pub(super) fn release_delayed(&mut self, place: u64) {
-        let Some(Delayed { node, start, side, connection, passage }) = self.delayed.remove(&place)
+    /// Releases a delayed message, unless its node has restarted or its connection has closed.
+    pub(super) fn release_delayed(&mut self, id: u64) {
+        let Some(Delayed { node, start, side, connection, passage }) = self.delayed.remove(&id)
         else {
             return;
         };
-        if self.hosts[node].rest.starts != start {
+        if self.hosts[node].env.starts != start {
             return;
         }
         for frame in passage.into_frames() {
@@ -125,7 +126,7 @@ impl World {
             }
             match side {
                 Side::Sending => self.transmit(node, connection, frame),
-                Side::Receiving => self.hand_over(node, Event::Received { connection, frame }),
+                Side::Receiving => self.handle_event(node, Event::Received { connection, frame }),
             }
         }
     }

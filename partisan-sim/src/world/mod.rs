@@ -1,40 +1,50 @@
-//! The protocol simulator: nodes, a network, a clock, and the loop that moves them.
+//! The protocol simulator: a deterministic discrete-event simulation of a whole cluster.
+//!
+//! A [`World`] owns the nodes, the simulated [network](crate::network), a virtual clock and one
+//! event [`queue`]. [`World::advance`] pops the next event and moves the clock to its time. If the
+//! event is for a node, that node takes a [`Step`]: the core handles the event, each [`Checker`]
+//! inspects the resulting actions, and the world performs them, which schedules further events.
+//! Every random choice derives from the seed, so a run can be replayed exactly.
+//!
+//! Nodes are identified by their *number*, an index from 0. A node's *start count*
+//! ([`NodeHost::starts`]) is 1 at first and grows with each restart. A cluster is *at rest*
+//! (quiescent) when all faults are healed and no message is in flight.
 
 mod application;
-mod asking;
+mod application_under_test;
 mod checker;
+mod driver_faults;
 pub(crate) mod filter;
 pub(crate) mod growth;
 mod interposition;
-mod mishaps;
 pub(crate) mod naming;
+mod node_calls;
 pub mod node_host;
 mod plans;
 pub mod process_host;
 mod processes;
 pub mod queue;
 mod receivers;
-mod returns;
+mod restarts;
 mod script;
 mod step;
 pub mod store;
 mod tls;
 pub mod trace;
-mod trial;
 
-pub(crate) use asking::Then;
+pub use application_under_test::Application;
 pub use checker::{Checker, Violation, ViolationKind};
+pub use driver_faults::DriverError;
+use driver_faults::DriverFaults;
 pub use filter::{Filter, FilterError};
 use interposition::Delayed;
-pub use mishaps::DriverError;
-use mishaps::Mishaps;
+pub(crate) use node_calls::ReplyCallback;
 pub(crate) use plans::Operation;
 use plans::Plans;
 pub use receivers::MAILBOX;
 use receivers::WaitingSends;
 pub use script::Restart;
 pub use step::{Happened, Step};
-pub use trial::Application;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -62,20 +72,19 @@ use crate::world::trace::Trace;
 /// The wall clock at the start of every run, in milliseconds since 1970.
 pub const FIRST_MILLISECOND: u64 = 1_700_000_000_000;
 /// The maximum number of events at one instant of virtual time. More are reported as a livelock.
-const MAX_AT_ONCE: u32 = 1_000_000;
+const MAX_EVENTS_PER_INSTANT: u32 = 1_000_000;
 
-/// For how many events [`World::look_ahead`] reads memory: about as many reads as a processor
-/// performs at the same time.
-const AHEAD: usize = 16;
-/// Up to this many nodes stay in the cache, so reading ahead would only take time.
-const MAX_CACHED: usize = 500;
+/// How many events [`World::prefetch`] covers: about as many loads as a CPU keeps in flight.
+const PREFETCH_EVENTS: usize = 16;
+/// Clusters of up to this many nodes fit in the CPU cache, so prefetching would only cost time.
+const MAX_CACHED_NODES: usize = 500;
 
-/// Whether frames pass through the codec on their way.
+/// Whether frames pass through the wire codec in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wire {
     /// Each frame is encoded and decoded, so that every run tests the codec.
     Encoded,
-    /// Frames are passed on as values. This is faster, for large clusters.
+    /// Frames are passed as values, without encoding. This is faster, for large clusters.
     Typed,
 }
 
@@ -107,19 +116,20 @@ impl Default for WorldOptions {
     }
 }
 
-/// An event in the queue of a world.
+/// A scheduled event in the queue of a [`World`].
+#[doc(alias = "scheduled event")]
 #[derive(Debug)]
 pub enum Happening {
-    /// A node asked to be called at this time.
+    /// The wake-up that a node requested is due.
     Wake {
         /// The node.
         node: u32,
         /// The event is outdated unless this is the node's current generation.
         generation: u32,
     },
-    /// Something happens in the network.
+    /// A network event is due.
     Net(Signal),
-    /// A planned fault strikes.
+    /// A scheduled fault is injected.
     Fault(u32),
     /// The next operation of a planned workload is due.
     Work(u32),
@@ -127,18 +137,18 @@ pub enum Happening {
     Application {
         /// The node.
         node: u32,
-        /// The number of the action in the list of its host.
+        /// The ID of the pending event in the node's host.
         intention: u64,
     },
-    /// A message that an interposer delayed continues.
+    /// A message that an interposer delayed is released.
     Interposed(u64),
-    /// A process takes its next input.
+    /// A process handles its next input.
     Process {
         /// The node.
         node: u32,
-        /// The start of the node to which the process belongs, counted from 1.
+        /// The node's start count when this was scheduled. The event is ignored after a restart.
         life: u32,
-        /// The number of the process, or 0 for a timer of the process host.
+        /// The serial number of the process, or 0 for a timer of the process host.
         serial: u64,
     },
 }
@@ -151,7 +161,7 @@ const _: () = assert!(size_of::<Happening>() <= 32);
 /// Never: the generated names are valid.
 #[must_use]
 pub fn node_name(number: usize) -> NodeName {
-    NodeName::new(&format!("n{number}@sim")).expect("a short plain name is good")
+    NodeName::new(&format!("n{number}@sim")).expect("the name is valid")
 }
 
 /// A simulated cluster. See the [crate's documentation](crate) for an example.
@@ -163,14 +173,14 @@ pub struct World {
     network: Network,
     hosts: Vec<NodeHost>,
     numbers: HashMap<NodeId, u32, FixedState>,
-    /// Used again for every step, which takes it out.
+    /// The outbox that all steps reuse, to avoid allocation. `None` during a step.
     out: Option<Box<Outbox>>,
     plans: Plans,
     pub(crate) checkers: Vec<Box<dyn Checker>>,
     violations: Vec<Violation>,
     pub(crate) trace: Option<Trace>,
-    /// What the simulated operator has done for a custom overlay, as lines of a trace.
-    pub(crate) help: Trace,
+    /// The simulated operator's interventions in a custom overlay, as trace lines.
+    pub(crate) interventions: Trace,
     tickets: u64,
     messages: u64,
     /// Returns the processes that a node starts with.
@@ -179,38 +189,38 @@ pub struct World {
     functions: OrderedMap<ProcessName, Function>,
     spawnables: OrderedMap<ProcessName, Spawnable>,
     /// The servers that store the messages of broadcast handlers.
-    keepers: OrderedMap<HandlerId, asking::Keeper>,
+    store_servers: OrderedMap<HandlerId, node_calls::StoreServer>,
     /// The application that runs on the nodes, if there is one.
     application: Option<Rc<dyn Application>>,
-    /// Answers to requests of the nodes themselves, which still have to be handled.
-    answers: VecDeque<(Then, Result<Bytes, CallError>)>,
-    /// Processes that the workload knows, by node.
-    pub(crate) met: OrderedMap<usize, VecDeque<ProcessId>>,
+    /// Completed calls of the nodes themselves, whose callbacks have not run yet.
+    completed_calls: VecDeque<(ReplyCallback, Result<Bytes, CallError>)>,
+    /// The most recent processes that the workload has seen on each node, including exited ones.
+    pub(crate) seen_processes: OrderedMap<usize, VecDeque<ProcessId>>,
     /// Messages that interposers delayed, by number.
     delayed: OrderedMap<u64, Delayed>,
     /// Whether any node ever had an interposer. If not, no message is checked for interposers.
     interposing: bool,
-    /// The sends that wait for a receiver, by node.
+    /// The sends that are blocked by backpressure, by node.
     waiting_sends: OrderedMap<usize, WaitingSends>,
-    /// How far the wall clock of a node is ahead, in milliseconds. Only changed clocks are listed.
+    /// Each node's wall clock offset in milliseconds. Nodes without clock skew are not listed.
     clocks: OrderedMap<usize, i64>,
     /// Addresses that a node advertises besides its own; `None` if it advertises no address. Nodes
     /// that advertise just their own address are not listed.
-    told: OrderedMap<usize, Option<Vec<Address>>>,
+    advertised: OrderedMap<usize, Option<Vec<Address>>>,
     /// Nodes that were restarted without their stored state.
     restarted_without_state: OrderedSet<usize>,
-    /// What goes wrong between nodes and their drivers, if anything does.
-    mishaps: Option<Box<Mishaps>>,
-    /// Whether applications always answer without delay or failure.
-    calm: bool,
-    /// Whether processes take each input at once.
-    has_hasty_processes: bool,
+    /// The injected driver faults, if any.
+    driver_faults: Option<Box<DriverFaults>>,
+    /// Whether applications always respond promptly and successfully.
+    application_faults_disabled: bool,
+    /// Whether processes handle each input within microseconds.
+    has_fast_processes: bool,
     hash: u64,
     events: u64,
     frames: u64,
-    at_once: u32,
-    /// How many events to handle before the next [`World::look_ahead`].
-    warm: u32,
+    events_this_instant: u32,
+    /// How many events to handle before the next [`World::prefetch`].
+    prefetched: u32,
     buffer: Vec<u8>,
 }
 
@@ -230,31 +240,31 @@ impl World {
             checkers: Vec::new(),
             violations: Vec::new(),
             trace: None,
-            help: Trace::new(usize::MAX, None),
+            interventions: Trace::new(usize::MAX, None),
             tickets: 0,
             messages: 0,
             program: None,
             mailbox: Load::MAILBOX,
             functions: OrderedMap::new(),
             spawnables: OrderedMap::new(),
-            keepers: OrderedMap::new(),
+            store_servers: OrderedMap::new(),
             application: None,
-            answers: VecDeque::new(),
-            met: OrderedMap::new(),
+            completed_calls: VecDeque::new(),
+            seen_processes: OrderedMap::new(),
             delayed: OrderedMap::new(),
             interposing: false,
             waiting_sends: OrderedMap::new(),
             clocks: OrderedMap::new(),
-            told: OrderedMap::new(),
+            advertised: OrderedMap::new(),
             restarted_without_state: OrderedSet::new(),
-            mishaps: None,
-            calm: false,
-            has_hasty_processes: false,
+            driver_faults: None,
+            application_faults_disabled: false,
+            has_fast_processes: false,
             hash: 0,
             events: 0,
             frames: 0,
-            at_once: 0,
-            warm: 0,
+            events_this_instant: 0,
+            prefetched: 0,
             buffer: Vec::new(),
         }
     }
@@ -312,9 +322,10 @@ impl World {
         let name = node_name(number);
         self.numbers.insert(name.id(), number as u32);
         let mut host = NodeHost::new(name, config, manager);
-        host.rest.tags = tags;
+        host.env.tags = tags;
         growth::push(&mut self.hosts, host);
-        self.start(number, false);
+        let new_address = false;
+        self.start(number, new_address);
         number
     }
 
@@ -372,7 +383,7 @@ impl World {
         self.frames
     }
 
-    /// How many events wait in the queue.
+    /// The number of scheduled events.
     #[must_use]
     pub const fn waiting(&self) -> usize {
         self.queue.len()
@@ -385,7 +396,7 @@ impl World {
         nodes.fold(self.hash, |hash, node| crate::draw::mix(hash ^ node.fingerprint()))
     }
 
-    /// Adds a checker that watches the run.
+    /// Adds a checker, which observes every step from now on.
     pub fn check(&mut self, checker: impl Checker + 'static) {
         self.checkers.push(Box::new(checker));
     }
@@ -401,15 +412,15 @@ impl World {
         self.violations.append(&mut found);
     }
 
-    /// Runs every checker's check for a cluster at rest: all faults are healed and no message is in
-    /// flight.
+    /// Runs [`Checker::at_rest`] of every checker. Call it when the cluster is quiescent: all
+    /// faults are healed and no message is in flight.
     pub fn check_rest(&mut self) {
-        let mut found = self.unrest();
+        let mut found = self.violations_at_rest();
         self.violations.append(&mut found);
     }
 
-    /// What [`World::check_rest`] would report.
-    pub(crate) fn unrest(&mut self) -> Vec<Violation> {
+    /// Returns the violations that [`World::check_rest`] would record.
+    pub(crate) fn violations_at_rest(&mut self) -> Vec<Violation> {
         let mut checkers = std::mem::take(&mut self.checkers);
         let mut found = Vec::new();
         for checker in &mut checkers {
@@ -431,33 +442,34 @@ impl World {
             self.now = self.now.max(until);
             return false;
         };
-        if self.hosts.len() > MAX_CACHED {
-            self.warm = self.warm.checked_sub(1).unwrap_or_else(|| self.look_ahead());
+        if self.hosts.len() > MAX_CACHED_NODES {
+            self.prefetched = self.prefetched.checked_sub(1).unwrap_or_else(|| self.prefetch());
         }
-        self.at_once = if at > self.now { 0 } else { self.at_once + 1 };
+        self.events_this_instant = if at > self.now { 0 } else { self.events_this_instant + 1 };
         self.now = self.now.max(at);
-        if self.at_once > MAX_AT_ONCE {
+        if self.events_this_instant > MAX_EVENTS_PER_INSTANT {
             self.queue = Queue::default();
-            let text = format!("{MAX_AT_ONCE} events at one instant");
+            let text = format!("{MAX_EVENTS_PER_INSTANT} events at one instant");
             self.report(Violation::new(ViolationKind::Livelock, self.now, None, text));
             return false;
         }
-        self.happen(happening);
-        self.handle_answers();
+        self.dispatch(happening);
+        self.run_reply_callbacks();
         if !self.waiting_sends.is_empty() {
-            self.send_ready();
+            self.release_blocked_sends();
         }
         true
     }
 
-    /// Reads a little of the memory that the next events need, so that it is in the cache when they
-    /// are handled. In a large cluster most time goes to cache misses, and a processor waits for
-    /// many independent reads as long as for one. Changes nothing. Returns for how many events it
-    /// read.
-    fn look_ahead(&self) -> u32 {
-        let mut nodes = [u32::MAX; AHEAD];
+    /// Touches the memory that the next events need, to bring it into the CPU cache. Returns the
+    /// number of events covered, and changes no state.
+    ///
+    /// Cache misses dominate the run time of a large cluster, and a CPU serves many independent
+    /// loads in the time of one.
+    fn prefetch(&self) -> u32 {
+        let mut nodes = [u32::MAX; PREFETCH_EVENTS];
         let mut count = 0;
-        for (node, happening) in nodes.iter_mut().zip(self.queue.upcoming(AHEAD)) {
+        for (node, happening) in nodes.iter_mut().zip(self.queue.upcoming(PREFETCH_EVENTS)) {
             count += 1;
             match happening {
                 Happening::Wake { node: wakes, .. } => *node = *wakes,
@@ -472,13 +484,13 @@ impl World {
         let mut read = 0_u64;
         for (number, node) in nodes {
             read ^= node.timers().next().map_or(0, |(at, _)| at.as_nanos());
-            read ^= u64::from(self.network.first_place(number).unwrap_or(0));
+            read ^= u64::from(self.network.first_slot(number).unwrap_or(0));
         }
         std::hint::black_box(read);
         count
     }
 
-    fn happen(&mut self, happening: Happening) {
+    fn dispatch(&mut self, happening: Happening) {
         match happening {
             Happening::Wake { node, generation } => {
                 let host = &mut self.hosts[node as usize];
@@ -494,11 +506,11 @@ impl World {
                 }
             }
             Happening::Application { node, intention } => {
-                self.application(node as usize, intention);
+                self.on_application_event(node as usize, intention);
             }
             Happening::Interposed(number) => self.release_delayed(number),
             Happening::Process { node, life, serial } => {
-                self.take_turn(node as usize, life, Serial(serial));
+                self.on_process_due(node as usize, life, Serial(serial));
             }
             Happening::Fault(number) => self.on_fault_due(number as usize),
             Happening::Work(number) => self.on_work_due(number as usize),

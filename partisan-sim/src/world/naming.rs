@@ -1,4 +1,4 @@
-//! Replaces the identifiers of nodes in a text by the names that a report uses.
+//! Replaces node IDs in a text with the readable names that a report uses.
 
 use partisan_proto::NodeId;
 use partisan_proto::types::ordered::OrderedMap;

@@ -1,7 +1,7 @@
-//! A simulated node and its environment: its disk, its wake-up time, what its application observed.
+//! A simulated node and its environment: disk, wake-up timer, and the application's observations.
 //!
-//! A simulated node is a whole node, with both ends of its connections, their timers and its views.
-//! The price is memory: under HyParView about 9 KB for each.
+//! Each simulated node runs the complete core, with its own connections, timers and views. This
+//! costs memory: about 9 KB per node under HyParView.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -41,23 +41,23 @@ pub struct Observed {
 
 /// A node and its environment.
 ///
-/// Only the fields that every event needs are stored here, the others behind a pointer. In a large
-/// cluster most time goes to cache misses, and in this way two hosts share a cache line.
+/// Only the fields that every event needs are inline, and the others are boxed. Two hosts then
+/// share a cache line, which matters because cache misses dominate in a large cluster.
 pub struct NodeHost {
     pub(crate) node: Option<Box<Node>>,
-    /// When the node is called next; `FAR_FUTURE` if it has not asked for a call.
+    /// The node's next wake-up; `FAR_FUTURE` if it has requested none.
     pub(crate) wake: Instant,
     pub(crate) wake_generation: u32,
     pub(crate) paused: bool,
-    /// Whether `rest.processes` is present.
+    /// Whether `env.processes` is present.
     pub(crate) has_processes: bool,
-    pub(crate) rest: Box<Rest>,
+    pub(crate) env: Box<Environment>,
 }
 
 const _: () = assert!(size_of::<NodeHost>() <= 32);
 
-/// The part of a node's environment that few events need.
-pub(crate) struct Rest {
+/// The rarely accessed part of a node's environment.
+pub(crate) struct Environment {
     pub(crate) name: NodeName,
     pub(crate) config: Arc<Config>,
     pub(crate) manager: Option<ManagerStarter>,
@@ -65,36 +65,38 @@ pub(crate) struct Rest {
     pub(crate) starts: u32,
     /// Whether the node ever knew another member.
     pub(crate) knew_members: bool,
-    /// Whether the node was dead when it should have joined, or died during a join.
+    /// Whether a join was lost because the node was down at the time, or crashed during it.
     pub(crate) lost_join: bool,
     /// The newest known incarnation of the node.
     pub(crate) incarnation: Incarnation,
-    /// The bytes that the node asked to store last.
+    /// The snapshot that the node persisted last.
     pub(crate) disk: Option<Bytes>,
+    /// The events that arrived while the node was paused.
     pub(crate) backlog: VecDeque<Event>,
     /// The store of the node's application. It survives a restart, as the disk does.
     pub(crate) store: Store,
-    /// The anti-entropy exchanges that the application started, with the question that asked for
-    /// each.
+    /// The anti-entropy exchanges in progress, each with the query that requested it.
     pub(crate) exchanges: BTreeMap<ExchangeId, QuestionId>,
-    /// What the application is going to do, by number; and the last number.
-    pub(crate) intended: BTreeMap<u64, Event>,
-    pub(crate) intentions: u64,
+    /// The application's scheduled events, by ID.
+    pub(crate) pending_events: BTreeMap<u64, Event>,
+    /// The last ID used in `pending_events`.
+    pub(crate) last_event_id: u64,
     pub(crate) observed: Option<Box<Observed>>,
-    /// The incarnation with which the current run started.
+    /// The incarnation that the node had when it last started.
     pub(crate) birth: Incarnation,
     /// The processes of the node, if it has had any since its start.
     pub(crate) processes: Option<Box<Processes>>,
     /// The interposers that see the node's messages.
     pub(crate) interposers: Option<Box<Interposers>>,
-    /// The addresses that the node was told to join.
+    /// Every address that the node was ever asked to join.
     pub(crate) contacts: Vec<Address>,
 }
 
-/// How many exchanges an application remembers. The node may have ended most of them long ago.
-const EXCHANGES: usize = 64;
+/// The maximum number of exchanges that an application tracks. The oldest is evicted, because the
+/// node has probably timed it out long ago.
+const MAX_EXCHANGES: usize = 64;
 
-impl Rest {
+impl Environment {
     /// The record of what the application observes.
     pub(crate) fn observed(&mut self) -> &mut Observed {
         self.observed.get_or_insert_default()
@@ -102,7 +104,7 @@ impl Rest {
 
     pub(crate) fn begin_exchange(&mut self, exchange: ExchangeId, question: QuestionId) {
         self.exchanges.insert(exchange, question);
-        if self.exchanges.len() > EXCHANGES {
+        if self.exchanges.len() > MAX_EXCHANGES {
             self.exchanges.pop_first();
         }
     }
@@ -118,10 +120,10 @@ impl Rest {
 }
 
 impl NodeHost {
-    /// Notes that the node is asked to join through a contact. A dead node does not do it later.
-    pub(crate) fn note_join(&mut self, contact: &Contact) {
-        self.rest.lost_join |= self.node().is_none();
-        self.rest.remember_contact(contact);
+    /// Records a join request. If the node is down, the join is lost.
+    pub(crate) fn record_join(&mut self, contact: &Contact) {
+        self.env.lost_join |= self.node().is_none();
+        self.env.remember_contact(contact);
     }
 
     pub(crate) fn new(
@@ -129,7 +131,7 @@ impl NodeHost {
         config: Arc<Config>,
         manager: Option<ManagerStarter>,
     ) -> Self {
-        let rest = Rest {
+        let env = Environment {
             name,
             config,
             manager,
@@ -142,8 +144,8 @@ impl NodeHost {
             backlog: VecDeque::new(),
             store: Store::default(),
             exchanges: BTreeMap::new(),
-            intended: BTreeMap::new(),
-            intentions: 0,
+            pending_events: BTreeMap::new(),
+            last_event_id: 0,
             observed: None,
             birth: Incarnation::NONE,
             processes: None,
@@ -156,7 +158,7 @@ impl NodeHost {
             wake_generation: 0,
             paused: false,
             has_processes: false,
-            rest: Box::new(rest),
+            env: Box::new(env),
         }
     }
 
@@ -169,13 +171,13 @@ impl NodeHost {
     /// The name of the node.
     #[must_use]
     pub const fn name(&self) -> &NodeName {
-        &self.rest.name
+        &self.env.name
     }
 
-    /// How often the node was started.
+    /// The node's start count: 1 after its first start, plus 1 for each restart.
     #[must_use]
     pub const fn starts(&self) -> u32 {
-        self.rest.starts
+        self.env.starts
     }
 
     /// The same as [`NodeHost::starts`].
@@ -201,15 +203,15 @@ impl NodeHost {
             notifications: Vec::new(),
             replies: BTreeMap::new(),
         };
-        self.rest.observed.as_deref().unwrap_or(&NOTHING)
+        self.env.observed.as_deref().unwrap_or(&NOTHING)
     }
 }
 
 impl fmt::Debug for NodeHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NodeHost")
-            .field("name", &self.rest.name)
-            .field("starts", &self.rest.starts)
+            .field("name", &self.env.name)
+            .field("starts", &self.env.starts)
             .field("node", &self.node)
             .finish_non_exhaustive()
     }

@@ -1,9 +1,9 @@
-//! Faults and work that are planned for a later time. A world knows them only as operations on
-//! itself; [`run`](crate::run) defines what they are.
+//! Scheduled faults and workload operations. To the world they are opaque closures;
+//! [`run`](crate::run) defines their meaning.
 //!
-//! Only the next operation of each list of work waits in the queue, since a large run has more
-//! work before it than anything else. The places of the others in the order of the queue are
-//! reserved, so the run is the same as if all of them waited there.
+//! Only the next operation of each workload list is in the event queue, because in a large run the
+//! future workload would outnumber all other events. The others have reserved tie-breaking sequence
+//! numbers, so events fire in the same order as if all had been queued up front.
 
 use std::iter;
 
@@ -11,29 +11,30 @@ use partisan_proto::Instant;
 
 use super::{Happening, World};
 
-/// Something that is done to a world.
+/// A closure that injects a fault or performs a workload operation.
 pub(crate) type Operation = Box<dyn FnOnce(&mut World)>;
 
-/// Everything that is planned.
+/// All scheduled faults and workload operations.
 #[derive(Default)]
 pub(super) struct Plans {
-    /// The faults by number; `None` once a fault has struck or is canceled.
+    /// The faults by index; `None` once a fault has been injected or canceled.
     faults: Vec<Option<Operation>>,
     work: Vec<WorkList>,
 }
 
 /// A list of planned work.
 struct WorkList {
-    /// The operation that waits in the queue.
+    /// The operation that is currently in the event queue.
     next: Option<Operation>,
     /// The operations after it, ordered by time.
     left: Box<dyn Iterator<Item = (Instant, Operation)>>,
-    /// The reserved place in the order of the queue for the next operation.
-    place: u64,
+    /// The queue sequence number reserved for the next operation.
+    sequence: u64,
 }
 
 impl World {
-    /// Cancels all faults and all work planned so far.
+    /// Cancels all scheduled faults and workload operations.
+    #[doc(alias = "cancel schedule")]
     pub fn forget_plans(&mut self) {
         self.plans.faults.fill_with(|| None);
         for list in &mut self.plans.work {
@@ -41,19 +42,19 @@ impl World {
         }
     }
 
-    /// Plans a fault, or the end of one.
-    pub(crate) fn plan_once(&mut self, at: Instant, fault: Operation) {
+    /// Schedules a fault, or the recovery from one.
+    pub(crate) fn schedule_fault(&mut self, at: Instant, fault: Operation) {
         self.queue.push(at, Happening::Fault(self.plans.faults.len() as u32));
         self.plans.faults.push(Some(fault));
     }
 
-    /// Plans work that is ordered by time.
-    pub(crate) fn plan_list(
+    /// Schedules workload operations, which must be sorted by time.
+    pub(crate) fn schedule_work(
         &mut self,
         work: impl ExactSizeIterator<Item = (Instant, Operation)> + 'static,
     ) {
-        let place = self.queue.reserve_places(work.len() as u64);
-        self.plans.work.push(WorkList { next: None, left: Box::new(work), place });
+        let sequence = self.queue.reserve_places(work.len() as u64);
+        self.plans.work.push(WorkList { next: None, left: Box::new(work), sequence });
         self.queue_next(self.plans.work.len() - 1);
     }
 
@@ -71,11 +72,11 @@ impl World {
     }
 
     fn queue_next(&mut self, list: usize) {
-        let WorkList { next, left, place } = &mut self.plans.work[list];
+        let WorkList { next, left, sequence } = &mut self.plans.work[list];
         if let Some((at, work)) = left.next() {
             *next = Some(work);
-            self.queue.push_in_place(at, *place, Happening::Work(list as u32));
-            *place += 1;
+            self.queue.push_in_place(at, *sequence, Happening::Work(list as u32));
+            *sequence += 1;
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The processes of a simulated node.
 //!
-//! The core's [`ProcessHost`] runs them, by the rules of every driver. The world decides only when a
-//! process takes its next step: after a delay that is drawn from the seed, so that an input in the
-//! mailbox can still be revoked. A node without processes allocates none of this.
+//! The core's [`ProcessHost`] runs them, exactly as under any other driver. The world only
+//! schedules them: a process takes its next step after a random delay, which leaves a window in
+//! which an input in its mailbox can still be revoked. A node without processes allocates nothing.
 
 use std::rc::Rc;
 
@@ -15,24 +15,25 @@ use partisan_proto::types::Failure;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, Instant, Node, Serial};
 
-use crate::world::Then;
+use crate::world::ReplyCallback;
 
-/// How many messages and requests a mailbox takes by default, as under every driver. Further ones are counted
-/// ([`ProcessTraffic::overflowed`]): a request is answered with [`Failure::Overloaded`], and a
-/// broadcast is lost. The senders of messages wait, and the messages that are on their way are accepted
-/// beyond the limit. Signals are always accepted.
+/// The default capacity of a mailbox in messages and requests, as under every driver.
+///
+/// Anything beyond it is counted in [`ProcessTraffic::overflowed`]. A request then fails with
+/// [`Failure::Overloaded`], and a broadcast is dropped. Senders of messages get backpressure, and
+/// messages already in flight are accepted beyond the limit. Signals are always accepted.
 pub const MAILBOX: usize = Load::MAILBOX.messages;
-/// How many bytes of messages and requests a mailbox takes by default.
+/// The default capacity of a mailbox in bytes.
 pub const MAILBOX_BYTES: usize = Load::MAILBOX.bytes;
 
 /// The limit of a mailbox in a sweep. It is small, so that workloads reach it.
 pub const SWEEP_MAILBOX: Load = Load { messages: 1_024, ..Load::MAILBOX };
 
-/// The processes that a node starts with, given the number of the node and of its start.
+/// Returns the initial processes of a node, given the node's number and its start count.
 pub type Program = Rc<dyn Fn(usize, u32) -> Vec<(Box<dyn Actor>, SpawnOptions)>>;
 
-/// A function that nodes run for requests (`rpc`). From the request it returns how long the call
-/// takes and the answer.
+/// A function that nodes serve for remote calls (`rpc`). It maps a request to the simulated
+/// duration of the call and its result.
 pub type Function = Rc<dyn Fn(&Bytes) -> (Duration, Result<Bytes, Failure>)>;
 
 /// Counts of messages for the processes of a node, since its start.
@@ -41,8 +42,8 @@ pub type Function = Rc<dyn Fn(&Bytes) -> (Duration, Result<Bytes, Failure>)>;
 pub struct ProcessTraffic {
     /// Messages that reached the mailbox of a process.
     pub delivered: u64,
-    /// Messages dropped because their process had ended, belonged to an earlier run of the node, or
-    /// had a name that is not registered.
+    /// Messages dropped because their process had exited, dated from before a restart of the node,
+    /// or had a name that is not registered.
     pub undeliverable: u64,
     /// Messages and requests that found the mailbox full.
     pub overflowed: u64,
@@ -50,26 +51,27 @@ pub struct ProcessTraffic {
     pub warnings: u64,
     /// Errors that processes reported.
     pub errors: u64,
-    /// Messages of processes that were dropped at once, because their node could not be reached. Those
-    /// that first wait for a session on demand count in `OnDemandCounters::dropped`.
+    /// Messages from processes that were dropped immediately because the target was unreachable.
+    /// Those that first wait for a session on demand count in `OnDemandCounters::dropped`.
     pub casts_lost: u64,
 }
 
-/// The processes of one run of a node, and what the world has planned for them.
+/// The processes of a node since its last start, and their scheduling state.
 pub(crate) struct Processes {
     pub(crate) host: ProcessHost,
-    /// Whether the world is handling the events of the host, further up in the stack.
+    /// Reentrancy guard: set while `World::poll_host` is on the call stack.
     pub(crate) is_polled: bool,
     /// The earliest time at which the world polls the host.
     pub(crate) wake: Instant,
-    /// How many steps were planned. It is part of the hash that draws delays.
-    pub(crate) turns: u64,
-    /// The processes that take no steps, and those whose step was due while they or their node paused.
+    /// The number of steps scheduled so far. It is an input to each random delay.
+    pub(crate) steps: u64,
+    /// The paused processes.
     pub(crate) paused: OrderedSet<Serial>,
+    /// The processes whose step came due while they or their node were paused.
     pub(crate) overdue: Vec<Serial>,
-    /// The requests of the node itself, by number, and the last number.
-    expected: OrderedMap<u64, Then>,
-    asked: u64,
+    /// The callbacks of the node's own pending calls, by call number.
+    callbacks: OrderedMap<u64, ReplyCallback>,
+    last_call: u64,
 }
 
 impl Processes {
@@ -80,24 +82,23 @@ impl Processes {
             host: ProcessHost::new(now, node, options),
             is_polled: false,
             wake: Instant::FAR_FUTURE,
-            turns: 0,
+            steps: 0,
             paused: OrderedSet::new(),
             overdue: Vec::new(),
-            expected: OrderedMap::new(),
-            asked: 0,
+            callbacks: OrderedMap::new(),
+            last_call: 0,
         }
     }
 
-    /// Numbers a request of the node itself. Returns the number, and whether it is the first
-    /// request.
-    pub(crate) fn expect_answer(&mut self, then: Then) -> (u64, bool) {
-        self.asked += 1;
-        self.expected.insert(self.asked, then);
-        (self.asked, self.asked == 1)
+    /// Registers a call by the node itself. Returns its number, and whether it is the first one.
+    pub(crate) fn register_call(&mut self, then: ReplyCallback) -> (u64, bool) {
+        self.last_call += 1;
+        self.callbacks.insert(self.last_call, then);
+        (self.last_call, self.last_call == 1)
     }
 
-    pub(crate) fn take_expected(&mut self, number: u64) -> Option<Then> {
-        self.expected.remove(&number)
+    pub(crate) fn take_callback(&mut self, number: u64) -> Option<ReplyCallback> {
+        self.callbacks.remove(&number)
     }
 
     pub(crate) const fn traffic(&self) -> ProcessTraffic {

@@ -1,4 +1,4 @@
-//! Drives the process hosts of simulated nodes, and plans when each process takes its next step.
+//! Drives the process hosts of simulated nodes, and schedules the steps of their processes.
 
 use partisan_proto::built_in;
 use partisan_proto::interface::{Request, Servant, SpawnOptions};
@@ -12,32 +12,33 @@ use super::process_host::{Function, ProcessTraffic, Processes, Program};
 use super::{Checker, Happening, Violation, World};
 use crate::draw::{Label, between, draw};
 
-/// The longest time until a process usually takes its next input.
-const SWIFT: Duration = Duration::from_millis(2);
-/// The same after [`World::hasten_processes`].
-const HASTY: Duration = Duration::from_micros(10);
-/// The longest time until a busy process takes its next input.
-const BUSY: Duration = Duration::from_millis(200);
+/// The usual maximum delay before a process handles its next input.
+const MAX_STEP_DELAY: Duration = Duration::from_millis(2);
+/// The maximum delay after [`World::hasten_processes`].
+const MAX_FAST_STEP_DELAY: Duration = Duration::from_micros(10);
+/// The maximum delay in the one step in 16 that simulates a busy process.
+const MAX_BUSY_STEP_DELAY: Duration = Duration::from_millis(200);
 
 impl World {
-    /// Sets the processes that every node starts at each of its next starts.
+    /// Sets the processes that every node spawns whenever it starts, from now on.
     pub fn set_program(&mut self, program: Program) {
         self.program = Some(program);
     }
 
-    /// Sets the limit of the mailboxes of processes, for nodes that have had no process since their start.
-    /// The default is that of every driver. A small limit lets a test fill a mailbox with few messages.
+    /// Sets the capacity of process mailboxes, on nodes that have had no process since they
+    /// started. The default is the same as in every driver. A small limit lets a test fill a
+    /// mailbox with few messages.
     pub const fn set_mailbox(&mut self, limit: Load) {
         self.mailbox = limit;
     }
 
     /// From now on each process takes its next input within microseconds, as on an idle machine.
     pub(crate) const fn hasten_processes(&mut self) {
-        self.has_hasty_processes = true;
+        self.has_fast_processes = true;
     }
 
-    /// Registers a function that every node runs for requests to this name. Each node also answers the
-    /// [`built_in`] functions.
+    /// Registers a function that every node runs for requests to this name. Each node also serves
+    /// the [`built_in`] functions.
     pub fn register_function(&mut self, name: ProcessName, function: Function) {
         self.functions.insert(name, function);
     }
@@ -49,7 +50,7 @@ impl World {
     pub fn register_spawnable(&mut self, name: ProcessName, spawnable: Spawnable) {
         let is_free = !name.is_reserved() && !self.spawnables.contains_key(&name);
         assert!(is_free, "the name {name} is reserved or in use");
-        for processes in self.hosts.iter_mut().filter_map(|host| host.rest.processes.as_mut()) {
+        for processes in self.hosts.iter_mut().filter_map(|host| host.env.processes.as_mut()) {
             _ = processes.host.register_spawnable(name.clone(), spawnable.clone());
         }
         self.spawnables.insert(name, spawnable);
@@ -70,20 +71,21 @@ impl World {
         self.with_host(node, |host| host.spawn(actor, options))
     }
 
-    /// Stops a node in order, if it is live: its processes have `grace` to end, and then it gets
-    /// [`Command::Stop`].
+    /// Shuts a live node down gracefully: its processes have `grace` to exit, and then the node
+    /// gets [`Command::Stop`].
     pub fn shut_down(&mut self, node: usize, grace: Duration) {
         let now = self.now;
         self.with_host(node, |host| host.stop(now, grace));
     }
 
-    /// Like [`World::shut_down`], for good: the node leaves its cluster when its processes have ended.
+    /// Like [`World::shut_down`], but permanent: the node leaves its cluster once its processes
+    /// have exited.
     pub fn retire(&mut self, node: usize, grace: Duration) {
         let now = self.now;
         self.with_host(node, |host| host.retire(now, grace));
     }
 
-    /// The running processes of a node, ordered by their numbers.
+    /// The running processes of a node, ordered by serial number.
     #[must_use]
     pub fn processes(&self, node: usize) -> Vec<ProcessId> {
         self.host(node).into_iter().flat_map(ProcessHost::actors).map(|(id, _)| id).collect()
@@ -92,7 +94,7 @@ impl World {
     /// Counts of the messages for processes of a node, since its start.
     #[must_use]
     pub fn process_traffic(&self, node: usize) -> ProcessTraffic {
-        self.hosts[node].rest.processes.as_deref().map(Processes::traffic).unwrap_or_default()
+        self.hosts[node].env.processes.as_deref().map(Processes::traffic).unwrap_or_default()
     }
 
     /// Starts the processes of a node that has just started.
@@ -100,14 +102,14 @@ impl World {
         let Some(program) = self.program.clone() else {
             return;
         };
-        for (actor, options) in program(number, self.hosts[number].rest.starts) {
+        for (actor, options) in program(number, self.hosts[number].env.starts) {
             self.spawn_with(number, actor, options);
         }
     }
 
     /// The process host of a node, if it has needed one since its start.
     pub(super) fn host(&self, number: usize) -> Option<&ProcessHost> {
-        self.hosts[number].rest.processes.as_ref().map(|processes| &processes.host)
+        self.hosts[number].env.processes.as_ref().map(|processes| &processes.host)
     }
 
     /// A live node and its processes. Creates the host if there is none.
@@ -115,7 +117,7 @@ impl World {
         let host = &mut self.hosts[number];
         let node = host.node.as_deref()?;
         host.has_processes = true;
-        let processes = host.rest.processes.get_or_insert_with(|| {
+        let processes = host.env.processes.get_or_insert_with(|| {
             let mut processes = Box::new(Processes::new(self.now, node, self.mailbox));
             for (name, spawnable) in &self.spawnables {
                 _ = processes.host.register_spawnable(name.clone(), spawnable.clone());
@@ -125,7 +127,7 @@ impl World {
         Some((node, processes))
     }
 
-    /// Changes the host of a live node, and does what follows from that.
+    /// Applies `change` to the process host of a live node, then polls the host.
     pub(super) fn with_host<R>(
         &mut self,
         number: usize,
@@ -136,7 +138,8 @@ impl World {
         Some(result)
     }
 
-    /// Gives an action to the host of a node. What the host returns is for the simulated application.
+    /// Passes an action to a node's process host. The simulated application handles the actions
+    /// that no process claims.
     pub(super) fn give_to_host(&mut self, number: usize, action: Action) {
         let Some((node, processes)) = self.processes_of(number) else { return };
         match processes.host.on_action(node, action) {
@@ -150,27 +153,27 @@ impl World {
             })) => {
                 let run = self.functions.get(&name).map(|function| function(&payload));
                 let (after, result) = run.unwrap_or((Duration::ZERO, Err(Failure::NoFunction)));
-                self.application_does(number, built_in::reply(reply_to, result), after);
+                self.schedule_application_event(number, built_in::reply(reply_to, result), after);
             }
             _ => {}
         }
     }
 
-    /// Handles all events of the host of a node, unless the node pauses.
+    /// Drains the events of a node's process host, unless the node is paused.
     pub(super) fn poll_host(&mut self, number: usize) {
         let host = &mut self.hosts[number];
-        let Some(processes) = host.rest.processes.as_mut().filter(|_| !host.paused) else { return };
+        let Some(processes) = host.env.processes.as_mut().filter(|_| !host.paused) else { return };
         if std::mem::replace(&mut processes.is_polled, true) {
             return;
         }
         let now = self.now;
-        // The node may die in any of these steps.
+        // Look the node up again in each iteration, because any step may crash it.
         while let Some((node, processes)) = self.processes_of(number) {
             match processes.host.poll(now, node) {
-                Some(HostEvent::Node(event)) => self.hand_over(number, event),
-                Some(HostEvent::Ready(process)) => self.plan_turn(number, process),
+                Some(HostEvent::Node(event)) => self.handle_event(number, event),
+                Some(HostEvent::Ready(process)) => self.schedule_step(number, process),
                 Some(HostEvent::Report { process, report }) => {
-                    self.ask_checkers(|checker, world, found| {
+                    self.run_checkers(|checker, world, found| {
                         checker.on_report(world, number, (process, &report), found);
                     });
                 }
@@ -180,7 +183,7 @@ impl World {
                     processes.is_polled = false;
                     if let Some(at) = processes.host.wake_at().filter(|at| *at < processes.wake) {
                         processes.wake = at;
-                        self.plan_at(at, number, Serial::NODE);
+                        self.schedule_at(at, number, Serial::NODE);
                     }
                     return;
                 }
@@ -188,40 +191,40 @@ impl World {
         }
     }
 
-    fn plan_turn(&mut self, number: usize, process: Serial) {
-        let Some(processes) = &mut self.hosts[number].rest.processes else { return };
-        processes.turns += 1;
-        let turn = processes.turns;
-        let dice = |what| draw(self.options.seed, Label::Process, number as u64 + what, turn);
-        let longest = match self.has_hasty_processes {
-            true => HASTY,
-            false if dice(1 << 40).is_multiple_of(16) => BUSY,
-            false => SWIFT,
+    fn schedule_step(&mut self, number: usize, process: Serial) {
+        let Some(processes) = &mut self.hosts[number].env.processes else { return };
+        processes.steps += 1;
+        let turn = processes.steps;
+        let random = |what| draw(self.options.seed, Label::Process, number as u64 + what, turn);
+        let max_delay = match self.has_fast_processes {
+            true => MAX_FAST_STEP_DELAY,
+            false if random(1 << 40).is_multiple_of(16) => MAX_BUSY_STEP_DELAY,
+            false => MAX_STEP_DELAY,
         };
-        let after = between(dice(0), Duration::from_micros(1), longest);
-        self.plan_at(self.now + after, number, process);
+        let after = between(random(0), Duration::from_micros(1), max_delay);
+        self.schedule_at(self.now + after, number, process);
     }
 
-    fn plan_at(&mut self, at: Instant, number: usize, process: Serial) {
+    fn schedule_at(&mut self, at: Instant, number: usize, process: Serial) {
         let node = number as u32;
-        let life = self.hosts[number].rest.starts;
-        self.queue.push(at, Happening::Process { node, life, serial: process.0 });
+        let start_count = self.hosts[number].env.starts;
+        self.queue.push(at, Happening::Process { node, life: start_count, serial: process.0 });
     }
 
-    /// Plans the steps that were due while a node or its processes paused.
-    pub(super) fn plan_overdue(&mut self, number: usize) {
-        let Some(processes) = &mut self.hosts[number].rest.processes else { return };
+    /// Reschedules the steps that came due while the node or its processes were paused.
+    pub(super) fn schedule_overdue(&mut self, number: usize) {
+        let Some(processes) = &mut self.hosts[number].env.processes else { return };
         for process in std::mem::take(&mut processes.overdue) {
-            self.plan_turn(number, process);
+            self.schedule_step(number, process);
         }
         self.poll_host(number);
     }
 
-    /// Lets a process take its next step. The number of the node itself stands for a timer of the host.
-    pub(super) fn take_turn(&mut self, number: usize, life: u32, serial: Serial) {
+    /// Runs one step of a process. [`Serial::NODE`] stands for a timer of the process host.
+    pub(super) fn on_process_due(&mut self, number: usize, start_count: u32, serial: Serial) {
         let host = &mut self.hosts[number];
         let (true, Some(node), Some(processes)) =
-            (host.rest.starts == life, &host.node, &mut host.rest.processes)
+            (host.env.starts == start_count, &host.node, &mut host.env.processes)
         else {
             return;
         };
@@ -239,14 +242,14 @@ impl World {
         if !self.checkers.is_empty()
             && let Some(input) = processes.host.peek(serial)
         {
-            self.ask_checkers(|checker, world, found| {
+            self.run_checkers(|checker, world, found| {
                 checker.on_input(world, number, (process, &input), found);
             });
         }
         self.with_host(number, |host| host.run(now, serial));
     }
 
-    fn ask_checkers(&mut self, ask: impl Fn(&mut dyn Checker, &Self, &mut Vec<Violation>)) {
+    fn run_checkers(&mut self, ask: impl Fn(&mut dyn Checker, &Self, &mut Vec<Violation>)) {
         let mut checkers = std::mem::take(&mut self.checkers);
         let mut found = Vec::new();
         checkers.iter_mut().for_each(|checker| ask(&mut **checker, self, &mut found));

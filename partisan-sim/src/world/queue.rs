@@ -1,4 +1,4 @@
-//! The event queue: a timing wheel over a slab, totally ordered by (time, order of pushing).
+//! The event queue: a timing wheel over a slab, totally ordered by (time, insertion order).
 //!
 //! The wheel keeps the cost independent of the number of events. The slab serves all buckets with
 //! one allocation. Each of the 16,384 buckets covers 2^18 ns (0.26 ms), together 4.3 s. Later
@@ -15,7 +15,7 @@ const BUCKET_BITS: u32 = 18;
 const BUCKETS: usize = 1 << 14;
 const NIL: u32 = u32::MAX;
 
-/// A queue of events, ordered by time and then by order of pushing.
+/// A queue of events, ordered by time. Ties are broken by insertion order.
 #[derive(Debug)]
 pub struct Queue<T> {
     slots: Vec<Slot<T>>,
@@ -24,16 +24,16 @@ pub struct Queue<T> {
     heads: Vec<u32>,
     /// One bit for each bucket: whether its list holds an event.
     occupied: Vec<u64>,
-    /// The number of the open bucket, counted from time zero, not modulo the size of the wheel.
+    /// The absolute number of the bucket that is being drained (not modulo the wheel size).
     open: u64,
     /// The events that the open bucket held when it was opened, latest first.
     current: Vec<Key>,
-    /// The events that were pushed for the open bucket, or for an earlier time, since then. They
-    /// have their own heap: inserting into `current` would move half of it at each push while a
-    /// whole cluster starts at one instant.
+    /// Events pushed into the open bucket, or an earlier one, after it was opened. They have their
+    /// own heap because each sorted insertion would shift half of `current` when a whole cluster
+    /// starts at one instant.
     late: BinaryHeap<Reverse<Key>>,
     /// The events beyond the end of the wheel.
-    far: BinaryHeap<Reverse<Key>>,
+    overflow: BinaryHeap<Reverse<Key>>,
     pushed: u64,
     len: usize,
 }
@@ -65,7 +65,7 @@ impl<T> Default for Queue<T> {
             open: 0,
             current: Vec::new(),
             late: BinaryHeap::new(),
-            far: BinaryHeap::new(),
+            overflow: BinaryHeap::new(),
             pushed: 0,
             len: 0,
         }
@@ -73,7 +73,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// How many events wait.
+    /// The number of queued events.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.len
@@ -85,28 +85,29 @@ impl<T> Queue<T> {
         self.len == 0
     }
 
-    /// Up to `most` of the next events, as far as their order is already known. Others may still
+    /// Up to `max` of the next events, as far as their order is already known. Others may still
     /// come before them.
-    pub fn upcoming(&self, most: usize) -> impl Iterator<Item = &T> {
-        let keys = self.current.iter().rev().take(most);
+    pub fn upcoming(&self, max: usize) -> impl Iterator<Item = &T> {
+        let keys = self.current.iter().rev().take(max);
         keys.filter_map(|key| self.slots[key.slot as usize].item.as_ref())
     }
 
-    /// Adds an event. An event for the past comes out next.
+    /// Adds an event. If its time is in the past, it is popped next.
     pub fn push(&mut self, at: Instant, item: T) {
         let order = self.reserve_places(1);
         self.push_in_place(at, order, item);
     }
 
-    /// Reserves `count` places in the order of pushing for events that are pushed later. Returns
-    /// the first place.
+    /// Reserves `count` consecutive tie-breaking sequence numbers for [`Queue::push_in_place`].
+    /// Returns the first.
+    #[doc(alias = "reserve sequence numbers")]
     pub const fn reserve_places(&mut self, count: u64) -> u64 {
         let first = self.pushed;
         self.pushed += count;
         first
     }
 
-    /// Adds an event as if it had been pushed when its place was reserved.
+    /// Adds an event with a sequence number from [`Queue::reserve_places`].
     pub fn push_in_place(&mut self, at: Instant, order: u64, item: T) {
         let key = self.store(at.as_nanos(), order, item);
         self.len += 1;
@@ -117,7 +118,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Takes the next event that is due by `until`.
+    /// Pops the next event, if it is due by `until`.
     pub fn pop_until(&mut self, until: Instant) -> Option<(Instant, T)> {
         if self.current.is_empty() && self.late.is_empty() {
             self.open_next();
@@ -158,7 +159,7 @@ impl<T> Queue<T> {
     fn place(&mut self, key: Key) {
         let bucket = key.at >> BUCKET_BITS;
         if bucket - self.open >= BUCKETS as u64 {
-            self.far.push(Reverse(key));
+            self.overflow.push(Reverse(key));
             return;
         }
         let index = bucket as usize % BUCKETS;
@@ -170,8 +171,8 @@ impl<T> Queue<T> {
     /// Opens the next bucket that holds an event.
     fn open_next(&mut self) {
         let near = self.next_occupied();
-        let far = self.far.peek().map(|Reverse(key)| key.at >> BUCKET_BITS);
-        let Some(next) = near.into_iter().chain(far).min() else {
+        let overflow = self.overflow.peek().map(|Reverse(key)| key.at >> BUCKET_BITS);
+        let Some(next) = near.into_iter().chain(overflow).min() else {
             return;
         };
         self.open = next;
@@ -189,14 +190,14 @@ impl<T> Queue<T> {
         self.current.sort_unstable_by(|a, b| b.cmp(a));
     }
 
-    /// Moves the events that the wheel now reaches from the heap to the wheel.
+    /// Moves the events that are now within the wheel's range from the overflow heap to the wheel.
     fn refill_wheel(&mut self) {
-        while let Some(Reverse(key)) = self.far.peek().copied() {
+        while let Some(Reverse(key)) = self.overflow.peek().copied() {
             let bucket = key.at >> BUCKET_BITS;
             if bucket - self.open >= BUCKETS as u64 {
                 return;
             }
-            self.far.pop();
+            self.overflow.pop();
             if bucket == self.open {
                 self.current.push(key);
             } else {
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn ties_come_out_in_the_order_of_pushing() {
+    fn ties_pop_in_insertion_order() {
         let mut queue = Queue::default();
         for number in 0..100 {
             queue.push(Instant::from_secs(10), number);
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_with_a_reserved_place_precedes_later_pushes() {
+    fn an_event_with_a_reserved_sequence_number_precedes_later_pushes() {
         let mut queue = Queue::default();
         let at = Instant::from_secs(10);
         queue.push(at, 0);
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_used_again() {
+    fn slots_are_reused() {
         let mut queue = Queue::default();
         for round in 0..1_000 {
             queue.push(Instant::from_millis(round), round);

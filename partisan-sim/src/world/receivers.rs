@@ -1,8 +1,8 @@
-//! Applications that stop reading, and applications that wait to send.
+//! Backpressure in the simulated application: paused receivers and blocked senders.
 //!
-//! The simulated application reads each message at once. While it pauses, the messages wait in a mailbox
-//! of the node's process host, whose flow control asks the senders to wait. A send to such a receiver
-//! reaches the node only when the receiver has room again, as if the application awaited it.
+//! The application normally reads each message immediately. While it is paused, messages queue up
+//! in a mailbox of the node's process host, whose flow control pauses the senders. A blocked send
+//! reaches its node only once the receiver has capacity again, as if the application awaited it.
 
 use std::collections::VecDeque;
 use std::iter;
@@ -13,68 +13,67 @@ use partisan_proto::{Action, Command, Delivery, Event, Send, Ticket};
 
 use super::World;
 
-/// The number of messages that a paused mailbox must never exceed. It is full at half of this. The second
-/// half must be enough for the messages that are in flight when the senders are asked to wait.
+/// The number of messages that a paused mailbox must never exceed. Backpressure starts at half of
+/// this, and the other half absorbs the messages that are still in flight.
 pub const MAILBOX: usize = 64;
 
-/// The sends of the application on one node that wait for their receivers.
+/// The sends of one node's application that are blocked by backpressure.
 pub(super) type WaitingSends = VecDeque<(Ticket, Send)>;
 
 impl World {
-    /// The application on a node stops reading the messages for this destination, or the process there
-    /// stops taking steps. Does nothing if the node is dead. After a restart the application reads
-    /// everything.
+    /// Pauses a receiver: the application stops reading this destination, or the process there
+    /// stops running. Does nothing if the node is down. A restart resumes all of its receivers.
     pub fn pause_receiver(&mut self, node: usize, destination: &Destination) {
         let Some((_, processes)) = self.processes_of(node) else { return };
         let limit = Load { messages: MAILBOX / 2, ..Load::MAILBOX };
         match processes.host.process_at(destination) {
             Some(process) => _ = processes.paused.insert(process),
-            // This fails if the receiver has paused already, or if its process has ended.
+            // The error is ignored: the receiver is already paused, or its process has exited.
             None => _ = processes.host.open(destination, limit),
         }
     }
 
-    /// The application reads again, starting with the messages that waited.
+    /// Resumes a receiver, which first reads the queued messages.
     pub fn resume_receiver(&mut self, node: usize, destination: &Destination) {
-        let Some(processes) = &mut self.hosts[node].rest.processes else { return };
+        let Some(processes) = &mut self.hosts[node].env.processes else { return };
         if let Some(process) = processes.host.process_at(destination) {
             processes.paused.remove(&process);
         }
         let waited: Vec<Delivery> = iter::from_fn(|| processes.host.recv(destination)).collect();
         processes.host.close(destination);
         waited.iter().for_each(|delivery| self.read(node, delivery));
-        self.plan_overdue(node);
+        self.schedule_overdue(node);
     }
 
     /// Resumes every receiver on every node.
     pub(super) fn resume_receivers(&mut self) {
         for node in 0..self.hosts.len() {
-            let Some(processes) = &mut self.hosts[node].rest.processes else { continue };
+            let Some(processes) = &mut self.hosts[node].env.processes else { continue };
             processes.paused.clear();
             for destination in processes.host.opened().cloned().collect::<Vec<_>>() {
                 self.resume_receiver(node, &destination);
             }
-            self.plan_overdue(node);
+            self.schedule_overdue(node);
         }
     }
 
-    /// How many messages wait in the mailbox of this destination. An application that reads has none.
+    /// The number of messages queued for this destination. It is 0 while the application reads.
     #[must_use]
     pub fn mailbox_len(&self, node: usize, destination: &Destination) -> usize {
         self.host(node).and_then(|host| host.waiting(destination)).map_or(0, |load| load.messages)
     }
 
-    /// How many sends of a node wait for a receiver.
+    /// The number of a node's sends that are blocked by backpressure.
     #[must_use]
     pub fn waiting_sends(&self, node: usize) -> usize {
         self.waiting_sends.get(&node).map_or(0, VecDeque::len)
     }
 
-    /// Passes a message to its process, to the store, or to the application. The record of the
-    /// application has the messages for processes, too.
+    /// Passes a message to its process, to the store, or to the application. Messages for processes
+    /// are also recorded among the application's deliveries.
     pub(super) fn on_delivery(&mut self, node: usize, delivery: Delivery) {
         let is_for_inbox = delivery.destination == Destination::Inbox;
-        if is_for_inbox && self.is_for_store(node, &delivery) {
+        if is_for_inbox && self.handle_store_message(node, &delivery) {
             return;
         }
         let mut paused = self.host(node).into_iter().flat_map(|host| host.opened());
@@ -90,13 +89,13 @@ impl World {
 
     fn read(&mut self, node: usize, delivery: &Delivery) {
         if self.options.record {
-            self.hosts[node].rest.observed().deliveries.push((self.now, delivery.clone()));
+            self.hosts[node].env.observed().deliveries.push((self.now, delivery.clone()));
         }
     }
 
-    /// Gives a node a command of its application. A send waits for its receiver, and behind other sends
-    /// to the same receiver.
-    pub(super) fn give_command(&mut self, node: usize, ticket: Ticket, command: Command) {
+    /// Passes an application's command to its node. A send is queued if its receiver has no
+    /// capacity, or if earlier sends to that receiver are still queued.
+    pub(super) fn submit_command(&mut self, node: usize, ticket: Ticket, command: Command) {
         let is_behind = |send: &Send| {
             let mut waiting = self.waiting_sends.get(&node).into_iter().flatten();
             waiting.any(|(_, other)| other.to == send.to && other.destination == send.destination)
@@ -109,8 +108,8 @@ impl World {
         }
     }
 
-    /// Passes the sends whose receivers have room to their nodes.
-    pub(super) fn send_ready(&mut self) {
+    /// Releases the blocked sends whose receivers have capacity again.
+    pub(super) fn release_blocked_sends(&mut self) {
         for node in self.waiting_sends.keys().copied().collect::<Vec<_>>() {
             while let Some((ticket, send)) = self.next_ready(node) {
                 self.deliver(node, Event::Command { ticket, command: Command::Send(send) });

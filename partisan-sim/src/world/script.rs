@@ -1,4 +1,4 @@
-//! What tests, faults and workloads can do to a world.
+//! The operations with which tests, faults and workloads control a world.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,36 +21,36 @@ use crate::world::store::Store;
 /// How a node is restarted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Restart {
-    /// Whether the node finds its stored state.
+    /// Whether the node's persisted state survives.
     pub keep_state: bool,
     /// Whether the node listens at a new address.
     pub new_address: bool,
 }
 
 impl World {
-    /// Starts a dead node with the state on its disk.
+    /// Starts a node that is down, from the snapshot on its disk if there is one.
     pub(super) fn start(&mut self, number: usize, new_address: bool) {
         self.network.start(number, new_address);
         let now = self.time_at(number);
         let clock = self.wall_clock(number);
-        let addresses = self.told_addresses(number);
+        let addresses = self.advertised_addresses(number);
         let host = &mut self.hosts[number];
-        host.rest.starts += 1;
-        let snapshot = host.rest.disk.as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
+        host.env.starts += 1;
+        let snapshot = host.env.disk.as_ref().and_then(|bytes| Snapshot::decode(bytes).ok());
         let stored = snapshot.as_ref().map(|snapshot| snapshot.incarnation.next());
-        let rest = &host.rest;
-        let channels = &rest.config.channels;
-        let spec = NodeSpec::new(rest.name.clone(), addresses, channels, rest.tags.clone());
+        let env = &host.env;
+        let channels = &env.config.channels;
+        let spec = NodeSpec::new(env.name.clone(), addresses, channels, env.tags.clone());
         let mut options = NodeOptions {
             spec: spec.expect("the number of addresses is within the limit"),
             incarnation: stored.unwrap_or(Incarnation(clock)),
-            seed: node_seed(self.options.seed, number, host.rest.starts),
+            seed: node_seed(self.options.seed, number, host.env.starts),
             snapshot,
             manager: None,
         };
-        let config = host.rest.config.clone();
+        let config = host.env.config.clone();
         let mut out = Outbox::default();
-        let manager = rest.manager.as_ref().map(|start| start(&options)).transpose();
+        let manager = env.manager.as_ref().map(|start| start(&options)).transpose();
         let started = manager.and_then(|manager| {
             options.manager = manager;
             Node::start(now, options, config, &mut out)
@@ -58,8 +58,8 @@ impl World {
         match started {
             Ok(mut node) => {
                 tls::encrypt(&mut node);
-                host.rest.incarnation = node.instance().incarnation;
-                host.rest.birth = node.instance().incarnation;
+                host.env.incarnation = node.instance().incarnation;
+                host.env.birth = node.instance().incarnation;
                 host.node = Some(Box::new(node));
             }
             Err(error) => panic!("node {number} cannot start: {error}"),
@@ -67,28 +67,28 @@ impl World {
         if let Some(trace) = &mut self.trace {
             trace.note(self.now, Some(number), "starts");
         }
-        self.after(number, (Happened::Start, None), &mut out);
+        self.finish_step(number, (Happened::Start, None), &mut out);
         self.start_program(number);
     }
 
-    /// The node dies at once, and the operating system closes its connections.
+    /// Crashes the node's OS process. The operating system closes its connections.
     pub fn crash(&mut self, node: usize) {
         self.crash_as(node, Death::Process);
     }
 
-    /// The node dies at once. `death` decides how its peers notice.
+    /// Crashes the node. `death` determines how its peers detect the crash.
     pub fn crash_as(&mut self, node: usize, death: Death) {
         if self.hosts[node].node.is_none() {
             return;
         }
         self.resume(node);
         let host = &mut self.hosts[node];
-        host.rest.lost_join |= host.node().is_some_and(|node| !node.joins().is_empty());
+        host.env.lost_join |= host.node().is_some_and(|node| !node.joins().is_empty());
         host.node = None;
         self.waiting_sends.remove(&node);
-        host.rest.intended.clear();
-        host.rest.exchanges.clear();
-        (host.has_processes, host.rest.processes) = (false, None);
+        host.env.pending_events.clear();
+        host.env.exchanges.clear();
+        (host.has_processes, host.env.processes) = (false, None);
         host.wake = Instant::FAR_FUTURE;
         host.wake_generation = host.wake_generation.wrapping_add(1);
         self.network.stop(self.now, node, death, &mut self.queue);
@@ -102,10 +102,14 @@ impl World {
         self.checkers = checkers;
     }
 
-    /// Notes what the simulated operator does, because an overlay has not done it.
-    pub(crate) fn note_help(&mut self, deed: &str) {
-        for trace in self.trace.iter_mut().chain([&mut self.help]) {
-            trace.note(self.now, None, &format!("{}{deed}", super::trace::HELP));
+    /// Records that the simulated operator intervened because an overlay did not recover unaided.
+    pub(crate) fn record_intervention(&mut self, intervention: &str) {
+        for trace in self.trace.iter_mut().chain([&mut self.interventions]) {
+            trace.note(
+                self.now,
+                None,
+                &format!("{}{intervention}", super::trace::INTERVENTION_PREFIX),
+            );
         }
     }
 
@@ -116,18 +120,18 @@ impl World {
         }
         if !how.keep_state {
             self.restarted_without_state.insert(node);
-            self.hosts[node].rest.disk = None;
-            self.hosts[node].rest.store = Store::default();
+            self.hosts[node].env.disk = None;
+            self.hosts[node].env.store = Store::default();
         }
         self.start(node, how.new_address);
     }
 
     /// Gives a dead node another configuration for its next start.
     pub fn reconfigure(&mut self, node: usize, config: Arc<Config>) {
-        self.hosts[node].rest.config = config;
+        self.hosts[node].env.config = config;
     }
 
-    /// Pauses the node: it handles no events, and they wait.
+    /// Pauses the node. Its events are queued until [`World::resume`].
     pub fn pause(&mut self, node: usize) {
         if self.hosts[node].node.is_some() {
             self.hosts[node].paused = true;
@@ -135,18 +139,18 @@ impl World {
         }
     }
 
-    /// Resumes the node, which handles the events that waited.
+    /// Resumes the node, which first handles the queued events.
     pub fn resume(&mut self, node: usize) {
         if !std::mem::replace(&mut self.hosts[node].paused, false) {
             return;
         }
-        // Handles one event at a time. The node may still send on a connection whose closing is in
-        // the backlog, and that is not a violation.
-        while let Some(event) = self.hosts[node].rest.backlog.pop_front() {
-            self.hand_over(node, event);
+        // Pop one event at a time, so that `transmit` still sees the rest. The node may send on a
+        // connection whose `Closed` event is still in the backlog, which is not a violation.
+        while let Some(event) = self.hosts[node].env.backlog.pop_front() {
+            self.handle_event(node, event);
         }
         self.network.pause(self.now, node, false, &mut self.queue);
-        self.plan_overdue(node);
+        self.schedule_overdue(node);
     }
 
     /// Cuts all connections between two nodes.
@@ -159,33 +163,36 @@ impl World {
         self.network.cut_one(self.now, (a, b), pick, how, &mut self.queue);
     }
 
-    /// Separates groups of nodes from each other, in both directions.
+    /// Partitions the network between groups of nodes, in both directions.
     pub fn partition(&mut self, groups: &[&[usize]]) {
         let groups: Vec<_> = groups.iter().map(|group| group.to_vec()).collect();
-        self.network.partition(&groups, true);
+        let symmetric = true;
+        self.network.partition(&groups, symmetric);
     }
 
     /// Blocks everything from the nodes in `from` to those in `to`, but not in the other direction.
     pub fn partition_one_way(&mut self, from: &[usize], to: &[usize]) {
-        self.network.partition(&[from.to_vec(), to.to_vec()], false);
+        let symmetric = false;
+        self.network.partition(&[from.to_vec(), to.to_vec()], symmetric);
     }
 
-    /// Ends every partition.
+    /// Heals all network partitions.
     pub fn heal(&mut self) {
         self.network.heal(self.now, &mut self.queue);
     }
 
-    /// Ends every network fault and every pause.
+    /// Heals all network faults, and resumes all paused nodes and receivers.
     pub fn heal_all(&mut self) {
         for node in 0..self.hosts.len() {
             self.resume(node);
         }
         self.resume_receivers();
-        self.survive_steps();
+        self.cancel_mid_step_crashes();
         self.network.clear(self.now, &mut self.queue);
     }
 
-    /// Stalls the open connections from one node to another, or lets them continue.
+    /// Stalls the open connections from one node to another, or clears the stall.
+    #[doc(alias = "stall")]
     pub fn clog(&mut self, from: usize, to: usize, on: bool) {
         self.network.clog(self.now, from, to, on, &mut self.queue);
     }
@@ -200,36 +207,36 @@ impl World {
         self.network.rules.add(Box::new(rule));
     }
 
-    /// Gives a node a command. The ticket identifies the reply.
+    /// Submits a command to a node. The ticket identifies the reply.
     pub fn command(&mut self, node: usize, command: Command) -> Ticket {
         let ticket = self.next_ticket();
-        self.give_command(node, ticket, command);
+        self.submit_command(node, ticket, command);
         ticket
     }
 
     /// Joins a node to another one by its address.
     pub fn join(&mut self, node: usize, contact: usize) -> Ticket {
         let contact = Contact::at(self.network.address(contact));
-        self.hosts[node].note_join(&contact);
+        self.hosts[node].record_join(&contact);
         self.command(node, Command::Join(contact))
     }
 
-    /// Like [`World::join`], but replied to only when the node is connected and has the state of
-    /// the cluster.
+    /// Like [`World::join`], but the reply comes only once the node is connected and has received
+    /// the cluster's state.
     pub fn sync_join(&mut self, node: usize, contact: usize, deadline: Duration) -> Ticket {
         let contact = Contact::at(self.network.address(contact));
-        self.hosts[node].note_join(&contact);
+        self.hosts[node].record_join(&contact);
         self.command(node, Command::SyncJoin { contact, deadline })
     }
 
-    /// A node leaves its cluster.
+    /// Makes a node leave its cluster.
     pub fn leave(&mut self, node: usize) -> Ticket {
         self.command(node, Command::Leave)
     }
 
-    /// A node removes another from the cluster.
+    /// Makes `node` remove `other` from the cluster.
     pub fn remove(&mut self, node: usize, other: usize) -> Ticket {
-        let other = self.hosts[other].rest.name.id();
+        let other = self.hosts[other].env.name.id();
         self.command(node, Command::Remove(other))
     }
 
@@ -242,7 +249,8 @@ impl World {
         key: Option<u64>,
         payload: impl Into<Bytes>,
     ) -> Ticket {
-        self.send_any_way(from, to, (channel, key, false), payload.into())
+        let relay = false;
+        self.send_to_inbox(from, to, (channel, key, relay), payload.into())
     }
 
     /// Like [`World::send`], but other nodes may relay the message.
@@ -254,17 +262,18 @@ impl World {
         key: Option<u64>,
         payload: impl Into<Bytes>,
     ) -> Ticket {
-        self.send_any_way(from, to, (channel, key, true), payload.into())
+        let relay = true;
+        self.send_to_inbox(from, to, (channel, key, relay), payload.into())
     }
 
-    fn send_any_way(
+    fn send_to_inbox(
         &mut self,
         from: usize,
         to: usize,
         (channel, key, relay): (ChannelId, Option<u64>, bool),
         payload: Bytes,
     ) -> Ticket {
-        let to = self.hosts[to].rest.name.id();
+        let to = self.hosts[to].env.name.id();
         let destination = Destination::Inbox;
         self.command(from, Command::Send(Send { to, channel, key, destination, relay, payload }))
     }
@@ -272,7 +281,7 @@ impl World {
     /// Broadcasts a message to all nodes of the cluster.
     pub fn broadcast(&mut self, node: usize, payload: impl Into<Bytes>) -> Ticket {
         let name = HandlerName::new(BroadcastConfig::DEFAULT_HANDLER);
-        let name = name.expect("a constant name is a good one");
+        let name = name.expect("the constant name is valid");
         self.broadcast_to(node, HandlerId::of(&name), Bytes::new(), payload)
     }
 
@@ -299,11 +308,11 @@ impl World {
     /// happens.
     pub fn run_until(&mut self, done: impl Fn(&Self) -> bool, deadline: Duration) -> bool {
         let until = self.now + deadline;
-        let mut asked = None;
+        let mut last_checked = None;
         loop {
             let millisecond = self.now.as_nanos() / 1_000_000;
-            if asked != Some(millisecond) {
-                asked = Some(millisecond);
+            if last_checked != Some(millisecond) {
+                last_checked = Some(millisecond);
                 if done(self) {
                     return true;
                 }
@@ -314,7 +323,7 @@ impl World {
         }
     }
 
-    /// The numbers of the members that a live node knows, itself included.
+    /// The node numbers in a live node's member list, which includes the node itself.
     #[must_use]
     pub fn members(&self, node: usize) -> BTreeSet<usize> {
         let node = self.hosts[node].node();
@@ -322,14 +331,14 @@ impl World {
         members.iter().filter_map(|member| self.number(member.spec.id())).collect()
     }
 
-    /// Whether these nodes are live and each knows exactly them as members.
+    /// Whether these nodes are live and the member list of each is exactly `nodes`.
     #[must_use]
     pub fn agree(&self, nodes: &[usize]) -> bool {
         let expected: BTreeSet<_> = nodes.iter().copied().collect();
         nodes.iter().all(|node| self.members(*node) == expected)
     }
 
-    /// The injected partitions that a node is part of and that keep it from sending to some node.
+    /// The injected partitions that currently block a node from sending to some peer.
     #[must_use]
     pub fn partitions(&self, node: usize) -> BTreeSet<PartitionId> {
         let node = self.hosts[node].node();
@@ -342,24 +351,25 @@ impl World {
         self.options.record = on;
     }
 
-    /// Whether a node was ever told to join an address at which no other live node listens. Such a
-    /// join continues.
+    /// Whether a node was ever asked to join an address at which no other live node listens. The
+    /// node keeps retrying such a join.
+    #[doc(alias = "unreachable contact")]
     #[must_use]
     pub fn has_vain_join(&self, node: usize) -> bool {
-        let mut contacts = self.hosts[node].rest.contacts.iter();
+        let mut contacts = self.hosts[node].env.contacts.iter();
         contacts.any(|address| match *address == cluster_address() {
             true => !self.network.named().any(|other| other as usize != node),
             false => !self.live().any(|other| self.network.address(other) == *address),
         })
     }
 
-    /// Whether a node is connected to another with all lanes. Always true for a running node itself.
+    /// Whether all lanes from `node` to `other` are open. A live node is connected to itself.
     #[must_use]
     pub fn is_connected(&self, node: usize, other: usize) -> bool {
         if node == other {
             return self.hosts[node].node().is_some();
         }
-        let other = self.hosts[other].rest.name.id();
+        let other = self.hosts[other].env.name.id();
         let node = self.hosts[node].node();
         node.and_then(|node| node.routes().peer(other)).is_some_and(|routes| routes.is_full())
     }

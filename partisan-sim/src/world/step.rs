@@ -13,7 +13,8 @@ use super::{Happening, Violation, ViolationKind, Wire, World};
 use crate::draw::mix;
 use crate::network::estimated_size;
 
-/// The kind of event that a node handled.
+/// The kind of event that a node handled, without its payload.
+#[doc(alias = "event kind")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each variant is the event with the same name")]
 pub enum Happened {
@@ -29,7 +30,7 @@ pub enum Happened {
     Command(Ticket),
     Answered(QuestionId),
     Process(Serial),
-    /// Whether a receiver is full (`true`) or ready, and the peer to tell.
+    /// Flow control: whether a receiver is full (`true`) or ready again, and the peer to notify.
     Flow(bool, NodeId),
     Reseeded,
     Wake,
@@ -94,15 +95,16 @@ pub struct Step<'a> {
     pub node: usize,
     /// The event that the node handled.
     pub happened: Happened,
-    /// The event itself, if it came from the application or a process.
+    /// The full event, if it came from the application or a process.
+    #[doc(alias = "event")]
     pub told: Option<&'a Event>,
     /// The actions that the node requests.
     pub actions: &'a [Action],
-    /// When the node wants to be called again, and for which timer.
+    /// The node's next wake-up time, and the timer that it is for.
     pub wake_at: Option<(Instant, Timer)>,
 }
 
-/// The part of an action that enters the hash of a run.
+/// An action's contribution to the hash of a run.
 fn code(action: &Action) -> u64 {
     match action {
         Action::Open { connection, .. } => 1 | connection.as_u64() << 4,
@@ -137,28 +139,28 @@ const fn kind(signal: &Signal) -> u64 {
 }
 
 /// Whether checkers get the whole event ([`Step::told`]).
-const fn is_told(event: &Event) -> bool {
+const fn is_shown_to_checkers(event: &Event) -> bool {
     matches!(event, Event::Command { .. } | Event::Process { .. } | Event::Answered { .. })
 }
 
 impl World {
-    /// Gives an event to a node, if its interposers let it pass.
+    /// Delivers an event to a node, through its interposers.
     pub(super) fn deliver(&mut self, number: usize, event: Event) {
-        self.turn_dialled(number, &event);
+        self.upgrade_dialed(number, &event);
         if !self.interposing {
-            return self.hand_over(number, event);
+            return self.handle_event(number, event);
         }
         if let Some(event) = self.intercept_received(number, event) {
-            self.hand_over(number, event);
+            self.handle_event(number, event);
         }
     }
 
-    /// Gives an event to a node. If the node is paused, the event waits until the node is resumed.
-    pub(super) fn hand_over(&mut self, number: usize, event: Event) {
-        let now = if self.mishaps.is_none() { self.now } else { self.time_at(number) };
+    /// Lets a node handle an event, bypassing its interposers. A paused node queues the event.
+    pub(super) fn handle_event(&mut self, number: usize, event: Event) {
+        let now = if self.driver_faults.is_none() { self.now } else { self.time_at(number) };
         let host = &mut self.hosts[number];
         if host.paused {
-            host.rest.backlog.push_back(event);
+            host.env.backlog.push_back(event);
             return;
         }
         let Some(node) = host.node.as_mut() else {
@@ -168,15 +170,16 @@ impl World {
         if let Some(trace) = &mut self.trace {
             trace.event(self.now, number, &event);
         }
-        let told = (!self.checkers.is_empty() && is_told(&event)).then(|| event.clone());
+        let told =
+            (!self.checkers.is_empty() && is_shown_to_checkers(&event)).then(|| event.clone());
         let mut out = self.out.take().unwrap_or_default();
-        // The flag spares a node without processes a look at memory that is far away.
-        let processes = if host.has_processes { host.rest.processes.as_mut() } else { None };
+        // The inline flag saves a cache miss on `env` for a node without processes.
+        let processes = if host.has_processes { host.env.processes.as_mut() } else { None };
         match processes {
             Some(processes) => processes.host.handle(node, now, event, &mut out),
             None => node.handle(now, event, &mut out),
         }
-        self.after(number, (happened, told.as_ref()), &mut out);
+        self.finish_step(number, (happened, told.as_ref()), &mut out);
         self.out = Some(out);
         if self.hosts[number].has_processes {
             self.poll_host(number);
@@ -184,13 +187,14 @@ impl World {
     }
 
     /// Hashes, traces, checks and performs what a node requested in a step.
-    pub(super) fn after(
+    pub(super) fn finish_step(
         &mut self,
         number: usize,
         (happened, told): (Happened, Option<&Event>),
         out: &mut Outbox,
     ) {
-        let died = if self.mishaps.is_none() { None } else { self.go_wrong(number, out) };
+        let crash_downtime =
+            if self.driver_faults.is_none() { None } else { self.apply_driver_faults(number, out) };
         self.events += 1;
         let mut hash = mix(self.hash ^ self.now.as_nanos());
         hash = mix(hash ^ (number as u64) << 40 ^ happened.code());
@@ -204,18 +208,18 @@ impl World {
             }
         }
         if !self.checkers.is_empty() {
-            self.let_check(number, (happened, told), out);
+            self.check_step(number, (happened, told), out);
         }
         for action in out.actions.drain(..) {
             self.perform(number, action);
         }
-        match died {
+        match crash_downtime {
             None => self.reschedule(number, out.wake_at),
-            Some(away) => self.die(number, away),
+            Some(downtime) => self.crash_mid_step(number, downtime),
         }
     }
 
-    fn let_check(
+    fn check_step(
         &mut self,
         node: usize,
         (happened, told): (Happened, Option<&Event>),
@@ -241,7 +245,7 @@ impl World {
                 self.network.dial(now, number, connection, addresses, timeout, &mut self.queue);
             }
             Action::Send { connection, frame } => {
-                self.turn_accepted(number, connection, &frame);
+                self.upgrade_accepted(number, connection, &frame);
                 self.send_out(number, connection, frame);
             }
             Action::Close { connection, flush, .. } => {
@@ -250,7 +254,7 @@ impl World {
             Action::Deliver(delivery) => self.on_delivery(number, delivery),
             Action::DeliverBroadcast(ref message) => {
                 if self.options.record {
-                    self.hosts[number].rest.observed().broadcasts.push((now, message.clone()));
+                    self.hosts[number].env.observed().broadcasts.push((now, message.clone()));
                 }
                 if self.hosts[number].has_processes {
                     self.give_to_host(number, action);
@@ -262,16 +266,16 @@ impl World {
             | Action::End { .. } => self.give_to_host(number, action),
             Action::Reply { ticket, result } => {
                 if self.options.record {
-                    self.hosts[number].rest.observed().replies.insert(ticket, result);
+                    self.hosts[number].env.observed().replies.insert(ticket, result);
                 }
             }
-            Action::Ask { id, question } => self.asked(number, id, &question),
-            Action::Persist(bytes) => self.hosts[number].rest.disk = Some(bytes),
+            Action::Ask { id, question } => self.on_question(number, id, &question),
+            Action::Persist(bytes) => self.hosts[number].env.disk = Some(bytes),
             Action::Notify(notification) => {
-                self.hosts[number].rest.knew_members |=
+                self.hosts[number].env.knew_members |=
                     matches!(notification, Notification::MemberJoined { .. });
                 if self.options.record {
-                    self.hosts[number].rest.observed().notifications.push((now, notification));
+                    self.hosts[number].env.observed().notifications.push((now, notification));
                 }
             }
         }
@@ -284,7 +288,7 @@ impl World {
                 let size = estimated_size(&frame);
                 (frame, size)
             }
-            Wire::Encoded => match self.through_the_codec(number, connection, frame) {
+            Wire::Encoded => match self.codec_round_trip(number, connection, frame) {
                 Ok(passed) => passed,
                 Err(text) => {
                     let kind = ViolationKind::Codec;
@@ -293,14 +297,14 @@ impl World {
             },
         };
         let sent = self.network.send(self.now, number, connection, frame, size, &mut self.queue);
-        let untold = |event: &Event| matches!(event, Event::Closed { connection: ended, .. } if *ended == connection);
-        if !sent && !self.hosts[number].rest.backlog.iter().any(untold) {
+        let is_pending_close = |event: &Event| matches!(event, Event::Closed { connection: ended, .. } if *ended == connection);
+        if !sent && !self.hosts[number].env.backlog.iter().any(is_pending_close) {
             let text = format!("sends on {connection:?}, which is not open");
             self.report(Violation::new(ViolationKind::SendOnClosed, self.now, Some(number), text));
         }
     }
 
-    fn through_the_codec(
+    fn codec_round_trip(
         &mut self,
         number: usize,
         by: ConnectionId,
@@ -327,7 +331,7 @@ impl World {
     /// Whether a node compresses what it sends on a connection.
     fn compresses(&self, number: usize, by: ConnectionId) -> bool {
         let host = &self.hosts[number];
-        let channels = &host.rest.config.channels;
+        let channels = &host.env.config.channels;
         let plain = |options: ChannelOptions| options.compression == Compression::None;
         let Some(node) = host.node.as_ref() else {
             return false;

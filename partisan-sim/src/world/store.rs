@@ -1,8 +1,8 @@
-//! A small replicated store, as an application could build it on broadcasts. It answers the node's
-//! questions about a handler whose messages the application stores.
+//! A small replicated last-writer-wins store, as an application could build on broadcasts. It backs
+//! a broadcast handler whose messages the application stores, and responds to the node's queries.
 //!
-//! The store maps a few keys to the newest entry written to each. Anti-entropy exchanges make two
-//! stores equal: each side tells the other the versions that it has ([`StoreMessage`]).
+//! The store maps a few keys to their newest entries. An anti-entropy exchange makes two stores
+//! converge: one sends all its versions, and the other returns its newer ones ([`StoreMessage`]).
 
 use bytes::{Buf, BufMut, Bytes};
 use partisan_proto::config::{HandlerOptions, StoreConfig};
@@ -12,7 +12,7 @@ use partisan_proto::{ExchangeId, Fetched, HandlerId, HandlerName, Merged};
 /// The name of the handler whose messages the simulated applications store.
 pub const HANDLER: &str = "store";
 
-/// How many keys there are. They are few, so that newer entries often replace older ones.
+/// The number of keys. It is small, so that newer entries often supersede older ones.
 pub const KEYS: u8 = 8;
 
 /// The validated name of the handler.
@@ -21,10 +21,10 @@ pub const KEYS: u8 = 8;
 /// Never: the name is valid.
 #[must_use]
 pub fn handler_name() -> HandlerName {
-    HandlerName::new(HANDLER).expect("a short plain name is good")
+    HandlerName::new(HANDLER).expect("the name is valid")
 }
 
-/// The handler.
+/// The ID of the handler.
 #[must_use]
 pub fn handler() -> HandlerId {
     HandlerId::of(&handler_name())
@@ -49,6 +49,7 @@ const ENTRY: usize = 9;
 
 impl Entry {
     /// The key of the entry's broadcast message: the store key and the version.
+    #[doc(alias = "broadcast key")]
     #[must_use]
     pub fn subject(self) -> Bytes {
         let mut out = Vec::with_capacity(ENTRY);
@@ -87,7 +88,7 @@ impl Store {
         self.0.iter().map(|(key, version)| Entry { version: *version, key: *key })
     }
 
-    /// Stores an entry if it is newer than the stored one. Returns whether it is (`merge/2`).
+    /// Stores an entry if it is newer, and returns whether it was (Erlang's `merge/2` callback).
     pub fn put(&mut self, entry: Entry) -> bool {
         let version = self.0.entry(entry.key).or_default();
         let newer = entry.version > *version;
@@ -104,14 +105,14 @@ impl Store {
         }
     }
 
-    /// Whether the store has this entry or a newer one (`is_stale/1`).
+    /// Whether the store has this entry or a newer one (Erlang's `is_stale/1` callback).
     #[must_use]
     pub fn is_stale(&self, subject: &[u8]) -> bool {
         let known = |entry: Entry| self.0.get(&entry.key).is_some_and(|v| *v >= entry.version);
         Entry::of_subject(subject).is_none_or(known)
     }
 
-    /// The payload of the message with this key, if the store still has the entry (`graft/1`).
+    /// The payload for this broadcast key, if the entry is current (Erlang's `graft/1` callback).
     #[must_use]
     pub fn fetch(&self, subject: &[u8]) -> Fetched {
         let Some(entry) = Entry::of_subject(subject) else {
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_entry_of_a_key_stays() {
+    fn the_newest_entry_of_a_key_wins() {
         let mut store = store(&[(1, 5)]);
         let mut merge = |e: Entry| store.merge(&e.subject(), &e.payload());
         assert_eq!(merge(entry(1, 4)), Merged::Stale);
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_are_answered_by_version() {
+    fn stale_and_fetch_queries_compare_versions() {
         let store = store(&[(1, 5)]);
         let stale = [(1, 4), (1, 5), (1, 6), (2, 1)].map(|(k, v)| entry(k, v).subject());
         assert_eq!(stale.map(|subject| store.is_stale(&subject)), [true, true, false, false]);
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn two_stores_that_have_compared_themselves_are_equal() {
+    fn an_anti_entropy_exchange_makes_two_stores_converge() {
         let mut here = store(&[(1, 5), (2, 9), (3, 1)]);
         let mut there = store(&[(1, 6), (2, 8), (4, 2)]);
         let message = StoreMessage::read(&here.begin(ExchangeId(7)).write());

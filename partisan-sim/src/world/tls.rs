@@ -1,5 +1,5 @@
-//! TLS between simulated nodes. Nothing is encrypted, but the connections of nodes with a secret turn
-//! to TLS as real ones do, and the protocol proves the same.
+//! Simulated TLS. Nothing is encrypted, but nodes with a secret upgrade their connections at the
+//! same point as real ones, and the handshake exchanges the same proofs.
 
 use partisan_proto::config::{Encryption, Secret, StretchedKey};
 use partisan_proto::interface::TlsBinding;
@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 
 use super::World;
 
-/// Lets a node with a secret turn its connections to TLS.
+/// Enables the TLS upgrade on a node that has a secret.
 pub(super) fn encrypt(node: &mut Node) {
-    // A real driver makes each guess of the secret expensive. Here that would only take time.
+    // A real driver uses key stretching against brute force. Here that would only waste time.
     let key = |secret: &Secret| StretchedKey(Sha256::digest(secret.0.as_bytes()).into());
     let config = node.config();
     let keys: Vec<StretchedKey> =
@@ -21,31 +21,36 @@ pub(super) fn encrypt(node: &mut Node) {
     }
 }
 
-/// What a node is told when the connection turns to TLS after this hello.
+/// The event that reports the TLS upgrade, if this hello starts one.
 fn secured(connection: ConnectionId, hello: &Hello) -> Option<Event> {
-    // Both ends know this number, and it belongs to this connection alone.
+    // The nonce can serve as the channel binding: both ends know it, and it is unique.
     let binding = TlsBinding(hello.nonce);
     hello.begins_tls().then_some(Event::Secured { connection, binding })
 }
 
 impl World {
-    /// A node sends a frame. If it is the hello after which the connection turns to TLS, that happens
-    /// at once.
-    pub(super) fn turn_accepted(&mut self, number: usize, connection: ConnectionId, frame: &Frame) {
+    /// Completes the TLS upgrade on the accepting side, right after it sends the hello that starts
+    /// the upgrade.
+    pub(super) fn upgrade_accepted(
+        &mut self,
+        number: usize,
+        connection: ConnectionId,
+        frame: &Frame,
+    ) {
         if let Frame::Hello(hello) = frame
             && let Some(secured) = secured(connection, hello)
         {
-            self.application_does(number, secured, Duration::ZERO);
+            self.schedule_application_event(number, secured, Duration::ZERO);
         }
     }
 
-    /// A node is about to receive a hello. If the connection turns to TLS after it, the node learns
-    /// that first.
-    pub(super) fn turn_dialled(&mut self, number: usize, event: &Event) {
+    /// Completes the TLS upgrade on the dialing side, just before it receives the hello that starts
+    /// the upgrade.
+    pub(super) fn upgrade_dialed(&mut self, number: usize, event: &Event) {
         if let Event::Received { connection, frame: Frame::Hello(hello) } = event
             && let Some(secured) = secured(*connection, hello)
         {
-            self.hand_over(number, secured);
+            self.handle_event(number, secured);
         }
     }
 }

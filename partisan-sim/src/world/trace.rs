@@ -9,34 +9,41 @@ use partisan_proto::{Action, Event, Instant, Notification};
 use super::filter::{Filter, Kind, Row};
 use super::naming::NodeNames;
 
-/// Writes a message of a custom manager in its own terms. `None` for any other message.
+/// Formats a message of a custom manager. Returns `None` for any other message.
 pub(crate) type ShowMessage = fn(&ControlMessage) -> Option<String>;
 
-/// How a line begins, after its mark, that tells what the simulated operator did for an overlay.
-pub(crate) const HELP: &str = "the operator ";
+/// The prefix, after the `**` marker, of lines that record an operator intervention.
+pub(crate) const INTERVENTION_PREFIX: &str = "the operator ";
 
-/// How many lines a report can choose from: the last ones.
+/// The number of lines that are retained for a report to select from.
 const MAX_REPORTED: usize = 1 << 18;
 
-/// The last lines of a run.
+/// A ring buffer with the last trace lines of a run.
 #[derive(Debug)]
 pub struct Trace {
     lines: VecDeque<(Kind, String)>,
-    most: usize,
+    max_lines: usize,
     /// Records only this node, if set.
     node: Option<usize>,
     /// `None` records every line.
     filter: Option<Filter>,
-    /// How many lines have found no room.
+    /// The number of lines dropped because the buffer was full.
     dropped: usize,
     pub(crate) show_message: Option<ShowMessage>,
 }
 
 impl Trace {
-    /// Keeps the last `most` lines, of one node or of all.
+    /// Keeps the last `max_lines` lines, of one node or of all.
     #[must_use]
-    pub const fn new(most: usize, node: Option<usize>) -> Self {
-        Self { lines: VecDeque::new(), most, node, filter: None, dropped: 0, show_message: None }
+    pub const fn new(max_lines: usize, node: Option<usize>) -> Self {
+        Self {
+            lines: VecDeque::new(),
+            max_lines,
+            node,
+            filter: None,
+            dropped: 0,
+            show_message: None,
+        }
     }
 
     /// Keeps the lines from which [`Trace::report`] chooses `count`.
@@ -86,7 +93,7 @@ impl Trace {
         if is_of_other || !self.filter.as_ref().is_none_or(passes) {
             return;
         }
-        if self.lines.len() >= self.most {
+        if self.lines.len() >= self.max_lines {
             self.dropped += 1;
             if self.filter.as_ref().is_some_and(Filter::shows_first) {
                 return;
@@ -124,7 +131,7 @@ impl Trace {
         use Notification::{ChannelDown, ChannelUp, FullyConnected};
         let kind = match action {
             Action::Send { frame, .. } => kind_of(frame),
-            // They only repeat that a session begins or ends.
+            // These are not `Change` events, because they only echo a session's start or end.
             Action::Notify(ChannelUp { .. } | ChannelDown { .. } | FullyConnected { .. }) => {
                 Kind::Library
             }
@@ -151,7 +158,7 @@ impl Trace {
         self.add(now, node, Kind::Note, |_| format!("** {text}"));
     }
 
-    /// Records that a planned fault strikes, or ends.
+    /// Records that a scheduled fault is injected or healed.
     pub(crate) fn fault(&mut self, now: Instant, text: &str) {
         self.add(now, None, Kind::Fault, |_| format!("** {text}"));
     }

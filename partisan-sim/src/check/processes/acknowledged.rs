@@ -12,25 +12,24 @@ use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
 /// A reliable message reaches the right node, at most once per incarnation of its receiver and of
-/// its sender. It is acknowledged only after its delivery. It is not reported as expired before its
-/// time.
+/// its sender. It is acknowledged only after its delivery, and never expires before its deadline.
 #[derive(Debug, Default)]
 pub struct Acknowledged {
     /// The messages that were sent, and when each expires.
     sent: OrderedMap<(usize, Ticket), (Parcel, Instant)>,
-    /// The delivered messages: the number, the receiver, and the sender as the receiver knew it.
+    /// The deliveries: sequence number, receiver, and the sender's incarnation as seen there.
     delivered: OrderedSet<(u64, Instance, Option<Instance>)>,
     arrived: OrderedSet<u64>,
-    /// The messages with equal payloads that wait for a reply, and their receivers.
-    equals: OrderedMap<(usize, Ticket), NodeId>,
-    /// How many of these a receiver delivered, less those whose sender was told so, by sender and
-    /// receiver.
-    untold: OrderedMap<(NodeId, NodeId), i64>,
+    /// The messages with identical payloads that await a reply, and their receivers.
+    identical: OrderedMap<(usize, Ticket), NodeId>,
+    /// Deliveries minus acknowledgments of identical messages, by sender and receiver. It must
+    /// never be negative.
+    unacknowledged: OrderedMap<(NodeId, NodeId), i64>,
 }
 
 impl Acknowledged {
-    /// Handles a delivery. Returns what is wrong with it, if anything is.
-    fn arrived(
+    /// Checks a delivery for the right sender and receiver, and for duplicates.
+    fn on_delivery(
         &mut self,
         step: &Step<'_>,
         world: &World,
@@ -47,19 +46,20 @@ impl Acknowledged {
         (!new).then(|| (ViolationKind::Duplicate, format!("{parcel:?} arrived twice")))
     }
 
-    /// Counts the deliveries and acknowledgements of messages that do not differ. Returns what is
-    /// wrong, if anything is.
-    fn count_equals(&mut self, node: usize, me: NodeId, action: &Action) -> Option<String> {
+    /// Counts the deliveries and acknowledgments of messages with identical payloads. Returns an
+    /// error if more were acknowledged than delivered.
+    fn count_identical(&mut self, node: usize, me: NodeId, action: &Action) -> Option<String> {
         match action {
             Action::Deliver(delivery) if delivery.payload == EQUAL => {
-                *self.untold.entry((delivery.from, me)).or_default() += 1;
+                *self.unacknowledged.entry((delivery.from, me)).or_default() += 1;
             }
             Action::Reply { ticket, result } => {
-                let to = self.equals.remove(&(node, *ticket))?;
-                let untold = self.untold.entry((me, to)).or_default();
-                *untold -= i64::from(*result == Ok(Answer::Acknowledged));
-                let text = format!("more equal messages to {to} are acknowledged than delivered");
-                return (*untold < 0).then_some(text);
+                let to = self.identical.remove(&(node, *ticket))?;
+                let unacknowledged = self.unacknowledged.entry((me, to)).or_default();
+                *unacknowledged -= i64::from(*result == Ok(Answer::Acknowledged));
+                let text =
+                    format!("more identical messages to {to} are acknowledged than delivered");
+                return (*unacknowledged < 0).then_some(text);
             }
             _ => {}
         }
@@ -72,24 +72,24 @@ impl Checker for Acknowledged {
         if let Some(Event::Command { ticket, command: Command::SendReliable(send) }) = step.told
             && let Some(Said::Parcel(parcel)) = Said::read(&send.payload)
         {
-            let usual = world.hosts()[step.node].rest.config.delivery.expire_after;
+            let usual = world.hosts()[step.node].env.config.delivery.expire_after;
             let expires = step.now + send.expires.unwrap_or(usual);
             self.sent.insert((step.node, *ticket), (parcel, expires));
         }
         if let Some(Event::Command { ticket, command: Command::SendReliable(send) }) = step.told
             && send.payload == EQUAL
         {
-            self.equals.insert((step.node, *ticket), send.to);
+            self.identical.insert((step.node, *ticket), send.to);
         }
         for action in step.actions {
-            if let Some(text) = self.count_equals(step.node, id(world, step.node), action) {
+            if let Some(text) = self.count_identical(step.node, id(world, step.node), action) {
                 let kind = ViolationKind::Acknowledgement;
                 found.push(Violation::new(kind, step.now, Some(step.node), text));
             }
             let problem = match action {
                 Action::Deliver(delivery) => match Said::read(&delivery.payload) {
                     Some(Said::Parcel(parcel)) => {
-                        self.arrived(step, world, (&parcel, delivery.from))
+                        self.on_delivery(step, world, (&parcel, delivery.from))
                     }
                     _ => None,
                 },
@@ -100,7 +100,7 @@ impl Checker for Acknowledged {
                             Some(format!("{parcel:?} is acknowledged and was not delivered"))
                         }
                         Err(CommandError::NotAcknowledged(_)) if step.now < expires => {
-                            Some(format!("{parcel:?} is given up before {expires}"))
+                            Some(format!("{parcel:?} expired before its deadline {expires}"))
                         }
                         _ => None,
                     });
@@ -116,6 +116,6 @@ impl Checker for Acknowledged {
 
     fn on_crash(&mut self, _: &World, node: usize) {
         self.sent.retain(|(of, _), _| *of != node);
-        self.equals.retain(|(of, _), _| *of != node);
+        self.identical.retain(|(of, _), _| *of != node);
     }
 }

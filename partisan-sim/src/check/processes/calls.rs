@@ -1,4 +1,4 @@
-//! Every call has exactly one outcome, which is its own.
+//! Checks that every call completes exactly once, with its own result.
 
 use bytes::Bytes;
 use partisan_proto::interface::Server;
@@ -13,12 +13,12 @@ use super::{Truth, id, local};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// How much later than its time-out a call may end. This is checked at rest only, since a paused
-/// node does not learn of time-outs.
+/// How long after its timeout a call may still be pending. This is checked only in a quiescent
+/// cluster, because a paused node's timers do not fire.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Each call ends at most once at any time and exactly once in the end, with the answer to its own
-/// request or with a true error. An abandoned call has no outcome.
+/// Each call completes at most once (safety) and eventually does (liveness), with the reply to its
+/// own request or with a justified error. An abandoned call never completes.
 #[derive(Debug)]
 pub struct Outcomes {
     truth: Truth,
@@ -37,28 +37,34 @@ struct Asked {
 }
 
 impl Outcomes {
-    /// Creates a checker that uses this record of what really happened.
+    /// Creates a checker that compares against this ground truth.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
         Self { truth, open: OrderedMap::new() }
     }
 
-    fn acted(&mut self, step: &Step<'_>, world: &World, owner: Serial, act: &ProcessAct) {
+    fn on_process_action(
+        &mut self,
+        step: &Step<'_>,
+        world: &World,
+        owner: Serial,
+        act: &ProcessAct,
+    ) {
         match act {
-            ProcessAct::Ended(_) => self.forget(step.node, owner),
+            ProcessAct::Ended(_) => self.remove_owner(step.node, owner),
             ProcessAct::Abandon { number } => {
                 self.open.remove(&(step.node, RequestId { owner, number: *number }));
             }
             ProcessAct::Call { number, server, payload, timeout, .. } => {
                 let known = self.truth.known();
-                if !known.lives(local(world, step.node, owner)) {
+                if !known.is_running(local(world, step.node, owner)) {
                     return;
                 }
                 let may_wait = world.hosts()[step.node].node().is_some_and(|node| {
                     node.config().on_demand.enabled
                         && !node.routes().peer(server.node()).is_some_and(|it| it.is_full())
                 });
-                let asked = Asked {
+                let call = Asked {
                     may_wait,
                     server: server.clone(),
                     payload: payload.clone(),
@@ -66,83 +72,84 @@ impl Outcomes {
                     timeout: *timeout,
                     step: known.step(),
                 };
-                self.open.insert((step.node, RequestId { owner, number: *number }), asked);
+                self.open.insert((step.node, RequestId { owner, number: *number }), call);
             }
             _ => {}
         }
     }
 
-    fn forget(&mut self, node: usize, owner: Serial) {
+    fn remove_owner(&mut self, node: usize, owner: Serial) {
         self.open.retain(|(of, request), _| *of != node || request.owner != owner);
     }
 
-    /// Handles an outcome. Returns what is wrong with it, if anything is.
-    fn told(
+    /// Checks the result of a call against the ground truth, and describes any mismatch.
+    fn on_result(
         &mut self,
         step: &Step<'_>,
         world: &World,
         request: RequestId,
         result: &Result<Bytes, CallError>,
     ) -> Option<String> {
-        let Some(asked) = self.open.remove(&(step.node, request)) else {
-            return Some(format!("{request:?} gets {result:?}, but is not open"));
+        let Some(call) = self.open.remove(&(step.node, request)) else {
+            return Some(format!("{request:?} gets {result:?}, but is not pending"));
         };
-        let remote = asked.server.node() != id(world, step.node);
+        let remote = call.server.node() != id(world, step.node);
         let known = self.truth.known();
-        let ended = |reason: &ExitReason| match &asked.server {
-            Server::Process(target) => known.ended_for(target, reason),
+        let ended = |reason: &ExitReason| match &call.server {
+            Server::Process(target) => known.has_exited_with(target, reason),
             Server::Function(..) => false,
         };
-        let fits = match (result, &asked.server) {
-            (Ok(answer), _) => *answer == answer_to(&asked.payload),
+        let is_justified = match (result, &call.server) {
+            (Ok(answer), _) => *answer == answer_to(&call.payload),
             (Err(CallError::Timeout), _) => {
-                asked.timeout.is_some_and(|timeout| step.now >= asked.at + timeout)
+                call.timeout.is_some_and(|timeout| step.now >= call.at + timeout)
             }
             (Err(CallError::NoConnection), server) => {
-                remote && known.broke_since(step.node, server.node(), asked.step)
+                remote && known.broke_since(step.node, server.node(), call.step)
             }
             (Err(CallError::NotSent(_)), _) => {
-                remote && (asked.may_wait || asked.step == known.step())
+                remote && (call.may_wait || call.step == known.step())
             }
             (Err(CallError::CallingItself), Server::Process(target)) => match target {
                 Target::Process(process) => *process == local(world, step.node, request.owner),
                 Target::Name(..) => !remote,
             },
             (Err(CallError::Failed(Failure::NoProcess)), Server::Process(target)) => {
-                known.was_nobody_since(target, asked.step)
+                known.was_absent_since(target, call.step)
             }
             (Err(CallError::Failed(Failure::Overloaded)), server) => {
                 let caller = id(world, step.node);
-                let is_shed = asked.timeout.is_some()
-                    && known.lanes.was_overloaded_since(caller, server.node(), asked.step);
-                is_shed || known.was_full_since(server.node(), asked.step)
+                let is_shed = call.timeout.is_some()
+                    && known.lanes.was_overloaded_since(caller, server.node(), call.step);
+                is_shed || known.was_full_since(server.node(), call.step)
             }
             (Err(CallError::Failed(Failure::Exited(reason))), _) => ended(reason),
             _ => false,
         };
-        (!fits).then(|| format!("{request:?} gets {result:?}, which is false for {asked:?}"))
+        (!is_justified)
+            .then(|| format!("{request:?} gets {result:?}, which is not justified for {call:?}"))
     }
 }
 
 impl Checker for Outcomes {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         if let Some(Event::Process { process, act }) = step.told {
-            self.acted(step, world, *process, act);
+            self.on_process_action(step, world, *process, act);
         }
         for action in step.actions {
             match action {
                 Action::Signal { process, signal: Signal::Answer { number, result } } => {
                     let request = RequestId { owner: *process, number: *number };
-                    // A process that ended in the same step does not get the signal.
-                    if !self.truth.known().lives(local(world, step.node, *process)) {
+                    // A process that exited in the same step never receives the signal.
+                    if !self.truth.known().is_running(local(world, step.node, *process)) {
                         continue;
                     }
-                    if let Some(text) = self.told(step, world, request, result) {
+                    if let Some(text) = self.on_result(step, world, request, result) {
                         let kind = ViolationKind::Call;
                         found.push(Violation::new(kind, step.now, Some(step.node), text));
                     }
                 }
-                Action::End { process, .. } => self.forget(step.node, *process),
+                Action::End { process, .. } => self.remove_owner(step.node, *process),
                 _ => {}
             }
         }
@@ -154,12 +161,13 @@ impl Checker for Outcomes {
 
     fn at_rest(&mut self, world: &World, found: &mut Vec<Violation>) {
         let known = self.truth.known();
-        for ((node, request), asked) in &self.open {
-            let late = asked.timeout.is_some_and(|span| world.now() > asked.at + span + GRACE);
-            let lost = !known.is_up(world, *node, asked.server.node());
-            let dead = matches!(&asked.server, Server::Process(target) if known.is_nobody(target));
+        for ((node, request), call) in &self.open {
+            let late = call.timeout.is_some_and(|span| world.now() > call.at + span + GRACE);
+            let lost = !known.is_up(world, *node, call.server.node());
+            let dead = matches!(&call.server, Server::Process(target) if known.is_absent(target));
             if late || lost || dead {
-                let text = format!("{request:?} has no outcome: {asked:?}");
+                let text =
+                    format!("{request:?} never completed with a reply or an error: {call:?}");
                 let kind = ViolationKind::Untold;
                 found.push(Violation::new(kind, world.now(), Some(*node), text));
             }

@@ -1,4 +1,4 @@
-//! Causal order, compared with the vector clocks of all incarnations of all nodes.
+//! Checks causal delivery against vector clocks that cover every incarnation of every node.
 
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Answer, Command, Event, Instance, Instant, NodeId, Ticket};
@@ -8,23 +8,21 @@ use super::said::{Parcel, Said};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// How many messages of each incarnation of a node causally precede something.
+/// A vector clock: the number of causally preceding messages from each incarnation.
 type Clock = OrderedMap<Instance, u64>;
 
-/// Of two messages with the same label to the same incarnation of a node, the causally earlier one
-/// is delivered first, even if the order results from a third node. The only exception is a message
-/// whose sender has given it up or is gone. A node stops waiting for an earlier message only if one
-/// is really missing.
+/// Messages with the same label and the same receiving incarnation are delivered in causal order,
+/// even if the dependency runs through a third node. A predecessor may be skipped only if its
+/// sender has abandoned it or crashed. A node times out on a predecessor only if one is missing.
 #[derive(Debug, Default)]
 pub struct Causality {
-    /// For each label and incarnation.
+    /// The vector clock of each label and incarnation.
     clocks: OrderedMap<(u8, Instance), Clock>,
     /// The messages in flight, by number.
     pending: OrderedMap<u64, Sent>,
     tickets: OrderedMap<(usize, Ticket), u64>,
-    /// How often each node has stopped waiting for an earlier message, with the start of the node
-    /// to which the count belongs.
-    impatient: OrderedMap<usize, (u32, u64)>,
+    /// For each node: its start count, and how often it has timed out on a predecessor since then.
+    timeouts: OrderedMap<usize, (u32, u64)>,
 }
 
 #[derive(Debug)]
@@ -34,19 +32,19 @@ struct Sent {
     to: Instance,
     /// The messages that causally precede this one, itself included.
     clock: Clock,
-    /// Whether the sender has stopped trying.
-    given_up: bool,
-    /// The sending node, and when it gives up at the latest.
+    /// Whether the sender has stopped retransmitting.
+    abandoned: bool,
+    /// The number of the sending node.
     sender: usize,
     expires: Instant,
 }
 
 impl Sent {
-    /// Whether no receiver needs to wait for the message. Its sender has given it up, or would have
-    /// if it were not paused.
-    fn is_over(&self, world: &World) -> bool {
-        let asleep = world.hosts()[self.sender].is_paused();
-        self.given_up || asleep && world.now() >= self.expires
+    /// Whether receivers may skip this message: its sender has abandoned it, or would have if it
+    /// were not paused.
+    fn is_abandoned(&self, world: &World) -> bool {
+        let is_paused = world.hosts()[self.sender].is_paused();
+        self.abandoned || is_paused && world.now() >= self.expires
     }
 
     /// Whether the message causally precedes another one.
@@ -57,7 +55,7 @@ impl Sent {
 }
 
 impl Causality {
-    fn sent(
+    fn on_send(
         &mut self,
         world: &World,
         node: usize,
@@ -76,51 +74,58 @@ impl Causality {
         *clock.entry(by).or_default() += 1;
         let clock = clock.clone();
         let expires = world.now() + sender.config().delivery.expire_after;
-        let sent = Sent { label, by, to, clock, given_up: false, sender: node, expires };
+        let sent = Sent { label, by, to, clock, abandoned: false, sender: node, expires };
         self.pending.insert(parcel.number, sent);
         self.tickets.insert((node, ticket), parcel.number);
     }
 
-    /// Handles a delivery. Returns the messages that should have come first, and how many messages
-    /// were rightly not waited for.
-    fn delivered(&mut self, world: &World, me: Instance, number: u64) -> Option<(Vec<u64>, usize)> {
+    /// Handles a delivery. Returns the undelivered predecessors that should have come first, and
+    /// the number of abandoned predecessors, which were legitimately skipped.
+    fn on_delivery(
+        &mut self,
+        world: &World,
+        me: Instance,
+        number: u64,
+    ) -> Option<(Vec<u64>, usize)> {
         let sent = self.pending.remove(&number)?;
         let missing = self.pending.iter().filter(|(_, other)| {
             other.label == sent.label && other.to == me && other.is_before(&sent)
         });
-        let (gone, owed): (Vec<_>, Vec<_>) = missing.partition(|(_, other)| other.is_over(world));
-        let owed = owed.into_iter().map(|(number, _)| *number).collect();
+        let (gone, missing_predecessors): (Vec<_>, Vec<_>) =
+            missing.partition(|(_, other)| other.is_abandoned(world));
+        let missing_predecessors =
+            missing_predecessors.into_iter().map(|(number, _)| *number).collect();
         let gone = gone.len();
         let clock = self.clocks.entry((sent.label, me)).or_default();
         for (by, known) in &sent.clock {
             let mine = clock.entry(*by).or_default();
             *mine = (*mine).max(*known);
         }
-        Some((owed, gone))
+        Some((missing_predecessors, gone))
     }
 
-    /// How often a node has stopped waiting for an earlier message since the last call.
-    fn impatience(&mut self, world: &World, node: usize) -> u64 {
+    /// How often a node has timed out on a predecessor since the last call of this method.
+    fn new_timeouts(&mut self, world: &World, node: usize) -> u64 {
         let host = &world.hosts()[node];
         let now = host.node().map_or(0, |node| node.counters().delivery.out_of_patience);
-        let before = self.impatient.insert(node, (host.starts(), now));
+        let before = self.timeouts.insert(node, (host.starts(), now));
         let before = before.filter(|(starts, _)| *starts == host.starts());
         now - before.map_or(0, |(_, count)| count)
     }
 
     /// Handles the reply to a send.
-    fn answered(&mut self, node: usize, ticket: Ticket, acknowledged: bool) {
+    fn on_reply(&mut self, node: usize, ticket: Ticket, acknowledged: bool) {
         if let Some(number) = self.tickets.remove(&(node, ticket))
             && !acknowledged
             && let Some(sent) = self.pending.get_mut(&number)
         {
-            sent.given_up = true;
+            sent.abandoned = true;
         }
     }
 }
 
-/// Whether the node rejected the send at once.
-fn refused(step: &Step<'_>, of: Ticket) -> bool {
+/// Whether the node rejected the send in the same step.
+fn is_rejected(step: &Step<'_>, of: Ticket) -> bool {
     let refusal = |action: &Action| matches!(action, Action::Reply { ticket, result: Err(_) } if *ticket == of);
     step.actions.iter().any(refusal)
 }
@@ -129,48 +134,50 @@ impl Checker for Causality {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         if let Some(Event::Command { ticket, command: Command::SendReliable(send) }) = step.told
             && send.to != id(world, step.node)
-            && !refused(step, *ticket)
+            && !is_rejected(step, *ticket)
             && let Some(Said::Parcel(parcel)) = Said::read(&send.payload)
         {
-            self.sent(world, step.node, (*ticket, &parcel), send.to);
+            self.on_send(world, step.node, (*ticket, &parcel), send.to);
         }
         let Some(node) = world.hosts()[step.node].node() else {
             return;
         };
         let me = node.instance();
-        let mut excused = 0;
+        let mut justified = 0;
         let mut report = |text| {
             let kind = ViolationKind::Causality;
             found.push(Violation::new(kind, step.now, Some(step.node), text));
         };
-        let mut looked = false;
+        let mut has_delivered = false;
         for action in step.actions {
             match action {
                 Action::Deliver(delivery) => {
                     let Some(Said::Parcel(parcel)) = Said::read(&delivery.payload) else {
                         continue;
                     };
-                    let Some((owed, gone)) = self.delivered(world, me, parcel.number) else {
+                    let Some((missing_predecessors, gone)) =
+                        self.on_delivery(world, me, parcel.number)
+                    else {
                         continue;
                     };
-                    looked = true;
-                    excused += u64::from(gone > 0);
-                    if !owed.is_empty() {
-                        report(format!("{parcel:?} is delivered before {owed:?}"));
+                    has_delivered = true;
+                    justified += u64::from(gone > 0);
+                    if !missing_predecessors.is_empty() {
+                        report(format!("{parcel:?} is delivered before {missing_predecessors:?}"));
                     }
                 }
                 Action::Reply { ticket, result } => {
                     let acknowledged = *result == Ok(Answer::Acknowledged);
-                    self.answered(step.node, *ticket, acknowledged);
+                    self.on_reply(step.node, *ticket, acknowledged);
                 }
                 _ => {}
             }
         }
-        if looked {
-            let impatient = self.impatience(world, step.node);
-            if impatient > excused {
+        if has_delivered {
+            let timeouts = self.new_timeouts(world, step.node);
+            if timeouts > justified {
                 report(format!(
-                    "gave up waiting {impatient} times, but only {excused} times rightly"
+                    "timed out on a predecessor {timeouts} times, but only {justified} were justified"
                 ));
             }
         }
@@ -179,7 +186,7 @@ impl Checker for Causality {
     fn on_crash(&mut self, world: &World, node: usize) {
         let gone = id(world, node);
         for sent in self.pending.values_mut().filter(|sent| sent.by.node == gone) {
-            sent.given_up = true;
+            sent.abandoned = true;
         }
         self.tickets.retain(|(of, _), _| *of != node);
     }

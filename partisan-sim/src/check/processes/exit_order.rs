@@ -1,4 +1,4 @@
-//! Exit signals and links take effect in order with the messages of their sender.
+//! Checks that exit and link signals keep FIFO order with the messages of their sender.
 
 use partisan_proto::types::Reference;
 use partisan_proto::types::ordered::OrderedMap;
@@ -9,34 +9,34 @@ use partisan_proto::{
 
 use super::said::{Note, Said};
 use super::series::SignalSeries;
-use super::{Known, Truth, id, local};
+use super::{Truth, TruthState, id, local};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// What a process does to processes of another node takes effect in the order in which it did it.
-/// No message on the default channel overtakes an exit signal, a link or the end of a link, and
-/// none of these overtakes a message. That holds as long as the session of the nodes lasts, even if a
-/// lane closes.
+/// A process's signals and messages to another node take effect in the order of sending.
+///
+/// No message on the default channel overtakes an exit, link or unlink signal, and none of these
+/// overtakes a message. This holds for the lifetime of the session, even if a lane closes.
 #[derive(Debug)]
 pub struct ExitOrder {
     truth: Truth,
     series: SignalSeries,
-    /// The number of the last message that each process sent.
-    noted: OrderedMap<ProcessId, u64>,
-    /// The number of the last message that has left for a node on the default channel, by sender.
-    left: OrderedMap<(ProcessId, usize), u64>,
-    /// The exit signals on their way, by sender and receiving node, in the order of sending.
+    /// The sequence number of the last message that each process sent.
+    last_sent: OrderedMap<ProcessId, u64>,
+    /// The last sequence number transmitted on the default channel, by sender and receiving node.
+    last_transmitted: OrderedMap<(ProcessId, usize), u64>,
+    /// The exit signals in flight, by sender and receiving node, in the order of sending.
     exits: OrderedMap<(ProcessId, usize), Vec<Exit>>,
-    /// The last time that a process linked or unlinked another, and whether it linked it.
+    /// The latest link (`true`) or unlink (`false`) signal from one process to another.
     links: OrderedMap<(ProcessId, ProcessId), (bool, Sent)>,
-    /// The place of the last exit signal that took effect, by sender and receiving node.
-    passed: OrderedMap<(ProcessId, usize), u64>,
+    /// The `Sent::after` of the last exit signal that took effect, by sender and receiving node.
+    last_exit: OrderedMap<(ProcessId, usize), u64>,
 }
 
-/// The place of a signal in the order of its sender.
+/// The position of a signal among its sender's messages.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
-    /// The number of the last message that the sender had sent before.
+    /// The sequence number of the last message that was sent before the signal.
     after: u64,
     step: u64,
 }
@@ -45,7 +45,7 @@ struct Sent {
 struct Exit {
     to: TargetAt,
     reason: ExitReason,
-    /// Whether it comes from a link, because the sender ended.
+    /// Whether a link propagated it when the sender exited.
     linked: bool,
     sent: Sent,
 }
@@ -64,19 +64,27 @@ const fn at(process: ProcessId) -> ProcessAt {
 }
 
 impl ExitOrder {
-    /// Creates a checker that uses this record of what really happened.
+    /// Creates a checker that compares against this ground truth.
     #[must_use]
     pub fn new(truth: Truth) -> Self {
-        let noted = OrderedMap::new();
+        let last_sent = OrderedMap::new();
         let exits = OrderedMap::new();
         let links = OrderedMap::new();
         let series = SignalSeries::default();
-        let passed = OrderedMap::new();
-        Self { truth, series, noted, left: OrderedMap::new(), exits, links, passed }
+        let last_exit = OrderedMap::new();
+        Self {
+            truth,
+            series,
+            last_sent,
+            last_transmitted: OrderedMap::new(),
+            exits,
+            links,
+            last_exit,
+        }
     }
 
-    /// Notes a signal that a node sends.
-    fn signaled(
+    /// Records a signal that a node transmits.
+    fn on_signal_sent(
         &mut self,
         world: &World,
         cause: &Step<'_>,
@@ -89,14 +97,16 @@ impl ExitOrder {
             return;
         }
         let step = self.truth.known().step();
-        // A signal may have waited for a session on demand, while its sender has sent further messages.
-        let may_have_waited = world.hosts()[from].rest.config.on_demand.enabled
+        // A signal may have been queued for a session on demand while its sender sent further
+        // messages. Only the messages that were already transmitted then precede it.
+        let may_have_waited = world.hosts()[from].env.config.on_demand.enabled
             && !matches!(cause.told, Some(Event::Process { .. }));
-        let noted = &self.noted;
-        let left = &self.left;
+        let last_sent = &self.last_sent;
+        let last_transmitted = &self.last_transmitted;
         let sender = |by: &ProcessAt| {
             let by = ProcessId { node: id(world, from), birth: by.birth, serial: by.serial };
-            let after = if may_have_waited { left.get(&(by, to)) } else { noted.get(&by) };
+            let after =
+                if may_have_waited { last_transmitted.get(&(by, to)) } else { last_sent.get(&by) };
             (by, Sent { after: after.copied().unwrap_or(0), step })
         };
         match message {
@@ -121,21 +131,26 @@ impl ExitOrder {
         }
     }
 
-    /// A process gets an exit signal.
-    fn exited(&mut self, node: usize, process: ProcessId, from: ProcessId, reason: &ExitReason) {
+    /// Records that a process received an exit signal.
+    fn on_exit_signal(
+        &mut self,
+        node: usize,
+        process: ProcessId,
+        from: ProcessId,
+        reason: &ExitReason,
+    ) {
         let Some(exits) = self.exits.get_mut(&(from, node)) else { return };
         let is_it = |exit: &Exit| exit.reason == *reason && exit.may_be_for(process);
-        if let Some(place) = exits.iter().position(is_it) {
-            let after = exits.remove(place).sent.after;
-            let passed = self.passed.entry((from, node)).or_default();
-            *passed = after.max(*passed);
+        if let Some(position) = exits.iter().position(is_it) {
+            let after = exits.remove(position).sent.after;
+            let last_exit = self.last_exit.entry((from, node)).or_default();
+            *last_exit = after.max(*last_exit);
         }
     }
 
-    /// Handles a message that arrived. Returns what is wrong with its place in the order, if
-    /// anything is.
-    fn arrived(&self, world: &World, node: usize, note: &Note) -> Option<String> {
-        let channels = &world.hosts()[node].rest.config.channels;
+    /// Checks that a delivered message was not reordered with a signal, and describes any mismatch.
+    fn on_delivery(&self, world: &World, node: usize, note: &Note) -> Option<String> {
+        let channels = &world.hosts()[node].env.config.channels;
         let options = channels.options(ChannelId::DEFAULT);
         let ordered = options.is_some_and(|options| options.parallelism == 1);
         if note.road.channel != ChannelId::DEFAULT.0
@@ -144,12 +159,13 @@ impl ExitOrder {
         {
             return None;
         }
-        if self.passed.get(&(note.from, node)).is_some_and(|passed| note.number <= *passed) {
+        if self.last_exit.get(&(note.from, node)).is_some_and(|last_exit| note.number <= *last_exit)
+        {
             return Some(format!("{note:?} arrived after an exit signal that was sent later"));
         }
         let Reference::Process(to) = note.to else { return None };
         let known = self.truth.known();
-        if !known.lives(to) {
+        if !known.is_running(to) {
             return None;
         }
         let before =
@@ -163,11 +179,11 @@ impl ExitOrder {
             return Some(format!("{note:?} arrived before {exit:?}"));
         }
         let (links, sent) = *self.links.get(&(note.from, to))?;
-        // What the other process did to the link meanwhile may count instead.
+        // A concurrent link or unlink from the other process may have overridden this one.
         let undone = self.links.get(&(to, note.from)).is_some_and(|(other, _)| *other != links);
         let info = world.hosts()[node].node()?.process(to.serial)?;
         let wrong = info.links.contains(&note.from) != links && !undone && before(sent);
-        let text = if links { "link" } else { "end of the link" };
+        let text = if links { "link" } else { "unlink" };
         wrong.then(|| format!("{note:?} arrived before the {text} that was sent earlier"))
     }
 }
@@ -177,7 +193,7 @@ fn peer_of(world: &World, node: usize, connection: ConnectionId) -> Option<usize
 }
 
 /// Whether the session of the processes' nodes was lost since a signal was sent.
-fn lost(world: &World, known: &Known, (from, to): (ProcessId, ProcessId), sent: Sent) -> bool {
+fn lost(world: &World, known: &TruthState, (from, to): (ProcessId, ProcessId), sent: Sent) -> bool {
     let lost =
         |node, peer| world.number(node).is_none_or(|node| known.lost_since(node, peer, sent.step));
     lost(from.node, to.node) || lost(to.node, from.node)
@@ -188,7 +204,7 @@ impl Checker for ExitOrder {
         if let Some(Event::Command { command: Command::Send(send), .. }) = step.told
             && let Some(Said::Note(note)) = Said::read(&send.payload)
         {
-            self.noted.insert(note.from, note.number);
+            self.last_sent.insert(note.from, note.number);
         }
         for action in step.actions {
             match action {
@@ -196,22 +212,22 @@ impl Checker for ExitOrder {
                 | Action::Send {
                     connection,
                     frame: Frame::Control(ControlMessage::Process(message)),
-                } => self.signaled(world, step, *connection, message),
+                } => self.on_signal_sent(world, step, *connection, message),
                 Action::Send { connection, frame: Frame::App { payload, .. } } => {
                     if let Some(Said::Note(note)) = Said::read(payload)
                         && note.road.channel == ChannelId::DEFAULT.0
                         && let Some(to) = peer_of(world, step.node, *connection)
                     {
-                        self.left.insert((note.from, to), note.number);
+                        self.last_transmitted.insert((note.from, to), note.number);
                     }
                 }
                 Action::Signal { process, signal: Signal::Exit { from, reason } } => {
                     let process = local(world, step.node, *process);
-                    self.exited(step.node, process, *from, reason);
+                    self.on_exit_signal(step.node, process, *from, reason);
                 }
                 Action::Deliver(delivery) => {
                     if let Some(Said::Note(note)) = Said::read(&delivery.payload)
-                        && let Some(text) = self.arrived(world, step.node, &note)
+                        && let Some(text) = self.on_delivery(world, step.node, &note)
                     {
                         let kind = ViolationKind::Order;
                         let node = Some(step.node);

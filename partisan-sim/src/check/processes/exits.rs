@@ -1,4 +1,5 @@
-//! Every exit signal has a cause: an ended process, a call of `exit/2`, or a lost session.
+//! Checks that every exit signal has a cause: a process exit, an explicit `exit` call (Erlang's
+//! `exit/2`), or a lost session.
 
 use partisan_proto::types::ordered::OrderedSet;
 use partisan_proto::{Action, Event, ExitReason, ProcessAct, ProcessId, Serial, Signal, Target};
@@ -7,20 +8,20 @@ use super::{Truth, id, local, may_be};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// A process ends from outside or gets an exit signal only because another process ended, because a
-/// signal was sent to it, or because a session was lost. A signal to a process of an earlier run of
-/// a node does not reach a process of a later run.
+/// A process is terminated or receives an exit signal only because another process exited, a signal
+/// was sent to it, or a session was lost. A signal to a process from before a node's restart never
+/// reaches a process that was spawned after it.
 #[derive(Debug)]
 pub struct Exits {
     truth: Truth,
-    /// The reasons for which processes ended.
+    /// All exit reasons seen so far.
     reasons: OrderedSet<ExitReason>,
     /// The exit signals that were sent: reason, target and sender.
     sent: OrderedSet<(ExitReason, Target, ProcessId)>,
 }
 
 impl Exits {
-    /// Creates a checker that uses this record of what really happened.
+    /// Creates a checker that compares against this ground truth.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
         Self { truth, reasons: OrderedSet::new(), sent: OrderedSet::new() }
@@ -33,18 +34,18 @@ impl Exits {
     }
 
     /// Whether this exit signal has a cause.
-    fn allows(&self, world: &World, node: usize, told: Exit<'_>) -> bool {
-        let Exit { to, from, reason } = told;
+    fn allows(&self, world: &World, node: usize, signal: Exit<'_>) -> bool {
+        let Exit { to, from, reason } = signal;
         let known = self.truth.known();
-        let nobody = *reason == ExitReason::NoProcess && !known.lives(from);
+        let is_absent = *reason == ExitReason::NoProcess && !known.is_running(from);
         let lost = *reason == ExitReason::NoConnection
             && from.node != id(world, node)
             && (!known.is_up(world, node, from.node) || known.lost_since(node, from.node, 0));
-        let ended = known.ended_for(&from.into(), reason);
-        nobody || lost || ended || self.was_sent(to, reason, Some(from))
+        let ended = known.has_exited_with(&from.into(), reason);
+        is_absent || lost || ended || self.was_sent(to, reason, Some(from))
     }
 
-    /// Whether a process may be ended from outside for this reason.
+    /// Whether there is a cause for terminating a process with this reason.
     fn may_end(&self, to: ProcessId, reason: &ExitReason) -> bool {
         let killed = *reason == ExitReason::Killed && self.was_sent(to, &ExitReason::Kill, None);
         // The process was linked to one that does not exist or cannot be reached.
@@ -72,20 +73,20 @@ impl Checker for Exits {
             }
         }
         for action in step.actions {
-            let (good, process) = match action {
+            let (has_cause, process) = match action {
                 Action::Signal { process, signal: Signal::Exit { from, reason } } => {
-                    let told = Exit { to: here(*process), from: *from, reason };
-                    (self.allows(world, step.node, told), process)
+                    let signal = Exit { to: here(*process), from: *from, reason };
+                    (self.allows(world, step.node, signal), process)
                 }
                 Action::End { process, reason } => {
-                    let good = self.may_end(here(*process), reason);
+                    let has_cause = self.may_end(here(*process), reason);
                     self.reasons.insert(reason.clone());
-                    (good, process)
+                    (has_cause, process)
                 }
                 _ => continue,
             };
-            if !good {
-                let text = format!("{:?}: {action:?} comes of nothing", here(*process));
+            if !has_cause {
+                let text = format!("{:?}: {action:?} has no cause", here(*process));
                 found.push(Violation::new(ViolationKind::Exit, step.now, Some(step.node), text));
             }
         }

@@ -1,7 +1,8 @@
-//! Ordinary messages between two processes arrive in the order in which they were sent, and none
-//! arrives twice. Messages without a key on a channel with several lanes may arrive in any order,
-//! but not twice. On a monotonic channel the order holds for each destination until the receiver
-//! restarts. There the newest message may arrive again when its sender takes a later incarnation.
+//! Checks FIFO, at-most-once delivery of ordinary messages between two processes.
+//!
+//! Messages without an ordering key on a multi-lane channel may be reordered, but not duplicated.
+//! On a monotonic channel, the order holds per destination until the receiver restarts, and the
+//! newest message may be redelivered when its sender gets a new incarnation.
 
 use std::cmp::Ordering;
 
@@ -15,45 +16,46 @@ use super::said::{Note, Road, Said};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// First in, first out for each sender, receiver, channel and key, without duplicates. The signal
-/// of a monitor keeps its place in that order: no message that the process sent on that lane before
-/// its end arrives later, except those that a monotonic channel held back.
+/// Checks FIFO, at-most-once delivery for each sender, receiver, channel and ordering key.
+///
+/// A monitor's `Down` signal is part of that order: it follows every message that the process sent
+/// on the monitor's lane before it exited, except those that a monotonic channel held back.
 #[derive(Debug, Default)]
 pub struct Fifo {
     last: OrderedMap<(ProcessId, NodeId, Road), u64>,
-    /// The same for monotonic channels, with the incarnation of the node that sent the last message.
+    /// Like `last` for monotonic channels, plus the incarnation that sent the last message.
     newest: OrderedMap<(ProcessId, Reference, Road), (u64, Option<Incarnation>)>,
     /// The lane of each monitor.
-    watched: OrderedMap<(usize, MonitorId), Road>,
-    /// The processes whose end was reported, to which node and on which lane.
+    monitor_lanes: OrderedMap<(usize, MonitorId), Road>,
+    /// The processes whose exit a monitor has reported, with the monitor's node and lane.
     ended: OrderedSet<(ProcessId, usize, Road)>,
     /// The messages that arrived without a key on a channel with several lanes.
     unordered: OrderedSet<(ProcessId, u64)>,
 }
 
 impl Fifo {
-    fn told(&mut self, node: usize, monitor: MonitorId, target: &Target, reason: &ExitReason) {
-        let Some(road) = self.watched.remove(&(node, monitor)) else {
+    fn on_down(&mut self, node: usize, monitor: MonitorId, target: &Target, reason: &ExitReason) {
+        let Some(road) = self.monitor_lanes.remove(&(node, monitor)) else {
             return;
         };
-        // These two reasons do not come from the process's own node, so they have no place in the
-        // order.
-        let true_end = !matches!(reason, ExitReason::NoConnection | ExitReason::NoProcess);
+        // These two reasons do not come from the monitored process, so they are not ordered with
+        // its messages.
+        let is_real_exit = !matches!(reason, ExitReason::NoConnection | ExitReason::NoProcess);
         if let Target::Process(process) = target
-            && true_end
+            && is_real_exit
         {
             self.ended.insert((*process, node, road));
         }
     }
 
-    /// Handles a message that arrived. Returns what is wrong with it, if anything is.
-    fn arrived(
+    /// Checks a delivered message for reordering and duplication.
+    fn on_delivery(
         &mut self,
         step: &Step<'_>,
         world: &World,
         note: &Note,
     ) -> Option<(ViolationKind, String)> {
-        let config = world.hosts()[step.node].rest.config.clone();
+        let config = world.hosts()[step.node].env.config.clone();
         let channel = partisan_proto::ChannelId(note.road.channel);
         if config.channels.is_monotonic(channel) {
             let node = world.hosts()[step.node].node();
@@ -71,7 +73,7 @@ impl Fifo {
             return (!new).then(text);
         }
         if self.ended.contains(&(note.from, step.node, note.road)) {
-            let text = format!("{note:?} arrived after the signal of its sender's end");
+            let text = format!("{note:?} arrived after the Down signal for its sender");
             return Some((ViolationKind::Order, text));
         }
         let stream = (note.from, note.to.node(), note.road);
@@ -79,7 +81,7 @@ impl Fifo {
     }
 }
 
-/// Checks a message that arrived after the message with the number `last`.
+/// Checks that a message's sequence number is higher than `last`, and updates `last`.
 fn out_of_order(last: &mut u64, note: &Note) -> Option<(ViolationKind, String)> {
     let before = std::mem::replace(last, note.number.max(*last));
     match note.number.cmp(&before) {
@@ -98,7 +100,7 @@ impl Checker for Fifo {
         {
             let monitor = MonitorId { owner: *process, number: *number };
             let road = Road { channel: lane.channel.0, key: lane.key };
-            self.watched.insert((step.node, monitor), road);
+            self.monitor_lanes.insert((step.node, monitor), road);
         }
         for action in step.actions {
             match action {
@@ -106,13 +108,13 @@ impl Checker for Fifo {
                     let Some(Said::Note(note)) = Said::read(&delivery.payload) else {
                         continue;
                     };
-                    if let Some((kind, text)) = self.arrived(step, world, &note) {
+                    if let Some((kind, text)) = self.on_delivery(step, world, &note) {
                         found.push(Violation::new(kind, step.now, Some(step.node), text));
                     }
                 }
                 Action::Signal { process, signal: Signal::Down { number, target, reason, .. } } => {
                     let monitor = MonitorId { owner: *process, number: *number };
-                    self.told(step.node, monitor, target, reason);
+                    self.on_down(step.node, monitor, target, reason);
                 }
                 _ => {}
             }
@@ -122,6 +124,6 @@ impl Checker for Fifo {
     fn on_crash(&mut self, world: &World, node: usize) {
         let crashed = super::id(world, node);
         self.newest.retain(|(_, to, _), _| to.node() != crashed);
-        self.watched.retain(|(of, _), _| *of != node);
+        self.monitor_lanes.retain(|(of, _), _| *of != node);
     }
 }

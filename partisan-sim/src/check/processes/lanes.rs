@@ -13,14 +13,15 @@ pub(super) struct Lanes {
     /// The last step in which a connection broke, by node and peer. The peer is `None` if it is
     /// unknown.
     broken: OrderedMap<(usize, Option<NodeId>), u64>,
-    /// The open connections that have been full, each with the [`expired_calls`] of its node before that.
+    /// The open connections that have been congested, each with its node's [`expired_calls`] at
+    /// the first congestion.
     congested: OrderedMap<(usize, ConnectionId), u64>,
     /// The last step in which a lane could shed load, by node and peer.
     overloaded: OrderedMap<(NodeId, NodeId), u64>,
 }
 
 impl Lanes {
-    pub(super) fn take(&mut self, step: &Step<'_>, world: &World, now: u64) {
+    pub(super) fn on_step(&mut self, step: &Step<'_>, world: &World, now: u64) {
         let node = step.node;
         match step.happened {
             Happened::Accepted(connection) | Happened::Opened(connection) => {
@@ -29,7 +30,7 @@ impl Lanes {
                 let peer = link.map(|link| id(world, link.peer));
                 self.open.extend(peer.map(|peer| ((node, connection), peer)));
             }
-            Happened::Closed(connection) => self.broke(node, connection, now),
+            Happened::Closed(connection) => self.on_close(node, connection, now),
             Happened::Congested(connection) => {
                 self.congested
                     .entry((node, connection))
@@ -39,14 +40,15 @@ impl Lanes {
         }
         for action in step.actions {
             if let Action::Close { connection, .. } = action {
-                self.broke(node, *connection, now);
+                self.on_close(node, *connection, now);
             }
         }
-        self.note_overload(world, node, now);
+        self.record_overload(world, node, now);
     }
 
-    /// A lane may shed load only if it has been full, a call has expired since, and calls still wait for room.
-    fn note_overload(&mut self, world: &World, node: usize, now: u64) {
+    /// Records the lanes that may shed load: those that have been congested, if a call has expired
+    /// since then and the node still has unsent calls.
+    fn record_overload(&mut self, world: &World, node: usize, now: u64) {
         for (lane, before) in self.congested.iter().filter(|((of, _), _)| *of == node) {
             if world.hosts()[node].node().is_some_and(|it| it.has_unsent_calls())
                 && expired_calls(world, node) > *before
@@ -63,13 +65,13 @@ impl Lanes {
         ends.iter().any(|end| self.overloaded.get(end).is_some_and(|last| *last >= step))
     }
 
-    fn broke(&mut self, node: usize, connection: ConnectionId, now: u64) {
+    fn on_close(&mut self, node: usize, connection: ConnectionId, now: u64) {
         let peer = self.open.remove(&(node, connection));
         self.congested.remove(&(node, connection));
         self.broken.insert((node, peer), now);
     }
 
-    pub(super) fn crashed(&mut self, node: usize) {
+    pub(super) fn on_crash(&mut self, node: usize) {
         self.open.retain(|(of, _), _| *of != node);
         self.congested.retain(|(of, _), _| *of != node);
     }
@@ -81,7 +83,7 @@ impl Lanes {
     }
 }
 
-/// How many calls of a node have timed out, and how many of its answers it has dropped.
+/// The number of a node's calls that have timed out, plus the replies that it has dropped.
 fn expired_calls(world: &World, node: usize) -> u64 {
     let calls = world.hosts()[node].node().map(|node| node.counters().calls);
     calls.map_or(0, |calls| calls.timeouts + calls.unsent)

@@ -1,4 +1,4 @@
-//! Links at rest: both linked processes know of the link.
+//! Checks that process links are symmetric in a quiescent cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Checkers for processes, calls and reliable messages. They check each step of the [process
-//! workload](crate::run::workload::processes), and the state at rest.
+//! workload](crate::run::workload::processes), and the state of the quiescent cluster.
 //!
 //! The checkers see all nodes at once. They share a [`Truth`], which records the real exit reasons
 //! of processes and the lost sessions. It must be added to the world before the checkers that use
@@ -46,7 +46,7 @@ use self::names::Names;
 use super::{Checker, Violation};
 use crate::world::{Step, World};
 
-/// Adds all checkers of processes. `truth` records what happens.
+/// Adds all process checkers, and `truth`, which records the ground truth for them.
 pub fn watch(world: &mut World, truth: &Truth) {
     world.check(truth.clone());
     world.check(Monitors::new(truth.clone()));
@@ -61,28 +61,29 @@ pub fn watch(world: &mut World, truth: &Truth) {
     world.check(Ordered::default());
 }
 
-/// A record of all processes that ever ran, how they ended, and which sessions were lost. Clones
-/// share their state.
+/// The ground truth: every process that ever ran, how it exited, and which sessions were lost.
+/// Clones share their state.
+#[doc(alias("ground truth", "oracle"))]
 #[derive(Clone, Debug, Default)]
-pub struct Truth(Rc<RefCell<Known>>);
+pub struct Truth(Rc<RefCell<TruthState>>);
 
 /// The state of a [`Truth`].
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct TruthState {
     /// The number of steps so far.
     step: u64,
     states: OrderedMap<ProcessId, State>,
     spawning: OrderedMap<(usize, Ticket), ProcessId>,
-    /// The step in which a node was last told that its session with another ended.
+    /// The last step in which a node lost its session, by node and peer.
     lost: OrderedMap<(usize, NodeId), u64>,
-    /// Each node's sessions on demand, and how many of its sessions have ended as idle.
+    /// Each node's sessions on demand, and how many of them it has closed for being idle.
     on_demand: OrderedMap<usize, (Vec<(NodeId, ConnectionId)>, u64)>,
     names: Names,
     lanes: Lanes,
-    /// The step in which a node last served its maximum number of requests.
+    /// The last step in which a node was at its limit of concurrently served requests.
     full: OrderedMap<NodeId, u64>,
-    /// The pairs of a process and another whose exit signal it got.
-    heard: OrderedSet<(ProcessId, ProcessId)>,
+    /// The (receiver, sender) pairs of all delivered exit signals.
+    exit_signals: OrderedSet<(ProcessId, ProcessId)>,
 }
 
 /// The state of a process.
@@ -95,28 +96,28 @@ enum State {
 }
 
 impl Truth {
-    /// Whether a process got an exit signal from another process.
+    /// Whether `process` received an exit signal from `of`.
     #[must_use]
     pub fn heard_of_exit(&self, process: ProcessId, of: ProcessId) -> bool {
-        self.0.borrow().heard.contains(&(process, of))
+        self.0.borrow().exit_signals.contains(&(process, of))
     }
 
-    pub(super) fn known(&self) -> Ref<'_, Known> {
+    pub(super) fn known(&self) -> Ref<'_, TruthState> {
         self.0.borrow()
     }
 }
 
-impl Known {
+impl TruthState {
     pub(super) const fn step(&self) -> u64 {
         self.step
     }
 
-    pub(super) fn lives(&self, process: ProcessId) -> bool {
+    pub(super) fn is_running(&self, process: ProcessId) -> bool {
         self.states.get(&process) == Some(&State::Running)
     }
 
-    /// Whether the target is, or was registered by, a process that ended for this reason.
-    pub(super) fn ended_for(&self, target: &Target, reason: &ExitReason) -> bool {
+    /// Whether the target process, or any past holder of the target name, exited with this reason.
+    pub(super) fn has_exited_with(&self, target: &Target, reason: &ExitReason) -> bool {
         let ended = |life: &State| matches!(life, State::Ended(why) if why == reason);
         match target {
             Target::Process(process) => self.states.get(process).is_some_and(ended),
@@ -128,17 +129,17 @@ impl Known {
     }
 
     /// Whether the target was not a running process at some time since this step.
-    pub(super) fn was_nobody_since(&self, target: &Target, step: u64) -> bool {
+    pub(super) fn was_absent_since(&self, target: &Target, step: u64) -> bool {
         match target {
-            Target::Process(process) => !self.lives(*process),
+            Target::Process(process) => !self.is_running(*process),
             Target::Name(node, name) => self.names.was_free_since(*node, name, step),
         }
     }
 
     /// Whether the target is not a running process now.
-    pub(super) fn is_nobody(&self, target: &Target) -> bool {
+    pub(super) fn is_absent(&self, target: &Target) -> bool {
         match target {
-            Target::Process(process) => !self.lives(*process),
+            Target::Process(process) => !self.is_running(*process),
             Target::Name(node, name) => self.names.is_free(*node, name),
         }
     }
@@ -155,7 +156,7 @@ impl Known {
         id(world, node) == peer || here.is_some_and(|node| node.routes().session(peer).is_some())
     }
 
-    /// Whether a node was told since this step that its session with another one ended.
+    /// Whether a node has lost its session with `peer` since this step.
     pub(super) fn lost_since(&self, node: usize, peer: NodeId, step: u64) -> bool {
         self.lost.get(&(node, peer)).is_some_and(|lost| *lost >= step)
     }
@@ -165,13 +166,14 @@ impl Known {
         self.lanes.broke_since(node, peer, step)
     }
 
-    /// Whether a node served its maximum number of requests at some time since this step.
+    /// Whether a node was at its limit of served requests at some time since this step.
     pub(super) fn was_full_since(&self, node: NodeId, step: u64) -> bool {
         self.full.get(&node).is_some_and(|full| *full >= step)
     }
 
-    /// Records the sessions on demand that a node has lost in this step. No notification tells of them.
-    fn note_sessions_on_demand(&mut self, number: usize, node: &Node) {
+    /// Records the sessions on demand that a node lost in this step. It compares the routes with
+    /// those of the previous step, because these sessions cause no notifications.
+    fn record_sessions_on_demand(&mut self, number: usize, node: &Node) {
         let routes = node.routes();
         let sessions = routes.on_demand().map(|it| (it.instance.node, it.anchor)).collect();
         let idle = node.counters().on_demand.idle;
@@ -199,8 +201,8 @@ impl Checker for Truth {
         let mut known = self.0.borrow_mut();
         known.step += 1;
         let now = known.step;
-        known.names.commanded(step, world);
-        known.lanes.take(step, world, now);
+        known.names.on_command(step, world);
+        known.lanes.on_step(step, world, now);
         match step.told {
             Some(Event::Command { ticket, command: Command::Spawn { process, .. } }) => {
                 let process = local(world, step.node, *process);
@@ -222,12 +224,12 @@ impl Checker for Truth {
         if let Some(node) = world.hosts()[step.node].node()
             && node.config().on_demand.enabled
         {
-            known.note_sessions_on_demand(step.node, node);
+            known.record_sessions_on_demand(step.node, node);
         }
         for action in step.actions {
             match action {
                 Action::Reply { ticket, result } => {
-                    known.names.answered((step.node, *ticket), result.is_ok(), now);
+                    known.names.on_reply((step.node, *ticket), result.is_ok(), now);
                     if let Some(process) = known.spawning.remove(&(step.node, *ticket))
                         && result.is_ok()
                     {
@@ -239,7 +241,7 @@ impl Checker for Truth {
                     known.end(process, State::Ended(reason.clone()));
                 }
                 Action::Signal { process, signal: Signal::Exit { from, .. } } => {
-                    known.heard.insert((local(world, step.node, *process), *from));
+                    known.exit_signals.insert((local(world, step.node, *process), *from));
                 }
                 Action::Notify(Notification::NodeDown { instance, .. }) => {
                     known.lost.insert((step.node, instance.node), now);
@@ -254,8 +256,8 @@ impl Checker for Truth {
         let gone: Vec<ProcessId> = known.of(id(world, node)).map(|(process, _)| *process).collect();
         gone.into_iter().for_each(|process| known.end(process, State::Lost));
         known.spawning.retain(|(spawner, _), _| *spawner != node);
-        known.names.crashed(node);
-        known.lanes.crashed(node);
+        known.names.on_crash(node);
+        known.lanes.on_crash(node);
     }
 }
 
@@ -263,9 +265,9 @@ fn id(world: &World, node: usize) -> NodeId {
     world.hosts()[node].name().id()
 }
 
-/// The process with this serial number in the current run of a node.
+/// The ID of the process with this serial number on a node, because the node's last start.
 fn local(world: &World, node: usize, serial: Serial) -> ProcessId {
-    ProcessId { node: id(world, node), birth: world.hosts()[node].rest.birth, serial }
+    ProcessId { node: id(world, node), birth: world.hosts()[node].env.birth, serial }
 }
 
 /// Whether the target can be this process.

@@ -1,4 +1,4 @@
-//! Every monitor fires exactly once, with a true reason.
+//! Checks that every monitor fires exactly once, with the correct reason.
 
 use partisan_proto::interface::Lane;
 use partisan_proto::processes::Input;
@@ -10,35 +10,35 @@ use partisan_proto::{
 };
 
 use super::said::{Note, Road, Said};
-use super::{Known, Truth, id, local};
+use super::{Truth, TruthState, id, local};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// Each monitor fires at most once at any time and exactly once in the end, with a true reason. A
-/// monitor that its owner has ended does not fire.
+/// A monitor fires at most once (safety), with the correct reason, and eventually does if its
+/// target is gone (liveness). A monitor that its owner has removed never fires.
 #[derive(Debug)]
 pub struct Monitors {
     truth: Truth,
     open: OrderedMap<(usize, MonitorId), Watch>,
     spawning: OrderedMap<(usize, Ticket), (MonitorId, ProcessId)>,
-    /// The numbers that must not appear in signals any more, by owner.
+    /// The canceled monitors, calls and timers, by owner. They must not signal anymore.
     ended: OrderedSet<(ProcessId, u64)>,
-    /// The number of the last note that each process sent.
-    noted: OrderedMap<ProcessId, u64>,
+    /// The sequence number of the last message that each process sent.
+    last_sent: OrderedMap<ProcessId, u64>,
 }
 
 #[derive(Debug)]
 struct Watch {
     monitored: Monitored,
     since: u64,
-    /// Whether the owner's node was connected to the monitored node at the start.
+    /// Whether the two nodes were connected when the monitor was created.
     connected: bool,
-    /// Whether the process was dead at the start.
+    /// Whether the target had already exited when the monitor was created.
     dead: bool,
     road: Road,
-    /// The number of the last note that the owner had sent before.
+    /// The sequence number of the owner's last message before it created the monitor.
     after: u64,
-    /// Whether the process, while it lived, got a later note of the owner on the same lane.
+    /// Whether a later message from the owner on the same lane reached the target while it ran.
     followed: bool,
 }
 
@@ -58,13 +58,13 @@ impl Monitored {
 }
 
 impl Monitors {
-    /// Creates a checker that uses this record of what really happened.
+    /// Creates a checker that compares against this ground truth.
     #[must_use]
     pub fn new(truth: Truth) -> Self {
         let open = OrderedMap::new();
         let spawning = OrderedMap::new();
         let ended = OrderedSet::new();
-        Self { truth, open, spawning, ended, noted: OrderedMap::new() }
+        Self { truth, open, spawning, ended, last_sent: OrderedMap::new() }
     }
 
     fn begin(
@@ -77,22 +77,22 @@ impl Monitors {
     ) {
         let known = self.truth.known();
         let dead = matches!(&monitored, Monitored::Process(Target::Process(process))
-            if !known.lives(*process));
+            if !known.is_running(*process));
         let connected = known.is_up(world, node, monitored.node());
         let since = known.step();
         let road = Road { channel: lane.channel.0, key: lane.key };
-        let after = self.noted.get(&local(world, node, monitor.owner)).copied().unwrap_or(0);
+        let after = self.last_sent.get(&local(world, node, monitor.owner)).copied().unwrap_or(0);
         let watch = Watch { monitored, since, connected, dead, road, after, followed: false };
         self.open.entry((node, monitor)).or_insert(watch);
     }
 
-    /// Handles an act of a process.
-    fn acted(&mut self, world: &World, node: usize, owner: Serial, act: &ProcessAct) {
+    /// Tracks the monitors that a process creates and removes.
+    fn on_process_action(&mut self, world: &World, node: usize, owner: Serial, act: &ProcessAct) {
         let process = local(world, node, owner);
         if let ProcessAct::Ended(_) = act {
-            return self.forget(node, owner);
+            return self.remove_owner(node, owner);
         }
-        if !self.truth.known().lives(process) {
+        if !self.truth.known().is_running(process) {
             return;
         }
         match act {
@@ -114,14 +114,14 @@ impl Monitors {
         }
     }
 
-    /// Handles a message that arrived at the node of its receiver.
-    fn followed(&mut self, world: &World, node: usize, note: &Note) {
+    /// Marks the monitors that a delivered message followed on the same lane.
+    fn on_delivery(&mut self, world: &World, node: usize, note: &Note) {
         let Reference::Process(process) = &note.to else { return };
-        let channels = &world.hosts()[node].rest.config.channels;
+        let channels = &world.hosts()[node].env.config.channels;
         let channel = ChannelId(note.road.channel);
         let one = channels.options(channel).is_some_and(|options| options.parallelism == 1);
         let ordered = (one || note.road.key.is_some()) && !channels.is_monotonic(channel);
-        if !ordered || !self.truth.known().lives(*process) {
+        if !ordered || !self.truth.known().is_running(*process) {
             return;
         }
         let monitored = Monitored::Process((*process).into());
@@ -135,16 +135,16 @@ impl Monitors {
     }
 
     /// Whether the process is running and so gets its signals.
-    fn hears(&self, world: &World, node: usize, process: Serial) -> bool {
-        self.truth.known().lives(local(world, node, process))
+    fn is_running(&self, world: &World, node: usize, process: Serial) -> bool {
+        self.truth.known().is_running(local(world, node, process))
     }
 
-    fn forget(&mut self, node: usize, owner: Serial) {
+    fn remove_owner(&mut self, node: usize, owner: Serial) {
         self.open.retain(|(of, monitor), _| *of != node || monitor.owner != owner);
     }
 
-    /// Handles a signal of a monitor. Returns what is wrong with it, if anything is.
-    fn told(
+    /// Checks a monitor's signal against the ground truth, and describes any mismatch.
+    fn on_signal(
         &mut self,
         world: &World,
         node: usize,
@@ -163,19 +163,20 @@ impl Monitors {
             return Some(format!("{owner:?} gets {signal:?}, but monitors {:?}", watch.monitored));
         }
         let known = self.truth.known();
-        let fits = match signal {
+        let is_justified = match signal {
             Signal::Down { target, reason, .. } => {
                 watch.allows(world, node, &known, target, reason)
             }
             _ => watch.lost(world, node, &known),
         };
-        (!fits).then(|| format!("{owner:?} gets {signal:?}, which is false for {watch:?}"))
+        (!is_justified)
+            .then(|| format!("{owner:?} gets {signal:?}, which is not justified for {watch:?}"))
     }
 }
 
 impl Watch {
     /// Whether the monitored session was really lost.
-    fn lost(&self, world: &World, node: usize, known: &Known) -> bool {
+    fn lost(&self, world: &World, node: usize, known: &TruthState) -> bool {
         let peer = self.monitored.node();
         let cut = !self.connected || known.lost_since(node, peer, self.since);
         peer != id(world, node) && cut
@@ -185,27 +186,30 @@ impl Watch {
         &self,
         world: &World,
         node: usize,
-        known: &Known,
+        known: &TruthState,
         target: &Target,
         reason: &ExitReason,
     ) -> bool {
         let own = target.node() == id(world, node);
         let dead = match target {
-            Target::Process(process) => self.dead || !own && !known.lives(*process),
-            Target::Name(..) => known.was_nobody_since(target, self.since),
+            Target::Process(process) => self.dead || !own && !known.is_running(*process),
+            Target::Name(..) => known.was_absent_since(target, self.since),
         };
-        // A process that got a later message was there when the monitor came.
+        // Lanes are FIFO, so a process that received a later message was alive when the monitor
+        // request arrived. `NoProcess` would then be wrong.
         let followed = self.followed && !known.lost_since(node, target.node(), self.since);
-        let nobody = *reason == ExitReason::NoProcess && dead && !followed;
+        let is_absent = *reason == ExitReason::NoProcess && dead && !followed;
         let lost = *reason == ExitReason::NoConnection && self.lost(world, node, known);
-        nobody || lost || !self.dead && known.ended_for(target, reason)
+        is_absent || lost || !self.dead && known.has_exited_with(target, reason)
     }
 }
 
 impl Checker for Monitors {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         match step.told {
-            Some(Event::Process { process, act }) => self.acted(world, step.node, *process, act),
+            Some(Event::Process { process, act }) => {
+                self.on_process_action(world, step.node, *process, act)
+            }
             Some(Event::Command { ticket, command: Command::Spawn { process, options } }) => {
                 if let Some(monitor) = options.monitor {
                     let child = local(world, step.node, *process);
@@ -214,7 +218,7 @@ impl Checker for Monitors {
             }
             Some(Event::Command { command: Command::Send(send), .. }) => {
                 if let Some(Said::Note(note)) = Said::read(&send.payload) {
-                    self.noted.insert(note.from, note.number);
+                    self.last_sent.insert(note.from, note.number);
                 }
             }
             _ => {}
@@ -223,25 +227,27 @@ impl Checker for Monitors {
             match action {
                 Action::Deliver(delivery) => {
                     if let Some(Said::Note(note)) = Said::read(&delivery.payload) {
-                        self.followed(world, step.node, &note);
+                        self.on_delivery(world, step.node, &note);
                     }
                 }
                 Action::Reply { ticket, result } => {
                     if let Some((monitor, child)) = self.spawning.remove(&(step.node, *ticket))
                         && result.is_ok()
-                        && self.truth.known().lives(local(world, step.node, monitor.owner))
+                        && self.truth.known().is_running(local(world, step.node, monitor.owner))
                     {
                         let child = Monitored::Process(child.into());
                         self.begin(world, step.node, monitor, child, Lane::default());
                     }
                 }
-                Action::Signal { process, signal } if self.hears(world, step.node, *process) => {
-                    if let Some(text) = self.told(world, step.node, *process, signal) {
+                Action::Signal { process, signal }
+                    if self.is_running(world, step.node, *process) =>
+                {
+                    if let Some(text) = self.on_signal(world, step.node, *process, signal) {
                         let kind = ViolationKind::Monitor;
                         found.push(Violation::new(kind, step.now, Some(step.node), text));
                     }
                 }
-                Action::End { process, .. } => self.forget(step.node, *process),
+                Action::End { process, .. } => self.remove_owner(step.node, *process),
                 _ => {}
             }
         }
@@ -264,7 +270,7 @@ impl Checker for Monitors {
             return;
         };
         if self.ended.contains(&(process, *number)) {
-            let text = format!("{process:?} gets {signal:?} after it ended the subscription");
+            let text = format!("{process:?} gets {signal:?} after it canceled that signal");
             found.push(Violation::new(ViolationKind::Monitor, world.now(), Some(node), text));
         }
     }
@@ -278,7 +284,7 @@ impl Checker for Monitors {
         let known = self.truth.known();
         for ((node, monitor), watch) in &self.open {
             let dead =
-                matches!(&watch.monitored, Monitored::Process(target) if known.is_nobody(target));
+                matches!(&watch.monitored, Monitored::Process(target) if known.is_absent(target));
             if dead || !known.is_up(world, *node, watch.monitored.node()) {
                 let text = format!("{monitor:?} never fired for {:?}", watch.monitored);
                 let kind = ViolationKind::Untold;

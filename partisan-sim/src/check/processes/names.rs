@@ -10,7 +10,7 @@ use crate::world::{Step, World};
 #[derive(Debug, Default)]
 pub(super) struct Names {
     /// The commands that have no reply yet.
-    asked: OrderedMap<(usize, Ticket), Asked>,
+    pending: OrderedMap<(usize, Ticket), NameCommand>,
     /// The process that has the name, and since which step.
     held: OrderedMap<(NodeId, ProcessName), (ProcessId, u64)>,
     /// All processes that ever had the name.
@@ -18,51 +18,53 @@ pub(super) struct Names {
 }
 
 #[derive(Debug)]
-enum Asked {
-    Take(ProcessName, ProcessId),
-    Free(NodeId, ProcessName),
+enum NameCommand {
+    Register(ProcessName, ProcessId),
+    Unregister(NodeId, ProcessName),
 }
 
 impl Names {
     /// Records a command that a node got.
-    pub(super) fn commanded(&mut self, step: &Step<'_>, world: &World) {
+    pub(super) fn on_command(&mut self, step: &Step<'_>, world: &World) {
         let Some(Event::Command { ticket, command }) = step.told else {
             return;
         };
-        let asked = match command {
+        let pending = match command {
             Command::Spawn { process, options } => {
                 let process = local(world, step.node, *process);
-                options.name.clone().map(|name| Asked::Take(name, process))
+                options.name.clone().map(|name| NameCommand::Register(name, process))
             }
             Command::Register { name, process } => {
-                Some(Asked::Take(name.clone(), local(world, step.node, *process)))
+                Some(NameCommand::Register(name.clone(), local(world, step.node, *process)))
             }
-            Command::Unregister(name) => Some(Asked::Free(id(world, step.node), name.clone())),
+            Command::Unregister(name) => {
+                Some(NameCommand::Unregister(id(world, step.node), name.clone()))
+            }
             _ => None,
         };
-        self.asked.extend(asked.map(|asked| ((step.node, *ticket), asked)));
+        self.pending.extend(pending.map(|pending| ((step.node, *ticket), pending)));
     }
 
     /// Handles the reply to a command.
-    pub(super) fn answered(&mut self, ticket: (usize, Ticket), done: bool, step: u64) {
-        match self.asked.remove(&ticket).filter(|_| done) {
-            Some(Asked::Take(name, process)) => {
+    pub(super) fn on_reply(&mut self, ticket: (usize, Ticket), done: bool, step: u64) {
+        match self.pending.remove(&ticket).filter(|_| done) {
+            Some(NameCommand::Register(name, process)) => {
                 self.holders.insert((process.node, name.clone(), process));
                 self.held.insert((process.node, name), (process, step));
             }
-            Some(Asked::Free(node, name)) => _ = self.held.remove(&(node, name)),
+            Some(NameCommand::Unregister(node, name)) => _ = self.held.remove(&(node, name)),
             None => {}
         }
     }
 
-    /// A process has ended.
+    /// Frees the names of a process that has exited.
     pub(super) fn end(&mut self, process: ProcessId) {
         self.held.retain(|_, (holder, _)| *holder != process);
     }
 
-    /// A node has died.
-    pub(super) fn crashed(&mut self, node: usize) {
-        self.asked.retain(|(asker, _), _| *asker != node);
+    /// Drops the pending commands of a node that has crashed.
+    pub(super) fn on_crash(&mut self, node: usize) {
+        self.pending.retain(|(owner, _), _| *owner != node);
     }
 
     /// Whether the name is free.

@@ -1,4 +1,4 @@
-//! The signals about nodes that subscribed processes get.
+//! Checks the `NodeUp` and `NodeDown` signals that subscribed processes receive.
 
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Action, Event, ExitReason, Instance, NodeId, ProcessAct, Serial, Signal};
@@ -7,7 +7,9 @@ use super::{Truth, local};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// For each subscriber, up and down of a node alternate. A node goes down after its processes.
+/// Checks that `NodeUp` and `NodeDown` alternate for each subscriber, and that `NodeDown` follows
+/// the `Down` signals for that node's processes.
+#[doc(alias = "node monitor checker")]
 #[derive(Debug)]
 pub struct NodeNews {
     truth: Truth,
@@ -16,16 +18,16 @@ pub struct NodeNews {
 }
 
 impl NodeNews {
-    /// Creates a checker that uses this record of what really happened.
+    /// Creates a checker that compares against this ground truth.
     #[must_use]
     pub const fn new(truth: Truth) -> Self {
         Self { truth, believed: OrderedMap::new() }
     }
 
-    fn acted(&mut self, world: &World, node: usize, process: Serial, act: &ProcessAct) {
+    fn on_process_action(&mut self, world: &World, node: usize, process: Serial, act: &ProcessAct) {
         match act {
             ProcessAct::MonitorNodes(filter)
-                if self.truth.known().lives(local(world, node, process)) =>
+                if self.truth.known().is_running(local(world, node, process)) =>
             {
                 let up = if filter.present { OrderedSet::new() } else { sessions(world, node) };
                 self.believed.entry((node, process)).or_insert(up);
@@ -37,8 +39,8 @@ impl NodeNews {
         }
     }
 
-    /// Handles a signal to a subscriber. Returns what is wrong with it, if anything is.
-    fn told(&mut self, node: usize, process: Serial, signal: &Signal) -> Option<&'static str> {
+    /// Checks a node signal against the subscriber's state, and describes any mismatch.
+    fn on_signal(&mut self, node: usize, process: Serial, signal: &Signal) -> Option<&'static str> {
         let (Signal::NodeUp { instance, .. } | Signal::NodeDown { instance, .. }) = signal else {
             return None;
         };
@@ -63,14 +65,14 @@ fn sessions(world: &World, node: usize) -> OrderedSet<Instance> {
 impl Checker for NodeNews {
     fn on_step(&mut self, step: &Step<'_>, world: &World, found: &mut Vec<Violation>) {
         if let Some(Event::Process { process, act }) = step.told {
-            self.acted(world, step.node, *process, act);
+            self.on_process_action(world, step.node, *process, act);
         }
         let mut down: OrderedSet<(Serial, NodeId)> = OrderedSet::new();
         for action in step.actions {
             match action {
                 Action::End { process, .. } => _ = self.believed.remove(&(step.node, *process)),
                 Action::Signal { process, signal } => {
-                    let mut problem = self.told(step.node, *process, signal);
+                    let mut problem = self.on_signal(step.node, *process, signal);
                     match signal {
                         Signal::NodeDown { instance, .. } => {
                             down.insert((*process, instance.node));
@@ -101,7 +103,9 @@ impl Checker for NodeNews {
         for ((node, process), believed) in &self.believed {
             let up = sessions(world, *node);
             if *believed != up {
-                let text = format!("{process:?} was told that {believed:?} are up, but {up:?} are");
+                let text = format!(
+                    "{process:?} missed a node signal: it has {believed:?}, but {up:?} are up"
+                );
                 let kind = ViolationKind::Untold;
                 found.push(Violation::new(kind, world.now(), Some(*node), text));
             }

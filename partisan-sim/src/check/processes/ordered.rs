@@ -1,4 +1,4 @@
-//! Reliable messages that keep the order of their lane.
+//! Checks FIFO delivery of ordered reliable messages.
 
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Action, Instance};
@@ -7,16 +7,16 @@ use super::said::{Parcel, Said};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// For each incarnation of the receiver, ordered messages from the same start of a sender arrive in
-/// the order in which they were sent. An earlier message does not arrive after a later one.
+/// Ordered reliable messages reach each incarnation of the receiver in FIFO order. A restart of the
+/// sender begins a new stream.
 #[derive(Debug, Default)]
 pub struct Ordered {
-    /// The greatest number that arrived, by sender and its start, receiver, channel and key.
+    /// The highest sequence number delivered, by sender, start count, receiver, channel and key.
     last: OrderedMap<(u32, u32, Instance, (u8, u64)), u64>,
 }
 
 impl Ordered {
-    fn arrived(&mut self, at: Instance, parcel: &Parcel) -> Option<String> {
+    fn on_delivery(&mut self, at: Instance, parcel: &Parcel) -> Option<String> {
         let order = (parcel.from, parcel.life, at, parcel.order?);
         let last = self.last.entry(order).or_default();
         let late = parcel.number < *last;
@@ -33,7 +33,7 @@ impl Checker for Ordered {
         for action in step.actions {
             if let Action::Deliver(delivery) = action
                 && let Some(Said::Parcel(parcel)) = Said::read(&delivery.payload)
-                && let Some(text) = self.arrived(at, &parcel)
+                && let Some(text) = self.on_delivery(at, &parcel)
             {
                 let kind = ViolationKind::Order;
                 let node = Some(step.node);

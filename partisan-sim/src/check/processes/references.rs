@@ -7,8 +7,8 @@ use super::said::{Note, Said};
 use crate::check::{Checker, Violation, ViolationKind};
 use crate::world::{Step, World};
 
-/// A message or a request for a process reaches no other process, not even one with the same serial
-/// number in a later run of the node.
+/// A message or request for a process reaches no other process, not even one that has the same
+/// serial number after a restart of the node.
 #[derive(Debug, Default)]
 pub struct References(());
 

@@ -6,15 +6,16 @@ use partisan_proto::types::ReplyTo;
 use partisan_proto::{ChannelId, ProcessId, ProcessName, Reference};
 use serde::{Deserialize, Serialize};
 
-/// The payload of the reliable messages that do not differ.
+/// The payload of the reliable messages that are deliberately identical.
 pub(crate) const EQUAL: &[u8] = b"the same as before";
 /// How many names the processes use. Each name can be registered on every node.
 pub const NAMES: u8 = 4;
 /// The name of the function that every node runs.
 pub const FUNCTION: &str = "echo";
 
-/// An operation of a process. `A` is the way in which other processes are named: [`Aim`] in a plan,
-/// [`Reference`] in a message to a process.
+/// An operation of a workload process. `A` is how it refers to other processes: [`Aim`] in a
+/// schedule, and [`Reference`] in a message to a process.
+#[doc(alias = "operation")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Deed<A> {
     /// Spawn another process.
@@ -28,20 +29,20 @@ pub enum Deed<A> {
         /// Whether it traps exits.
         trap: bool,
     },
-    /// End.
+    /// Exit.
     End(Ending),
     /// Monitor another process.
     Watch(A, Road),
-    /// End one of its monitors, selected by number.
+    /// Remove one of its monitors, selected by index.
     Unwatch(usize),
     /// Monitor the node of a process.
     WatchNode(A),
-    /// Subscribe to nodes that connect and disconnect.
+    /// Subscribe to `NodeUp` and `NodeDown` signals.
     Subscribe {
-        /// Whether to be told about the nodes that are connected already.
+        /// Whether to get a signal for each node that is already connected.
         present: bool,
     },
-    /// End the subscription.
+    /// Cancel the subscription.
     Unsubscribe,
     /// Link to another process.
     Link(A),
@@ -56,7 +57,7 @@ pub enum Deed<A> {
     },
     /// Start or stop trapping exits.
     Trap(bool),
-    /// Register a name. If the name is taken, the process ends.
+    /// Register a name. If the name is taken, the process exits.
     Register(u8),
     /// Start a timer, in milliseconds, that sends a reminder to itself or to another process.
     Remind(u32, Option<A>),
@@ -68,9 +69,9 @@ pub enum Deed<A> {
         whom: A,
         /// Whether to call the function of that process's node instead.
         function: bool,
-        /// How the process answers.
+        /// How the called process replies.
         manner: Manner<A>,
-        /// The time-out of the call in milliseconds.
+        /// The timeout of the call in milliseconds.
         timeout: Option<u32>,
         /// The lane of the request and of the reply.
         road: Road,
@@ -81,7 +82,8 @@ pub enum Deed<A> {
     Send(A, Road, u8),
 }
 
-/// How a process of the workload ends.
+/// The exit reason of a workload process.
+#[doc(alias = "exit reason")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
     /// For the reason `normal`.
@@ -92,12 +94,13 @@ pub enum Ending {
     Own(u8),
 }
 
-/// A channel and a key.
+/// The channel and ordering key that select a lane.
+#[doc(alias = "lane")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Road {
     /// The channel.
     pub channel: u8,
-    /// The key.
+    /// The ordering key.
     pub key: Option<u64>,
 }
 
@@ -107,22 +110,24 @@ impl From<Road> for Lane {
     }
 }
 
-/// How a process answers a request.
+/// How a process replies to a request.
+#[doc(alias = "reply mode")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Manner<A> {
-    /// At once.
+    /// Immediately.
     AtOnce,
     /// After this number of milliseconds.
     Later(u32),
     /// Not at all.
     Never,
-    /// The process ends instead of answering.
+    /// The process exits instead of replying.
     Ends,
-    /// Another process, which may be on another node, answers.
+    /// It delegates the reply to another process, which may be on another node.
     Elsewhere(A),
 }
 
-/// The process that a planned operation is about. It is resolved when the operation is performed.
+/// The target of a scheduled operation. It is resolved to a process when the operation runs.
+#[doc(alias = "target")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Aim {
     /// A process of a node.
@@ -149,12 +154,12 @@ pub enum Aim {
 /// Never: the name is valid.
 #[must_use]
 pub fn name(number: u8) -> ProcessName {
-    ProcessName::new(&format!("p{number}")).expect("a short plain name is good")
+    ProcessName::new(&format!("p{number}")).expect("the name is valid")
 }
 
 impl<A> Deed<A> {
-    /// The same operation with all processes replaced by `find`. Returns `None` if `find` does for
-    /// one of them.
+    /// Maps every process reference in the operation with `find`. Returns `None` if `find` does.
+    #[doc(alias = "map")]
     pub fn about<B>(self, mut find: impl FnMut(A) -> Option<B>) -> Option<Deed<B>> {
         Some(match self {
             Self::Spawn { link, watch, name, trap } => Deed::Spawn { link, watch, name, trap },
@@ -195,7 +200,8 @@ impl<A> Manner<A> {
     }
 }
 
-/// The messages and requests of the workload.
+/// The payload of a message or request in the process workload.
+#[doc(alias = "workload message")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Said {
     /// From a node to one of its own processes: perform this operation.
@@ -210,10 +216,10 @@ pub enum Said {
         number: u64,
         /// The process that is called.
         whom: Reference,
-        /// How that process must answer.
+        /// How that process must reply.
         manner: Manner<Reference>,
     },
-    /// From process to process: answer this request for me.
+    /// Delegates the reply to a request to the receiving process.
     AnswerFor {
         /// The request.
         reply_to: ReplyTo,
@@ -229,6 +235,7 @@ pub enum Said {
 }
 
 /// An ordinary message from one process to another.
+#[doc(alias = "process message")]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     /// The sender.
@@ -237,24 +244,25 @@ pub struct Note {
     pub to: Reference,
     /// The lane on which it was sent.
     pub road: Road,
-    /// The number of the message, greater than that of every earlier message of the sender.
+    /// The sequence number, higher than that of every earlier message from the sender.
     pub number: u64,
 }
 
 /// A reliable message from one node to another.
+#[doc(alias = "reliable message")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Parcel {
     /// The number of the sender.
     pub from: u32,
-    /// The start of the sender in which it sent the message, counted from 1.
+    /// The sender's start count when it sent the message.
     pub life: u32,
     /// The number of the receiver.
     pub to: u32,
     /// The number of the label, if the message is causally ordered.
     pub label: Option<u8>,
-    /// The channel and the key, if the message keeps the order of its lane.
+    /// The channel and ordering key, if the message must be delivered in FIFO order.
     pub order: Option<(u8, u64)>,
-    /// The number of the message, which no other message has.
+    /// A globally unique sequence number.
     pub number: u64,
 }
 
@@ -275,7 +283,7 @@ impl Said {
     }
 }
 
-/// The answer to a request.
+/// The expected reply to a request.
 #[must_use]
 pub fn answer_to(question: &[u8]) -> Bytes {
     [b"re: ", question].concat().into()

@@ -1,4 +1,4 @@
-//! Draws the faults of a run from the seed, class by class.
+//! Generates the random fault schedule of a run from its seed, one fault class at a time.
 
 use partisan_proto::{Duration, Instant};
 
@@ -7,10 +7,10 @@ use crate::draw::{Label, Stream};
 use crate::network::{Bandwidth, Cut, Death};
 use crate::world::Restart;
 
-/// The longest message in bytes. It fits into a frame of the default configuration.
-const LONGEST: u64 = 8 << 20;
+/// The maximum message size in bytes. It fits in one frame under the default configuration.
+const MAX_MESSAGE_LEN: u64 = 8 << 20;
 
-/// In a run with an absence, every node has forgotten a dead node after this time.
+/// With [`FaultClass::Absence`], every node has evicted a dead member after this time.
 pub(crate) const FORGOTTEN: Duration = Duration::from_secs(30);
 
 /// A class of faults, switched on or off as a whole.
@@ -29,21 +29,21 @@ pub enum FaultClass {
     LongMessage,
     /// Inboxes that the application does not read for a while.
     Receiver,
-    /// Nodes that restart without state and join by the name that stands for all nodes.
+    /// Nodes that restart without state and join by a DNS name that resolves to any node.
     SharedName,
     /// Nodes that restart without state and do not join.
     LostState,
     /// Nodes that restart with each other's addresses, or all at new addresses.
     Addresses,
-    /// Nodes that restart with a changed wall clock.
+    /// Nodes that restart after a wall clock jump.
     Clock,
-    /// Nodes that restart after all others have forgotten them. Memories are shortened for this.
+    /// Nodes that restart after all others have evicted them. Eviction times are shortened.
     Absence,
     /// Nodes with different channels, with several addresses, or without an address.
     Spec,
-    /// Nodes that die in the middle of a step.
+    /// Nodes that crash in the middle of a step.
     HalfStep,
-    /// Nodes whose wall clock is turned while they run.
+    /// Nodes whose wall clock jumps while they run.
     TurnedClock,
 }
 
@@ -67,9 +67,10 @@ impl FaultClass {
     }
 }
 
-/// Draws the faults of a run with `nodes` nodes that lasts for `span`. Each class is first switched
-/// on or off. Then it is drawn how often it strikes, and for each fault the time, the nodes and the
-/// duration.
+/// Generates the fault schedule for a run with `nodes` nodes that lasts for `span`.
+///
+/// Each class is enabled with probability 1/2 (swarm testing). An enabled class gets a random
+/// number of faults, each with a random time, nodes and duration.
 #[must_use]
 pub fn draw_faults(
     seed: u64,
@@ -84,8 +85,8 @@ pub fn draw_faults(
         if nodes < 2 || stream.one_in(2) {
             continue;
         }
-        let strikes = 1 + stream.below(2 + (span.as_secs() / 10) as usize);
-        for _ in 0..strikes {
+        let count = 1 + stream.below(2 + (span.as_secs() / 10) as usize);
+        for _ in 0..count {
             let at = Instant::ZERO + stream.span(Duration::ZERO, span);
             plan.push((at, draw_fault(&mut stream, *class, nodes)));
         }
@@ -132,7 +133,7 @@ fn draw_fault(stream: &mut Stream, class: FaultClass, nodes: usize) -> Fault {
         FaultClass::LongMessage => {
             let bytes_per_second = 20_000 << stream.below(8);
             let seconds = 1 + stream.below(30) as u64;
-            let length = (bytes_per_second * seconds).min(LONGEST) as u32;
+            let length = (bytes_per_second * seconds).min(MAX_MESSAGE_LEN) as u32;
             let bandwidth = Bandwidth { bytes_per_second, shared: stream.one_in(2) };
             Fault::LongMessage { from: node, to: other, length, bandwidth, span }
         }
@@ -148,7 +149,7 @@ fn draw_fault(stream: &mut Stream, class: FaultClass, nodes: usize) -> Fault {
     }
 }
 
-/// A node that dies and restarts with less state, or later, than its peers expect.
+/// Generates a crash after which the node restarts with less state, or later, than peers expect.
 fn draw_return(stream: &mut Stream, class: FaultClass, node: usize, span: Duration) -> Fault {
     let death = [Death::Process, Death::Machine, Death::Drawn][stream.below(3)];
     let keeps = stream.one_in(2);

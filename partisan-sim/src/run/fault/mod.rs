@@ -1,4 +1,4 @@
-//! Faults as values. They are drawn from the seed before the run.
+//! Faults as plain values. The schedule is generated from the seed before the run starts.
 
 mod draw;
 
@@ -14,13 +14,13 @@ use crate::world::{Restart, World};
 /// A fault and its duration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A node dies, and may restart.
+    /// A node crashes, and may restart.
     Crash {
         /// The node.
         node: usize,
-        /// How its peers notice.
+        /// How its peers detect the crash.
         death: Death,
-        /// After which time the node restarts, and how. If `None`, it stays dead until all faults
+        /// The downtime and the kind of restart. If `None`, the node stays down until all faults
         /// are healed.
         restart: Option<(Duration, Restart)>,
     },
@@ -41,16 +41,16 @@ pub enum Fault {
         /// For how long.
         span: Duration,
     },
-    /// All connections between two nodes die.
+    /// All connections between two nodes fail.
     CutConnection {
         /// One node.
         a: usize,
         /// The other node.
         b: usize,
-        /// How the connections die.
+        /// How the connections fail.
         how: Cut,
     },
-    /// One of the connections between two nodes dies.
+    /// One of the connections between two nodes fails.
     CutOne {
         /// One node.
         a: usize,
@@ -58,7 +58,7 @@ pub enum Fault {
         b: usize,
         /// Selects the connection.
         pick: usize,
-        /// How the connection dies.
+        /// How the connection fails.
         how: Cut,
     },
     /// Dials to a node are refused.
@@ -68,7 +68,7 @@ pub enum Fault {
         /// For how long.
         span: Duration,
     },
-    /// Dials to a node are not answered.
+    /// Dials to a node are silently dropped.
     BlackHole {
         /// The node.
         node: usize,
@@ -76,6 +76,7 @@ pub enum Fault {
         span: Duration,
     },
     /// Open connections in one direction stall.
+    #[doc(alias = "stall")]
     Clog {
         /// The sender.
         from: usize,
@@ -115,36 +116,36 @@ pub enum Fault {
         /// For how long.
         span: Duration,
     },
-    /// A node dies, and its program restarts later.
+    /// A node crashes and later restarts, optionally with a clock jump or a new join.
+    #[doc(alias = "crash and restart")]
     Return {
         /// The node.
         node: usize,
-        /// How its peers notice.
+        /// How its peers detect the crash.
         death: Death,
         /// How long the node is down.
         away: Duration,
         /// How the node restarts.
         how: Restart,
-        /// How far the wall clock of the node is turned meanwhile: forward if `true`, otherwise
-        /// back.
+        /// A jump of the node's wall clock during the downtime: forward if `true`, else backward.
         clock: Option<(bool, Duration)>,
-        /// Whether the program joins the cluster by the name that stands for all nodes.
+        /// Whether the node then joins through the DNS name that resolves to any live node.
         joins: bool,
     },
-    /// Nodes die at the same time, keep their state, and restart with each other's addresses.
+    /// Nodes crash at the same time, keep their state, and restart with each other's addresses.
     SwapAddresses {
         /// The nodes.
         nodes: Vec<usize>,
         /// How long they are down.
         away: Duration,
     },
-    /// All nodes die at the same time, keep their state, and restart at new addresses.
+    /// All nodes crash at the same time, keep their state, and restart at new addresses.
     Renumber {
         /// How long they are down.
         away: Duration,
     },
-    /// A node dies in the middle of a step: of the actions that it requests, only the first are
-    /// performed.
+    /// A node crashes in the middle of a step, so only a prefix of its actions is performed.
+    #[doc(alias = "crash mid-step")]
     DieHalfway {
         /// The node.
         node: usize,
@@ -153,20 +154,22 @@ pub enum Fault {
         /// How long the node is down.
         away: Duration,
     },
-    /// The wall clock of a node is turned while the node runs.
+    /// The wall clock of a running node jumps.
+    #[doc(alias = "clock jump")]
     TurnClock {
         /// The node.
         node: usize,
-        /// Whether it is turned forward. Otherwise it is turned back.
+        /// Whether the clock jumps forward rather than backward.
         ahead: bool,
         /// How far.
         by: Duration,
     },
-    /// The end of another fault.
+    /// The recovery from another fault.
     Cure(Cure),
 }
 
-/// What ends a fault.
+/// The recovery action that heals a fault.
+#[doc(alias = "recovery")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each variant ends the fault with the same fields")]
 pub enum Cure {
@@ -208,7 +211,8 @@ impl Fault {
         }
     }
 
-    /// Injects the fault, and plans its end.
+    /// Injects the fault, and schedules its recovery.
+    #[doc(alias = "inject")]
     pub fn strike(self, world: &mut World) {
         let now = world.now();
         if let Some(trace) = &mut world.trace {
@@ -266,24 +270,25 @@ impl Fault {
             Self::SwapAddresses { nodes, away } => swap(world, &nodes, away),
             Self::Renumber { away } => {
                 let all: Vec<_> = (0..world.hosts().len()).collect();
-                move_away(world, &all, away, true);
+                let new_address = true;
+                crash_and_restart(world, &all, away, new_address);
             }
             Self::DieHalfway { node, last, away } => world.die_halfway(node, last, away),
             Self::TurnClock { node, ahead, by } => world.turn_clock(node, ahead, by),
-            Self::Cure(cure) => cure.work(world),
+            Self::Cure(cure) => cure.apply(world),
         }
     }
 }
 
 impl World {
-    /// Plans a fault for a time.
+    /// Schedules a fault.
     pub fn plan_fault(&mut self, at: Instant, fault: Fault) {
-        self.plan_once(at, Box::new(|world| fault.strike(world)));
+        self.schedule_fault(at, Box::new(|world| fault.strike(world)));
     }
 }
 
 impl Cure {
-    fn work(self, world: &mut World) {
+    fn apply(self, world: &mut World) {
         match self {
             Self::Start { node, how } => world.restart(node, how),
             Self::Resume { node } => world.resume(node),
@@ -300,8 +305,8 @@ impl Cure {
     }
 }
 
-/// Crashes nodes and plans their restart with their state.
-fn move_away(world: &mut World, nodes: &[usize], away: Duration, new_address: bool) {
+/// Crashes nodes, and schedules their restart with their persisted state.
+fn crash_and_restart(world: &mut World, nodes: &[usize], away: Duration, new_address: bool) {
     let at = world.now() + away;
     for node in nodes {
         world.crash_as(*node, Death::Process);
@@ -312,7 +317,8 @@ fn move_away(world: &mut World, nodes: &[usize], away: Duration, new_address: bo
 }
 
 fn swap(world: &mut World, nodes: &[usize], away: Duration) {
-    move_away(world, nodes, away, false);
+    let new_address = false;
+    crash_and_restart(world, nodes, away, new_address);
     for pair in nodes.windows(2) {
         world.swap_addresses(pair[0], pair[1]);
     }

@@ -1,5 +1,5 @@
-//! Broadcasts after the recovery: earlier and new messages reach all nodes, the links of a
-//! broadcast form a tree, and in the end the nodes keep no state of broadcasts.
+//! Checks broadcasts after recovery: earlier and new messages reach all nodes, the eager links form
+//! a spanning tree, and all broadcast state eventually expires.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use partisan_proto::Duration;
 use partisan_proto::config::BroadcastConfig;
 use partisan_proto::wire::{ControlMessage, Frame, HyParViewMessage};
 
-use super::{LARGE, Scenario, reach};
+use super::{LARGE, Scenario, wait_until};
 use crate::check::broadcast::{self, Ledger};
 use crate::check::{Violation, ViolationKind};
 use crate::measure::broadcast::sum;
@@ -17,40 +17,40 @@ use crate::world::World;
 
 /// How long earlier messages may take to reach all nodes. A lost lane is dialed again after 30 s,
 /// and neighbors compare their messages every 15 s.
-const OLD: Duration = Duration::from_secs(180);
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long a new message may take in a healthy cluster.
-const NEW: Duration = Duration::from_secs(60);
-/// The pause between two messages of one sender. Its tree is renewed in between.
-const PAUSE: Duration = Duration::from_secs(12);
-/// How often, with this pause in between, a tree is checked where it may change: after X-BOT has
-/// exchanged neighbors, or in networks in which a packet takes longer than [`SLOW`].
-const MOMENTS: u32 = 4;
-const SLOW: Duration = Duration::from_millis(5);
-/// How often the wait for the nodes to forget all messages may start again.
-const LATE: usize = 5;
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval between two broadcasts of one sender. Its tree is refreshed in between.
+const BROADCAST_INTERVAL: Duration = Duration::from_secs(12);
+/// How many attempts the tree check gets if the tree may still be changing: with X-BOT, or if the
+/// latency exceeds [`HIGH_LATENCY`].
+const MAX_ATTEMPTS: u32 = 4;
+const HIGH_LATENCY: Duration = Duration::from_millis(5);
+/// The maximum number of waits for all broadcast state to expire.
+const MAX_EXPIRY_WAITS: usize = 5;
 /// How many nodes broadcast in a large cluster.
 const SENDERS: usize = 10;
 
-/// Performs these checks, if the scenario has broadcasts.
+/// Runs the broadcast checks, if the scenario has broadcasts.
 pub(super) fn settle(scenario: &Scenario, world: &mut World, ledger: &Ledger) {
     if !scenario.load.broadcasts() || !world.violations().is_empty() {
         return;
     }
-    await_delivery(world, ledger, OLD);
+    await_delivery(world, ledger, BACKLOG_TIMEOUT);
     let live: Vec<usize> = world.live().collect();
     let stride = if live.len() > LARGE { live.len() / SENDERS } else { 1 };
     for node in live.into_iter().step_by(stride) {
         Work::Broadcast { node, count: 1 }.perform(world);
         Work::Write { node, key: 0 }.perform(world);
     }
-    await_delivery(world, ledger, NEW);
+    await_delivery(world, ledger, DELIVERY_TIMEOUT);
     check_tree(world, ledger);
     let config = &scenario.config().broadcast;
-    rest(world, config);
+    check_idle(world, config);
 }
 
 fn await_delivery(world: &mut World, ledger: &Ledger, within: Duration) {
-    reach(world, within, |world| broadcast::problem(world, ledger).is_none());
+    wait_until(world, within, |world| broadcast::problem(world, ledger).is_none());
     report(world, broadcast::problem(world, ledger));
 }
 
@@ -63,27 +63,27 @@ fn report(world: &mut World, problem: Option<Violation>) {
 /// Checks that the links form a tree after a few messages from one sender, and that the next
 /// message needs just one copy per node.
 ///
-/// A tree is whole only from a heartbeat to the next change of neighbors, and X-BOT may exchange
-/// neighbors many times a second for ever. So no exchange begins during the check. Places that the
-/// last exchanges left free are still filled, and in a slow network a message may meet a heartbeat
-/// that changes the tree. In both cases one good check among a few is enough.
+/// A tree is intact only from a heartbeat until the next change of neighbors, and X-BOT may swap
+/// neighbors many times a second indefinitely. So new swaps are suspended during the check. Two
+/// races remain: nodes still fill the view slots that the last swaps freed, and in a slow network a
+/// message may cross a heartbeat that changes the tree. In both cases one passing attempt suffices.
 fn check_tree(world: &mut World, ledger: &Ledger) {
-    let Some(part) = broadcast::components(world).into_iter().max_by_key(Vec::len) else {
+    let Some(component) = broadcast::components(world).into_iter().max_by_key(Vec::len) else {
         return;
     };
-    let root = part[0];
+    let root = component[0];
     let exchanges = broadcast::exchanges_neighbors(world);
     let _suspended = exchanges.then(|| suspend_exchanges(world));
     for _ in 0..4 {
         Work::Broadcast { node: root, count: 1 }.perform(world);
-        world.run_for(PAUSE);
+        world.run_for(BROADCAST_INTERVAL);
     }
-    let is_slow = part.iter().any(|node| world.network().longest(root, *node) > SLOW);
-    let moments = if exchanges || is_slow { MOMENTS } else { 1 };
+    let is_slow = component.iter().any(|node| world.network().longest(root, *node) > HIGH_LATENCY);
+    let attempts = if exchanges || is_slow { MAX_ATTEMPTS } else { 1 };
     let mut problem = tree_problem(world, ledger, root);
-    for _ in 1..moments {
+    for _ in 1..attempts {
         if problem.is_some() && world.violations().is_empty() {
-            world.run_for(PAUSE);
+            world.run_for(BROADCAST_INTERVAL);
             problem = tree_problem(world, ledger, root);
         }
     }
@@ -105,32 +105,32 @@ fn suspend_exchanges(world: &mut World) -> Arc<()> {
     guard
 }
 
-/// Sends one more message. Returns what is wrong with the sender's tree, or with the number of
-/// copies.
+/// Broadcasts one more message, and checks the sender's tree and the number of copies.
 fn tree_problem(world: &mut World, ledger: &Ledger, root: usize) -> Option<Violation> {
     // Nodes may have connected again since the first message.
-    let parts = broadcast::components(world);
-    let nodes = parts.iter().find(|part| part.contains(&root)).map_or(1, Vec::len);
+    let components = broadcast::components(world);
+    let nodes = components.iter().find(|component| component.contains(&root)).map_or(1, Vec::len);
     let crooked = broadcast::crooked(world, root);
     let cost = |world: &World| sum(world, |counters| counters.payloads);
     let before = cost(world);
     Work::Broadcast { node: root, count: 1 }.perform(world);
-    await_delivery(world, ledger, NEW);
+    await_delivery(world, ledger, DELIVERY_TIMEOUT);
     let copies = cost(world) - before;
-    let most = nodes as u64 - 1;
+    let expected = nodes as u64 - 1;
     crooked.or_else(|| {
-        let text = format!("{copies} copies of one message for {most} nodes");
-        let dear = Violation::new(ViolationKind::Tree, world.now(), Some(root), text);
-        (copies != most).then_some(dear)
+        let text = format!("{copies} copies of one message for {expected} nodes");
+        let violation = Violation::new(ViolationKind::Tree, world.now(), Some(root), text);
+        (copies != expected).then_some(violation)
     })
 }
 
-/// Checks that no state of broadcasts is left in the end. A message that a store got in an exchange
-/// is sent as a broadcast when a new neighbor asks for it, and is then kept from that moment on. In
-/// that case the wait starts again.
-fn rest(world: &mut World, config: &BroadcastConfig) {
+/// Checks that all broadcast state eventually expires.
+///
+/// A message that a store obtained through anti-entropy is sent as a broadcast when a new neighbor
+/// requests it, and its cache lifetime starts only then. In that case the wait restarts.
+fn check_idle(world: &mut World, config: &BroadcastConfig) {
     let received = |world: &World| sum(world, |counters| counters.received);
-    for _ in 0..LATE {
+    for _ in 0..MAX_EXPIRY_WAITS {
         let before = received(world);
         if world.violations().is_empty() {
             world.run_for(broadcast::forgotten_after(config));

@@ -1,36 +1,41 @@
 //! Recovery with static lists: every listed link comes up, and no other.
 
-use super::{PARTING, REST, REUNION, ROUND, reach, severed};
+use super::{
+    IDLE_PERIOD, OPERATOR_INTERVAL, RECOVERY_TIMEOUT, REMOVAL_TIMEOUT, has_half_open_connection,
+    wait_until,
+};
 use crate::check::{Violation, ViolationKind, fixed, mesh};
 use crate::draw::Stream;
 use crate::world::World;
 
 /// Brings the links up, changes some lists, and checks that the links follow.
 pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn(&mut World)) {
-    let good = |world: &World| !severed(world) && fixed::problem(world).is_none();
-    forget_the_dead(world);
-    let end = world.now() + REUNION;
-    while world.now() < end && world.violations().is_empty() && !good(world) {
+    let is_converged =
+        |world: &World| !has_half_open_connection(world) && fixed::problem(world).is_none();
+    remove_dead_nodes(world);
+    let end = world.now() + RECOVERY_TIMEOUT;
+    while world.now() < end && world.violations().is_empty() && !is_converged(world) {
         update_addresses(world);
-        world.run_for(ROUND);
+        world.run_for(OPERATOR_INTERVAL);
     }
-    judge(world);
+    report_violations(world);
     change_lists(world, stream);
-    reach(world, PARTING, good);
-    judge(world);
+    wait_until(world, REMOVAL_TIMEOUT, is_converged);
+    report_violations(world);
     broadcasts(world);
     let before = world.frames();
-    world.run_for(REST);
-    judge(world);
+    world.run_for(IDLE_PERIOD);
+    report_violations(world);
     let sent = world.frames() - before;
-    let most = mesh::frames_at_rest(world, REST.as_secs());
-    if sent > most {
-        let text = format!("{sent} frames in {REST:?} at rest, at most {most} are needed");
+    let max = mesh::frames_at_rest(world, IDLE_PERIOD.as_secs());
+    if sent > max {
+        let text =
+            format!("idle cluster sent {sent} frames in {IDLE_PERIOD:?}; the limit is {max}");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));
     }
 }
 
-fn judge(world: &mut World) {
+fn report_violations(world: &mut World) {
     if world.violations().is_empty()
         && let Some(problem) = fixed::problem(world)
     {
@@ -39,7 +44,7 @@ fn judge(world: &mut World) {
 }
 
 /// Removes the dead nodes from all lists, so that no node keeps dialing them.
-fn forget_the_dead(world: &mut World) {
+fn remove_dead_nodes(world: &mut World) {
     let live: Vec<_> = world.live().collect();
     for node in &live {
         for peer in world.members(*node) {
@@ -50,8 +55,7 @@ fn forget_the_dead(world: &mut World) {
     }
 }
 
-/// Tells nodes the current addresses of peers that they are not connected to, as an operator would
-/// do it.
+/// Acts as an operator: gives each node the current addresses of its disconnected peers.
 fn update_addresses(world: &mut World) {
     let live: Vec<_> = world.live().collect();
     for node in live {
@@ -63,10 +67,10 @@ fn update_addresses(world: &mut World) {
     }
 }
 
-/// Perhaps lets a node leave, and perhaps removes a peer from the list of another node. A node that
-/// advertises no address takes no part in this, since only it can dial.
+/// At random, lets a node leave and removes a peer from a node's list. A node that advertises no
+/// address is never the one that acts, because its peers cannot dial it.
 fn change_lists(world: &mut World, stream: &mut Stream) {
-    let live: Vec<_> = world.live().filter(|node| world.tells_address(*node)).collect();
+    let live: Vec<_> = world.live().filter(|node| world.advertises_address(*node)).collect();
     if live.is_empty() {
         return;
     }

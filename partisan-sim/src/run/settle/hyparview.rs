@@ -1,62 +1,68 @@
-//! Recovery of HyParView: the overlay is connected again, every node has neighbors, and removed
-//! nodes are forgotten.
+//! Recovery of HyParView: the overlay reconnects, every node has neighbors, and removed nodes
+//! disappear from all views.
 
 use std::cell::Cell;
 
 use partisan_proto::Duration;
 
-use super::{LARGE, PARTING, REST, REUNION, ROUND, severed};
+use super::{
+    IDLE_PERIOD, LARGE, OPERATOR_INTERVAL, RECOVERY_TIMEOUT, REMOVAL_TIMEOUT,
+    has_half_open_connection,
+};
 use crate::check::{Violation, ViolationKind, hyparview};
 use crate::draw::Stream;
 use crate::world::World;
 
-/// How long parts with several nodes have to find each other by themselves. After that the
-/// simulated operator joins them, since they may be clusters that never met.
-const BY_THEMSELVES: Duration = Duration::from_secs(120);
+/// How long components with several nodes have to reconnect unaided. After that the simulated
+/// operator joins them, because they may be clusters that were never in contact.
+const UNAIDED_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many checks, one second apart, may fail before a problem is reported.
-const MOMENTS: u32 = 35;
+const MAX_ATTEMPTS: u32 = 35;
 
-/// Joins all nodes, removes some, and checks that the others notice.
+/// Reconnects all nodes, removes some, and checks that the views converge.
 pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn(&mut World)) {
-    reunite(world);
-    super::end_joins(world);
+    rejoin(world);
+    super::wait_for_joins(world);
     let alone = remove_some(world, stream);
     let large = world.live().count() > LARGE;
     // The node with the last problem is checked first. In a large cluster, checking all nodes for
     // each simulated second would take too long.
-    let witness = Cell::new(None);
-    let good = |world: &World| {
+    let last_failed = Cell::new(None);
+    let is_converged = |world: &World| {
         let still = |node| hyparview::problem_of(world, node, &alone).is_some();
-        if !large && severed(world) || witness.get().is_some_and(still) {
+        if !large && has_half_open_connection(world) || last_failed.get().is_some_and(still) {
             return false;
         }
         let problem = hyparview::problem(world, &alone);
-        witness.set(problem.as_ref().and_then(|problem| problem.node));
+        last_failed.set(problem.as_ref().and_then(|problem| problem.node));
         problem.is_none()
     };
-    super::reach(world, PARTING + REUNION, good);
-    judge(world, &alone);
+    super::wait_until(world, REMOVAL_TIMEOUT + RECOVERY_TIMEOUT, is_converged);
+    report_violations(world, &alone);
     broadcasts(world);
     let before = world.frames();
-    world.run_for(REST);
+    world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
-    judge(world, &alone);
-    let most = hyparview::frames_at_rest(world, REST.as_secs());
-    if sent > most && world.violations().is_empty() {
-        let text = format!("{sent} frames in {REST:?} at rest, at most {most} are needed");
+    report_violations(world, &alone);
+    let max = hyparview::frames_at_rest(world, IDLE_PERIOD.as_secs());
+    if sent > max && world.violations().is_empty() {
+        let text =
+            format!("idle cluster sent {sent} frames in {IDLE_PERIOD:?}; the limit is {max}");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));
     }
 }
 
-/// Joins single nodes to the largest part, as an operator would do it, and later also parts that
-/// have not found each other.
-fn reunite(world: &mut World) {
+/// Acts as an operator: joins isolated nodes to the largest component, and after
+/// [`UNAIDED_TIMEOUT`] also the larger components that are still disconnected.
+fn rejoin(world: &mut World) {
     let begin = world.now();
-    let end = world.now() + REUNION;
-    let good = |world: &World| !severed(world) && hyparview::problem(world, &[]).is_none();
-    while world.now() < end && world.violations().is_empty() && !good(world) {
+    let end = world.now() + RECOVERY_TIMEOUT;
+    let is_converged = |world: &World| {
+        !has_half_open_connection(world) && hyparview::problem(world, &[]).is_none()
+    };
+    while world.now() < end && world.violations().is_empty() && !is_converged(world) {
         let parts = hyparview::parts(world);
-        let late = world.now() >= begin + BY_THEMSELVES;
+        let late = world.now() >= begin + UNAIDED_TIMEOUT;
         let largest = parts.iter().max_by_key(|part| part.len()).cloned().unwrap_or_default();
         let contact = largest.first().copied().unwrap_or(0);
         for part in parts.iter().filter(|part| !part.contains(&contact)) {
@@ -64,15 +70,15 @@ fn reunite(world: &mut World) {
                 world.join(*node, contact);
             }
         }
-        world.run_for(ROUND);
+        world.run_for(OPERATOR_INTERVAL);
     }
-    judge(world, &[]);
+    report_violations(world, &[]);
 }
 
-/// Reports a problem that lasts. A single check may fail because a node is just being asked to
-/// become a neighbor.
-fn judge(world: &mut World, alone: &[usize]) {
-    for _ in 0..MOMENTS {
+/// Reports a violation only if it persists, because a single check can race with a neighbor request
+/// in flight.
+fn report_violations(world: &mut World, alone: &[usize]) {
+    for _ in 0..MAX_ATTEMPTS {
         if !world.violations().is_empty() || hyparview::problem(world, alone).is_none() {
             return;
         }
@@ -85,20 +91,20 @@ fn judge(world: &mut World, alone: &[usize]) {
     }
 }
 
-/// Perhaps lets a node leave, and perhaps removes one from another node, which need not know it.
-/// Returns the nodes that are alone after that.
+/// At random, lets one node leave and has another removed by a node that need not be its neighbor.
+/// Returns the nodes that are isolated afterward.
 fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<usize> {
-    let mut together: Vec<usize> = world.live().collect();
+    let mut cluster_nodes: Vec<usize> = world.live().collect();
     let mut alone = Vec::new();
     for leaves in [true, false] {
-        if together.len() > 3 && stream.one_in(2) {
-            let gone = together.remove(stream.below(together.len()));
-            // After an unsuccessful join a removed node would try the contacts of its earlier joins
-            // again.
+        if cluster_nodes.len() > 3 && stream.one_in(2) {
+            let gone = cluster_nodes.remove(stream.below(cluster_nodes.len()));
+            // A node with an unfinished join leaves instead, because after a removal it would retry
+            // the contacts of its earlier joins.
             let joins = world.hosts()[gone].node().is_some_and(|node| !node.joins().is_empty());
             match leaves || joins {
                 true => world.leave(gone),
-                false => world.remove(together[stream.below(together.len())], gone),
+                false => world.remove(cluster_nodes[stream.below(cluster_nodes.len())], gone),
             };
             alone.push(gone);
         }

@@ -1,4 +1,4 @@
-//! Messages after the recovery: injected partitions end, and relayed messages arrive.
+//! Checks after recovery that injected partitions can be resolved and relayed messages arrive.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,12 @@ use crate::check::{Violation, ViolationKind};
 use crate::draw::Stream;
 use crate::world::World;
 
-/// How long the end of a partition, or a relayed message, may take.
-const WAY: Duration = Duration::from_secs(10);
+/// How long a partition's resolution or a relayed message may take to propagate.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// For how many pairs of nodes relayed messages are tested.
 const PAIRS: usize = 4;
 
-/// Ends all injected partitions and checks that they are over. Then checks that relayed messages
-/// arrive.
+/// Resolves all injected partitions, then checks that relayed messages arrive.
 pub(super) fn settle(world: &mut World, stream: &mut Stream) {
     end_partitions(world);
     if !world.violations().is_empty() {
@@ -29,9 +28,11 @@ pub(super) fn settle(world: &mut World, stream: &mut Stream) {
     world.record(false);
 }
 
-/// Ends all injected partitions from the first node. Some nodes cannot be reached from there, or
-/// only through restarted nodes, which have forgotten the partitions and do not pass their end on.
-/// So in a second round each node ends the partitions that it is still part of.
+/// Resolves all injected partitions, and checks that none remains.
+///
+/// The first round resolves them from the first node. That misses nodes that are unreachable from
+/// there, or reachable only through restarted nodes, which no longer know the partitions and do not
+/// forward the resolution. So in a second round each node resolves its own remaining partitions.
 pub(super) fn end_partitions(world: &mut World) {
     let live: Vec<usize> = world.live().collect();
     let Some(first) = live.first().copied() else {
@@ -40,17 +41,17 @@ pub(super) fn end_partitions(world: &mut World) {
     for node in &live {
         resolve(world, first, *node);
     }
-    world.run_for(WAY);
-    let forgetful = world.hosts().iter().any(|host| host.starts() > 1);
+    world.run_for(PROPAGATION_TIMEOUT);
+    let has_restarts = world.hosts().iter().any(|host| host.starts() > 1);
     let reached = reached(world, first);
     for node in &live {
-        if !forgetful && reached.contains(node) {
-            demand_none(world, *node);
+        if !has_restarts && reached.contains(node) {
+            check_no_partitions(world, *node);
         }
         resolve(world, *node, *node);
     }
-    world.run_for(WAY);
-    live.iter().for_each(|node| demand_none(world, *node));
+    world.run_for(PROPAGATION_TIMEOUT);
+    live.iter().for_each(|node| check_no_partitions(world, *node));
 }
 
 fn resolve(world: &mut World, by: usize, of: usize) {
@@ -59,17 +60,16 @@ fn resolve(world: &mut World, by: usize, of: usize) {
     }
 }
 
-fn demand_none(world: &mut World, node: usize) {
+fn check_no_partitions(world: &mut World, node: usize) {
     let left = world.partitions(node);
     if !left.is_empty() {
-        let text = format!("is still in the partitions {left:?}, although all were ended");
+        let text = format!("is still in the injected partitions {left:?} after they were resolved");
         world.report(Violation::new(ViolationKind::Parted, world.now(), Some(node), text));
     }
 }
 
-/// Sends three messages from one node to another. The first one may be lost, since the remembered
-/// route may be wrong, and only a lost message shows that. If nodes keep exchanging neighbors, any
-/// one of the three may be lost.
+/// Relays three messages between two random nodes. The first may be lost, because the cached route
+/// may be stale and only a loss reveals that. With X-BOT, any one of the three may be lost.
 fn relay(world: &mut World, stream: &mut Stream) {
     let live: Vec<usize> = world.live().collect();
     let from = live[stream.below(live.len())];
@@ -78,15 +78,15 @@ fn relay(world: &mut World, stream: &mut Stream) {
     let Some(to) = (!others.is_empty()).then(|| others[stream.below(others.len())]) else {
         return;
     };
-    // If there are more nodes, the first copy may have spent its hops among the others.
-    let most = usize::from(world.hosts()[from].rest.config.relay.ttl) + 1;
-    let problem = send_three(world, from, to).filter(|_| reached.len() <= most + 1);
+    // In a larger component the first copy may exhaust its TTL, so a loss is not a violation.
+    let max = usize::from(world.hosts()[from].env.config.relay.ttl) + 1;
+    let problem = send_three(world, from, to).filter(|_| reached.len() <= max + 1);
     if let Some(text) = problem {
         world.report(Violation::new(ViolationKind::Undelivered, world.now(), Some(to), text));
     }
 }
 
-/// Sends the three messages. Returns what is wrong with their arrival, if anything is.
+/// Sends the three messages, and describes any loss that is not allowed.
 fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
     let before = world.deliveries(to).len();
     let texts: [&[u8]; 3] = [b"first", b"second", b"third"];
@@ -94,7 +94,7 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
     for text in texts {
         let ticket = world.relay(from, to, ChannelId::DEFAULT, None, text);
         answers.extend(world.reply(from, ticket).cloned());
-        world.run_for(WAY);
+        world.run_for(PROPAGATION_TIMEOUT);
     }
     // Messages for processes that arrive meanwhile are ignored.
     let arrived = world.deliveries(to)[before..].iter();
@@ -103,7 +103,7 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
     if arrived == texts || arrived == texts[1..] {
         return None;
     }
-    // The message after a lost one searches for its target.
+    // The message after a lost one searches for a new route, so no two in a row are lost.
     let others: [&[&[u8]]; 3] = [&[texts[0], texts[2]], &texts[..2], &texts[1..2]];
     if exchanges(world, from) && others.contains(&&arrived[..]) {
         return None;
@@ -112,9 +112,9 @@ fn send_three(world: &mut World, from: usize, to: usize) -> Option<String> {
     Some(format!("from {from} only {arrived:?} of three arrived; replies: {answers:?}"))
 }
 
-/// Whether nodes replace neighbors by better ones even at rest (X-BOT).
+/// Whether nodes keep swapping neighbors for better ones in an idle cluster (X-BOT).
 pub(super) fn exchanges(world: &World, node: usize) -> bool {
-    match &world.hosts()[node].rest.config.manager {
+    match &world.hosts()[node].env.config.manager {
         ManagerConfig::HyParView(hyparview) => hyparview.xbot.is_some(),
         _ => false,
     }
@@ -165,8 +165,8 @@ mod tests {
         world
     }
 
-    /// The problem that is found after node 5 moved from behind node 3 to behind node 4. If
-    /// `silenced`, no node is told that the old route is wrong.
+    /// Moves node 5 from behind node 3 to behind node 4, and returns the resulting relay problem.
+    /// If `silenced`, the messages that invalidate the stale route are dropped.
     fn after_a_move(silenced: bool) -> Option<String> {
         let mut world = linked(7, &[(0, 1), (1, 2), (2, 3), (0, 4), (3, 5), (3, 6)]);
         if silenced {
@@ -184,13 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_route_that_is_kept_is_reported() {
+    fn a_stale_route_that_is_never_invalidated_is_reported() {
         assert_eq!(after_a_move(false), None);
         assert!(after_a_move(true).is_some());
     }
 
     #[test]
-    fn a_partition_whose_end_does_not_spread_is_reported() {
+    fn a_partition_whose_resolution_does_not_propagate_is_reported() {
         let left = |silenced: bool| {
             let mut world = linked(3, &[(0, 1), (1, 2)]);
             if silenced {
@@ -202,7 +202,7 @@ mod tests {
                 });
             }
             world.command(2, Command::InjectPartition { ttl: 2 });
-            world.run_for(WAY);
+            world.run_for(PROPAGATION_TIMEOUT);
             end_partitions(&mut world);
             world.violations().iter().map(|violation| violation.kind).collect::<Vec<_>>()
         };

@@ -1,5 +1,9 @@
-//! The second part of a run. It heals all faults, brings the cluster to a known state, and checks
-//! that the cluster gets there in time and then stays as it is.
+//! The recovery phase of a run, which checks liveness.
+//!
+//! It heals all faults and restarts most crashed nodes. A simulated operator then rejoins the nodes
+//! and removes some. The cluster must converge within a timeout, and then stay quiescent: no more
+//! changes, and only background traffic. Each manager has its own module, except the full mesh,
+//! which is handled here. Further modules check broadcasts, relaying, backpressure and processes.
 
 mod broadcasts;
 mod custom;
@@ -26,27 +30,27 @@ use crate::run::fault::FaultClass;
 use crate::run::workload::Load;
 use crate::world::{Restart, World};
 
-/// How long the live nodes may take to know each other again. Dead connections are noticed after at
-/// most 75 s and dialed again after 30 s, and the gossip takes a few rounds.
-const REUNION: Duration = Duration::from_secs(300);
-/// How long it may take until all nodes know of removals and leaves.
-const PARTING: Duration = Duration::from_secs(180);
-/// How long a node is cut off while others leave. Its sessions end, but no removal is forgotten.
-const CUT_OFF: Duration = Duration::from_secs(15);
+/// How long membership may take to converge after healing. Dead connections are detected within
+/// 75 s and redialed after 30 s, and gossip takes a few rounds.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long removals and leaves may take to reach all nodes.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(180);
+/// How long a node is partitioned away: its sessions close, but no tombstone expires.
+const PARTITION_DURATION: Duration = Duration::from_secs(15);
 /// How long a join to a live node may take. A failed dial is repeated after at most 30 s.
-const JOINING: Duration = Duration::from_secs(60);
-/// How long the cluster is watched at rest.
-const REST: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the quiescent cluster is observed.
+const IDLE_PERIOD: Duration = Duration::from_secs(60);
 /// How often the simulated operator checks the cluster.
-const ROUND: Duration = Duration::from_secs(10);
+const OPERATOR_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Heals the world and reports what does not recover.
+/// Heals all faults and reports whatever does not recover.
 pub(super) fn settle(scenario: &Scenario, world: &mut World, (ledger, truth): (&Ledger, &Truth)) {
     let mut stream = Stream::new(scenario.seed, Label::Faults, 1_000);
     world.heal_all();
     world.forget_plans();
     world.calm_applications();
-    unaided::reunite(scenario, world);
+    unaided::rejoin(scenario, world);
     restart_most(world, &mut stream);
     if scenario.overlay.is_none() && scenario.manager.is_full_mesh() && scenario.nodes > LARGE {
         return settle_large(world);
@@ -82,31 +86,32 @@ pub(super) fn settle(scenario: &Scenario, world: &mut World, (ledger, truth): (&
 
 /// Checks a cluster with the full-mesh strategy.
 fn settle_mesh(world: &mut World, stream: &mut Stream, broadcasts: impl Fn(&mut World)) {
-    reunite(world);
+    rejoin(world);
     if !world.violations().is_empty() {
         return;
     }
     let groups = remove_some(world, stream);
-    // The wait includes connections that died without notice, until keep-alive closes them.
-    let good = |world: &World| !severed(world) && mesh::problem(world, &groups).is_none();
-    reach(world, PARTING, good);
+    // Also wait for keep-alive to close the half-open connections.
+    let is_converged =
+        |world: &World| !has_half_open_connection(world) && mesh::problem(world, &groups).is_none();
+    wait_until(world, REMOVAL_TIMEOUT, is_converged);
     if let Some(problem) = mesh::problem(world, &groups) {
         return world.report(problem);
     }
     broadcasts(world);
-    rest(world, &groups);
+    check_idle(world, &groups);
 }
 
 /// Whether a live node has a dead connection that it has not noticed yet.
-fn severed(world: &World) -> bool {
+fn has_half_open_connection(world: &World) -> bool {
     let mut links = world.live().flat_map(|node| world.network().links(node));
     links.any(|link| link.severed)
 }
 
-/// Advances the time until `good` returns `true`, the time is over, or there is a violation.
-fn reach(world: &mut World, within: Duration, good: impl Fn(&World) -> bool) {
+/// Advances the time until `is_converged` holds, `within` has passed, or there is a violation.
+fn wait_until(world: &mut World, within: Duration, is_converged: impl Fn(&World) -> bool) {
     let end = world.now() + within;
-    while world.now() < end && world.violations().is_empty() && !good(world) {
+    while world.now() < end && world.violations().is_empty() && !is_converged(world) {
         world.run_for(Duration::from_secs(1));
     }
 }
@@ -115,7 +120,8 @@ fn reach(world: &mut World, within: Duration, good: impl Fn(&World) -> bool) {
 fn restart_most(world: &mut World, stream: &mut Stream) {
     for node in 0..world.hosts().len() {
         let returns = !stream.one_in(3);
-        let (keep_state, new_address) = (stream.one_in(2), stream.one_in(4));
+        let keep_state = stream.one_in(2);
+        let new_address = stream.one_in(4);
         let dead = world.hosts()[node].node().is_none();
         if dead && (returns || world.live().next().is_none()) {
             world.restart(node, Restart { keep_state, new_address });
@@ -123,33 +129,34 @@ fn restart_most(world: &mut World, stream: &mut Stream) {
     }
 }
 
-/// Joins all live nodes to the first one. This is repeated, as an operator would do it: a node that
-/// learns late that it was removed drops its joins.
-fn reunite(world: &mut World) {
-    let end = world.now() + REUNION;
-    let mut good = false;
+/// Acts as an operator: joins all live nodes to the first one. It retries, because a node that
+/// learns late of its own removal cancels its joins.
+fn rejoin(world: &mut World) {
+    let end = world.now() + RECOVERY_TIMEOUT;
+    let mut is_converged = false;
     while world.now() < end && world.violations().is_empty() {
-        good = strangers(world).is_empty() && agreed(world);
-        if good {
+        is_converged = unjoined_nodes(world).is_empty() && has_agreed_members(world);
+        if is_converged {
             break;
         }
         let contact = world.live().next().unwrap_or(0);
-        for node in strangers(world) {
+        for node in unjoined_nodes(world) {
             world.join(node, contact);
         }
-        world.run_for(ROUND);
+        world.run_for(OPERATOR_INTERVAL);
     }
-    if !good && world.violations().is_empty() {
+    if !is_converged && world.violations().is_empty() {
         let sets: Vec<_> = world.live().map(|node| (node, world.members(node))).collect();
-        let text = format!("not reunited {REUNION:?} after healing: {sets:?}");
+        let text =
+            format!("membership has not converged {RECOVERY_TIMEOUT:?} after healing: {sets:?}");
         let kind = ViolationKind::Membership;
         world.report(Violation::new(kind, world.now(), None, text));
     }
 }
 
-/// The live nodes that the first one does not know, that do not know the first one, or that are not
-/// connected to it. If two nodes moved at the same time, neither can find the other.
-fn strangers(world: &World) -> Vec<usize> {
+/// The live nodes that are not fully joined to the first one: either is missing from the other's
+/// member list, or they are not connected. This happens if both changed their addresses at once.
+fn unjoined_nodes(world: &World) -> Vec<usize> {
     let contact = world.live().next().unwrap_or(0);
     let known = world.members(contact);
     let knows = |node: &usize| {
@@ -159,16 +166,16 @@ fn strangers(world: &World) -> Vec<usize> {
     world.live().filter(|node| !knows(node)).collect()
 }
 
-/// Whether all live nodes know the same members, and all live nodes are among them.
-fn agreed(world: &World) -> bool {
+/// Whether all live nodes have the same member list, and it includes all of them.
+fn has_agreed_members(world: &World) -> bool {
     let live: BTreeSet<_> = world.live().collect();
     let mut sets = world.live().map(|node| world.members(node));
     let first = sets.next().unwrap_or_default();
     live.is_subset(&first) && sets.all(|set| set == first)
 }
 
-/// Whether all live nodes know the same incarnations of the dead members.
-fn agreed_on_the_dead(world: &World) -> bool {
+/// Whether all live nodes list the same incarnations of the dead members.
+fn has_agreed_dead_members(world: &World) -> bool {
     let live: BTreeSet<_> = world.live().map(|node| world.hosts()[node].name().id()).collect();
     let mut known = world.hosts().iter().filter_map(|host| host.node()).map(|node| {
         let members = node.members().into_iter().map(|it| (it.spec.id(), it.incarnation));
@@ -178,20 +185,20 @@ fn agreed_on_the_dead(world: &World) -> bool {
     known.all(|dead| Some(dead) == first)
 }
 
-/// Waits for the joins in progress. They survive a removal, and would bring removed nodes back.
-/// Joins that are left after [`JOINING`] go to addresses at which no node listens. Returns whether
-/// none is left.
-fn end_joins(world: &mut World) -> bool {
+/// Waits for the joins in progress, because they survive a removal and would bring removed nodes
+/// back. Returns whether all completed. Any that remain after [`JOIN_TIMEOUT`] target addresses at
+/// which no node listens.
+fn wait_for_joins(world: &mut World) -> bool {
     let ended = |world: &World| {
         let mut live = world.hosts().iter().filter_map(|host| host.node());
         live.all(|node| node.joins().is_empty())
     };
-    reach(world, JOINING, ended);
+    wait_until(world, JOIN_TIMEOUT, ended);
     ended(world)
 }
 
-/// Tells each live node to remove each dead one.
-fn remove_the_dead(world: &mut World) {
+/// Makes every live node remove every dead one.
+fn remove_dead_nodes(world: &mut World) {
     let live: Vec<_> = world.live().collect();
     let dead = (0..world.hosts().len()).filter(|node| !live.contains(node));
     for dead in dead.collect::<Vec<_>>() {
@@ -202,31 +209,32 @@ fn remove_the_dead(world: &mut World) {
     }
 }
 
-/// Removes the dead nodes, and perhaps lets a node leave and removes another. One of the others may
-/// be cut off meanwhile, and must learn of it later. Returns the groups whose nodes must know
-/// exactly each other after that.
+/// Removes the dead nodes and, at random, lets one node leave and removes another. A third may be
+/// partitioned away meanwhile, and must catch up later. Returns the expected clusters.
 fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
-    end_joins(world);
-    // A removal ends only the stay that the remover knows. A dead node may have begun a later one.
-    if !agreed_on_the_dead(world) {
-        remove_the_dead(world);
+    wait_for_joins(world);
+    // A removal covers only the incarnation that the remover knows of. Other nodes may list a later
+    // incarnation of a dead node, and then each must remove it.
+    if !has_agreed_dead_members(world) {
+        remove_dead_nodes(world);
     }
     // In a client-server cluster the first live node is a server.
-    let mut together: Vec<_> = world.live().collect();
-    let contact = together[0];
-    let cut_off = (together.len() > 3 && stream.one_in(2)).then(|| together.pop()).flatten();
+    let mut cluster_nodes: Vec<_> = world.live().collect();
+    let contact = cluster_nodes[0];
+    let cut_off =
+        (cluster_nodes.len() > 3 && stream.one_in(2)).then(|| cluster_nodes.pop()).flatten();
     if let Some(node) = cut_off {
-        world.partition(&[&[node], &together]);
+        world.partition(&[&[node], &cluster_nodes]);
     }
     for node in world.members(contact) {
-        if !together.contains(&node) && cut_off != Some(node) {
+        if !cluster_nodes.contains(&node) && cut_off != Some(node) {
             world.remove(contact, node);
         }
     }
     let mut groups = Vec::new();
     for how in 0..2 {
-        if together.len() > 2 && stream.one_in(3) {
-            let gone = together.remove(1 + stream.below(together.len() - 1));
+        if cluster_nodes.len() > 2 && stream.one_in(3) {
+            let gone = cluster_nodes.remove(1 + stream.below(cluster_nodes.len() - 1));
             match how {
                 0 => world.leave(gone),
                 _ => world.remove(contact, gone),
@@ -235,41 +243,42 @@ fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<Vec<usize>> {
         }
     }
     if let Some(node) = cut_off {
-        world.run_for(CUT_OFF);
+        world.run_for(PARTITION_DURATION);
         world.heal();
-        together.push(node);
+        cluster_nodes.push(node);
     }
-    groups.push(together);
+    groups.push(cluster_nodes);
     groups
 }
 
-/// Checks that a cluster at rest does not change and sends only a few frames.
-fn rest(world: &mut World, groups: &[Vec<usize>]) {
+/// Checks that a quiescent cluster stays converged and sends only background traffic.
+fn check_idle(world: &mut World, groups: &[Vec<usize>]) {
     let before = world.frames();
-    world.run_for(REST);
+    world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
-    let most = mesh::frames_at_rest(world, REST.as_secs());
+    let max = mesh::frames_at_rest(world, IDLE_PERIOD.as_secs());
     if let Some(problem) = mesh::problem(world, groups) {
         world.report(problem);
-    } else if sent > most {
-        let text = format!("{sent} frames in {REST:?} at rest, at most {most} are needed");
+    } else if sent > max {
+        let text =
+            format!("idle cluster sent {sent} frames in {IDLE_PERIOD:?}; the limit is {max}");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));
     }
 }
 
-/// Checks a large cluster: nothing is removed, and only some nodes are asked for their members.
+/// Checks a large cluster cheaply: it removes nothing, and samples the member lists.
 fn settle_large(world: &mut World) {
     let live: Vec<_> = world.live().collect();
     let size = live.len();
     let sample: Vec<_> = live.iter().step_by(1 + size / 10).copied().collect();
-    let good = |world: &World| {
+    let is_converged = |world: &World| {
         sample.iter().all(|node| {
             world.hosts()[*node].node().is_some_and(|node| node.members().len() >= size)
         })
     };
-    reach(world, REUNION, good);
-    if !good(world) && world.now() > Instant::ZERO {
-        let text = format!("{size} live nodes do not all know each other");
+    wait_until(world, RECOVERY_TIMEOUT, is_converged);
+    if !is_converged(world) && world.now() > Instant::ZERO {
+        let text = format!("{size} live nodes have not converged on one member list");
         world.report(Violation::new(ViolationKind::Membership, world.now(), None, text));
     }
 }

@@ -1,5 +1,5 @@
-//! Processes after the recovery: links agree at both ends, reliable messages arrive, monitors and
-//! linked processes are told of an end, and ended processes leave no state behind.
+//! Checks processes after recovery: links are symmetric, reliable messages arrive, exits reach all
+//! monitors and links, and exited processes leak no state.
 
 use std::collections::BTreeSet;
 
@@ -14,40 +14,41 @@ use crate::world::World;
 
 /// How long the operations in progress may continue: timers, calls, messages that expire, and
 /// causal messages that wait for expired ones.
-const QUIET: Duration = Duration::from_secs(90);
+const DRAIN_TIME: Duration = Duration::from_secs(90);
 /// How long a signal or a message may take.
-const WAY: Duration = Duration::from_secs(10);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waits until all operations in progress are over, and checks the state. Then ends all processes
-/// except one on each node, and finally those.
+/// Waits for all operations in progress to complete, and checks the state. Then makes all processes
+/// exit except one survivor per node, and finally the survivors.
 pub(super) fn settle(world: &mut World, stream: &mut Stream, truth: &Truth) {
-    world.run_for(QUIET);
-    demand_parcels(world);
+    world.run_for(DRAIN_TIME);
+    check_reliable_delivery(world);
     let survivors = choose_survivors(world, stream);
-    world.run_for(WAY);
-    judge(world);
+    world.run_for(PROPAGATION_TIMEOUT);
+    report_violations(world);
     if !world.violations().is_empty() {
         return;
     }
     let linked = links::all(world);
-    let others: Vec<ProcessId> = living(world).filter(|other| !survivors.contains(other)).collect();
+    let others: Vec<ProcessId> =
+        running(world).filter(|other| !survivors.contains(other)).collect();
     for process in others {
-        world.order(process, Deed::End(Ending::Own(0)));
+        world.perform_on(process, Deed::End(Ending::Own(0)));
     }
-    world.run_for(WAY);
-    judge(world);
-    demand_exits(world, truth, (&linked, &survivors));
-    for process in living(world).collect::<Vec<_>>() {
-        world.order(process, Deed::End(Ending::Normal));
+    world.run_for(PROPAGATION_TIMEOUT);
+    report_violations(world);
+    check_exit_signals(world, truth, (&linked, &survivors));
+    for process in running(world).collect::<Vec<_>>() {
+        world.perform_on(process, Deed::End(Ending::Normal));
     }
-    world.run_for(WAY);
-    demand_nothing(world);
+    world.run_for(PROPAGATION_TIMEOUT);
+    check_no_leaks(world);
 }
 
-/// Checks the state, and reports what is wrong for longer than [`WAY`]. In an overlay that improves
-/// itself, sessions end at any time, and the news of that may be on its way.
-fn judge(world: &mut World) {
-    for _ in 0..WAY.as_secs() {
+/// Reports the violations that persist for [`PROPAGATION_TIMEOUT`]. A single check is not enough,
+/// because X-BOT closes sessions at any time and the resulting signals may still be in flight.
+fn report_violations(world: &mut World) {
+    for _ in 0..PROPAGATION_TIMEOUT.as_secs() {
         if problems(world).is_empty() {
             return;
         }
@@ -57,20 +58,20 @@ fn judge(world: &mut World) {
 }
 
 fn problems(world: &mut World) -> Vec<Violation> {
-    let mut found = world.unrest();
+    let mut found = world.violations_at_rest();
     found.extend(links::one_sided(world));
     found
 }
 
 /// All running processes.
-fn living(world: &World) -> impl Iterator<Item = ProcessId> {
+fn running(world: &World) -> impl Iterator<Item = ProcessId> {
     let nodes: Vec<usize> = world.live().collect();
     nodes.into_iter().flat_map(|node| world.processes(node))
 }
 
 /// Each node sends reliable messages to each node that it is connected to, one without a label and
 /// one with each label. All must arrive.
-fn demand_parcels(world: &mut World) {
+fn check_reliable_delivery(world: &mut World) {
     world.record(true);
     let nodes: Vec<usize> = world.live().collect();
     let mut sent: Vec<(usize, usize, Ticket)> = Vec::new();
@@ -85,12 +86,14 @@ fn demand_parcels(world: &mut World) {
             }
         }
     }
-    world.run_for(WAY);
+    world.run_for(PROPAGATION_TIMEOUT);
     world.record(false);
     for (from, to, ticket) in sent {
         let answer = world.reply(from, ticket).cloned();
         if answer != Some(Ok(Answer::Acknowledged)) && world.is_connected(from, to) {
-            let text = format!("a message from {from} did not arrive in {WAY:?}: {answer:?}");
+            let text = format!(
+                "a message from {from} did not arrive in {PROPAGATION_TIMEOUT:?}: {answer:?}"
+            );
             let kind = ViolationKind::Undelivered;
             world.report(Violation::new(kind, world.now(), Some(to), text));
         }
@@ -103,9 +106,9 @@ fn choose_survivors(world: &mut World, stream: &mut Stream) -> BTreeSet<ProcessI
     let mut survivors = BTreeSet::new();
     for node in &nodes {
         // This spawns processes on nodes that have none.
-        world.do_deed(*node, 0, Deed::Trap(true));
+        world.perform_operation(*node, 0, Deed::Trap(true));
     }
-    world.run_for(WAY);
+    world.run_for(PROPAGATION_TIMEOUT);
     let key = Some(0);
     let road = Road { channel: ChannelId::DEFAULT.0, key };
     for node in &nodes {
@@ -113,13 +116,13 @@ fn choose_survivors(world: &mut World, stream: &mut Stream) -> BTreeSet<ProcessI
             continue;
         };
         survivors.insert(survivor);
-        world.order(survivor, Deed::Trap(true));
+        world.perform_on(survivor, Deed::Trap(true));
         for other in &nodes {
             for pick in 0..world.processes(*other).len() {
                 let whom = Aim::Process { node: *other, pick, former: false };
-                world.order(survivor, Deed::Watch(whom.clone(), road));
+                world.perform_on(survivor, Deed::Watch(whom.clone(), road));
                 if stream.one_in(2) {
-                    world.order(survivor, Deed::Link(whom));
+                    world.perform_on(survivor, Deed::Link(whom));
                 }
             }
         }
@@ -127,18 +130,18 @@ fn choose_survivors(world: &mut World, stream: &mut Stream) -> BTreeSet<ProcessI
     survivors
 }
 
-/// Checks that the survivors still run, and got an exit signal from each linked process that ended.
-fn demand_exits(
+/// Checks that the survivors still run and got an exit signal from each linked process that exited.
+fn check_exit_signals(
     world: &mut World,
     truth: &Truth,
     (linked, survivors): (&BTreeSet<(ProcessId, ProcessId)>, &BTreeSet<ProcessId>),
 ) {
-    let living: BTreeSet<ProcessId> = living(world).collect();
+    let running: BTreeSet<ProcessId> = running(world).collect();
     for (one, other) in linked {
-        let untold = !survivors.contains(one)
+        let is_signal_missing = !survivors.contains(one)
             && survivors.contains(other)
-            && !(living.contains(other) && truth.heard_of_exit(*other, *one));
-        if untold || living.contains(one) && !survivors.contains(one) {
+            && !(running.contains(other) && truth.heard_of_exit(*other, *one));
+        if is_signal_missing || running.contains(one) && !survivors.contains(one) {
             let text = format!("{other:?} was linked to {one:?} but got no exit signal");
             let node = world.number(other.node);
             world.report(Violation::new(ViolationKind::Untold, world.now(), node, text));
@@ -147,18 +150,18 @@ fn demand_exits(
 }
 
 /// Checks that the nodes keep no state of processes, calls and reliable messages.
-fn demand_nothing(world: &mut World) {
+fn check_no_leaks(world: &mut World) {
     for number in world.live().collect::<Vec<_>>() {
         let Some(node) = world.hosts()[number].node() else {
             continue;
         };
         let counts = node.process_counts();
         let calls = node.calls();
-        let under_way = node.deliveries();
-        let clean = counts == Default::default() && calls == (0, 0) && under_way == (0, 0);
+        let in_flight = node.deliveries();
+        let clean = counts == Default::default() && calls == (0, 0) && in_flight == (0, 0);
         if !clean {
             let text = format!(
-                "all ended, but left are {counts:?}, calls {calls:?}, messages {under_way:?}"
+                "all exited, but leaked {counts:?}, calls {calls:?}, messages {in_flight:?}"
             );
             world.report(Violation::new(ViolationKind::Leak, world.now(), Some(number), text));
         }

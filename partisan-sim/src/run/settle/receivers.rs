@@ -1,5 +1,5 @@
-//! A paused receiver slows its senders and nothing else: no message is lost, and its mailbox stays
-//! within its bound.
+//! Checks backpressure: a paused receiver blocks only its own senders, no message is lost, and its
+//! mailbox stays within its bound.
 
 use partisan_proto::wire::Destination;
 use partisan_proto::{ChannelId, Command, Duration, Epoch, Send};
@@ -10,19 +10,18 @@ use crate::world::{MAILBOX, World};
 
 /// How many messages are sent to the paused inbox.
 const MESSAGES: u32 = 4 * MAILBOX as u32;
-/// The least time between two messages.
-const PACE: Duration = Duration::from_millis(2);
-/// The most messages that may be on their way when the mailbox asks its senders to wait. It has room
-/// for more.
-const ON_THEIR_WAY: u32 = 16;
-/// How long it pauses after the last message: longer than a silent connection stays open.
-const PAUSE: Duration = Duration::from_secs(90);
+/// The minimum interval between two messages.
+const MIN_SEND_INTERVAL: Duration = Duration::from_millis(2);
+/// The maximum number of messages in flight when backpressure starts. The mailbox can absorb more.
+const MAX_IN_FLIGHT: u32 = 16;
+/// How long the receiver stays paused after the last message. It exceeds the keep-alive timeout.
+const PAUSE_DURATION: Duration = Duration::from_secs(90);
 /// How long a message to another mailbox may take meanwhile.
-const SOON: Duration = Duration::from_secs(2);
+const OTHER_MAILBOX_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pauses one inbox while a peer sends to it, and reports what goes wrong.
+/// Pauses one inbox while a peer sends to it, and reports any violation.
 pub(super) fn settle(world: &mut World) {
-    // X-BOT closes the lanes to a neighbor it replaces, with what waits there.
+    // Skipped with X-BOT, which drops the queued messages when it replaces a neighbor.
     let Some((from, to)) = connected_pair(world).filter(|(from, _)| !exchanges(world, *from))
     else {
         return;
@@ -58,13 +57,13 @@ fn pause(world: &mut World, from: usize, to: usize) -> Option<(ViolationKind, St
     world.pause_receiver(to, &Destination::Inbox);
     let network = world.network();
     let round_trip = network.longest(from, to) + network.longest(to, from);
-    let pace = PACE.max(round_trip / ON_THEIR_WAY);
+    let pace = MIN_SEND_INTERVAL.max(round_trip / MAX_IN_FLIGHT);
     for number in 0..MESSAGES {
         world.send(from, to, ChannelId::DEFAULT, Some(0), number.to_be_bytes().to_vec());
         world.run_for(pace);
     }
     let other = send_to_another(world, from, to)?;
-    world.run_for(PAUSE);
+    world.run_for(PAUSE_DURATION);
     let waiting = world.mailbox_len(to, &Destination::Inbox);
     world.resume_receiver(to, &Destination::Inbox);
     world.run_for(Duration::from_secs(5));
@@ -79,15 +78,16 @@ fn pause(world: &mut World, from: usize, to: usize) -> Option<(ViolationKind, St
         return Some((ViolationKind::Undelivered, text));
     }
     if !other {
-        let text = format!("a message to another mailbox took longer than {SOON:?}");
+        let text =
+            format!("a message to another mailbox took longer than {OTHER_MAILBOX_TIMEOUT:?}");
         return Some((ViolationKind::Undelivered, text));
     }
     (waiting > MAILBOX).then(|| {
-        (ViolationKind::Overrun, format!("a mailbox for {MAILBOX} messages holds {waiting}"))
+        (ViolationKind::Overrun, format!("mailbox overflow: {waiting} messages, limit {MAILBOX}"))
     })
 }
 
-/// Sends to a named mailbox of the same node. Returns whether the message arrives soon.
+/// Sends to another mailbox on the same node. Returns whether the message arrives in time.
 fn send_to_another(world: &mut World, from: usize, to: usize) -> Option<bool> {
     let destination = Destination::name("other")?;
     let send = Send {
@@ -99,7 +99,7 @@ fn send_to_another(world: &mut World, from: usize, to: usize) -> Option<bool> {
         payload: b"passes".to_vec().into(),
     };
     world.command(from, Command::Send(send));
-    world.run_for(SOON);
+    world.run_for(OTHER_MAILBOX_TIMEOUT);
     let arrived = world.deliveries(to).iter();
     Some(arrived.rev().any(|(_, delivery)| delivery.destination == destination))
 }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_that_does_not_ask_peers_to_wait_is_reported() {
+    fn missing_backpressure_is_reported() {
         let silent = found(|frame| match frame.frame {
             Frame::Control(ControlMessage::Flow(FlowMessage::Hold(_))) => Verdict::Drop,
             _ => Verdict::Pass,
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_that_does_not_tell_peers_to_continue_is_reported() {
+    fn a_lost_resume_message_is_reported() {
         let mut world = World::new(WorldOptions::default());
         world.add_nodes(2);
         world.join(1, 0);

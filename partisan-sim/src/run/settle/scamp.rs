@@ -3,65 +3,70 @@
 
 use partisan_proto::Duration;
 
-use super::{REST, REUNION, ROUND, remove_the_dead, severed};
+use super::{
+    IDLE_PERIOD, OPERATOR_INTERVAL, RECOVERY_TIMEOUT, has_half_open_connection, remove_dead_nodes,
+};
 use crate::check::{Violation, ViolationKind, mesh, scamp};
 use crate::draw::Stream;
 use crate::world::World;
 
 /// How long a join may take if the contact can be reached.
-const JOINS: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Joins all nodes, removes some, and checks that the others notice.
+/// Reconnects all nodes, removes some, and checks that the views converge.
 ///
 /// Two nodes that leave at the same time may have been the only link between the others. SCAMP
 /// keeps the overlay connected with high probability, not always. So the simulated operator joins
-/// the parts again after the removals too.
+/// the components again after the removals too.
 pub(super) fn settle(world: &mut World, stream: &mut Stream, broadcasts: impl Fn(&mut World)) {
-    for pause in [JOINS, Duration::ZERO] {
-        reunite(world, &[]);
+    for pause in [JOIN_TIMEOUT, Duration::ZERO] {
+        rejoin(world, &[]);
         world.run_for(pause);
     }
     let alone = remove_some(world, stream);
-    reunite(world, &alone);
+    rejoin(world, &alone);
     broadcasts(world);
     let before = world.frames();
-    world.run_for(REST);
+    world.run_for(IDLE_PERIOD);
     let sent = world.frames() - before;
-    judge(world, &alone);
+    report_violations(world, &alone);
     let heartbeats = scamp::mean_view(world) * world.live().count() as f64;
-    let rounds = REST.as_secs() / 10 + 1;
+    let rounds = IDLE_PERIOD.as_secs() / 10 + 1;
     // A node that is in no view may subscribe again, and its subscription walks through the
     // overlay.
     let walks = 3_000;
-    let most = mesh::frames_at_rest(world, REST.as_secs()) + heartbeats as u64 * rounds + walks;
-    if sent > most {
-        let text = format!("{sent} frames in {REST:?} at rest, at most {most} are needed");
+    let max =
+        mesh::frames_at_rest(world, IDLE_PERIOD.as_secs()) + heartbeats as u64 * rounds + walks;
+    if sent > max {
+        let text =
+            format!("idle cluster sent {sent} frames in {IDLE_PERIOD:?}; the limit is {max}");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));
     }
 }
 
-/// Joins the parts of the overlay to each other, and removes the dead nodes from all views. This is
-/// repeated, as an operator would do it.
-fn reunite(world: &mut World, alone: &[usize]) {
-    let end = world.now() + REUNION;
-    let good = |world: &World| !severed(world) && scamp::problem(world, alone).is_none();
-    while world.now() < end && world.violations().is_empty() && !good(world) {
+/// Acts as an operator: repeatedly joins the overlay's components to each other, and removes the
+/// dead nodes from all views.
+fn rejoin(world: &mut World, alone: &[usize]) {
+    let end = world.now() + RECOVERY_TIMEOUT;
+    let is_converged =
+        |world: &World| !has_half_open_connection(world) && scamp::problem(world, alone).is_none();
+    while world.now() < end && world.violations().is_empty() && !is_converged(world) {
         let parts = scamp::parts(world);
-        let mut together =
+        let mut cluster_nodes =
             parts.iter().filter_map(|part| part.iter().find(|node| !alone.contains(node)));
-        let contact = together.next();
-        for node in together {
+        let contact = cluster_nodes.next();
+        for node in cluster_nodes {
             world.join(*node, *contact.unwrap_or(node));
         }
-        remove_the_dead(world);
-        world.run_for(ROUND);
+        remove_dead_nodes(world);
+        world.run_for(OPERATOR_INTERVAL);
     }
-    judge(world, alone);
+    report_violations(world, alone);
 }
 
-/// Reports a problem that lasts for some seconds. A single check may fail because a node is just
-/// dialing a lost peer.
-fn judge(world: &mut World, alone: &[usize]) {
+/// Reports a violation only if it persists for some seconds, because a single check can race with
+/// the redial of a lost peer.
+fn report_violations(world: &mut World, alone: &[usize]) {
     for _ in 0..3 {
         if scamp::problem(world, alone).is_some() && world.violations().is_empty() {
             world.run_for(Duration::from_secs(3));
@@ -74,8 +79,8 @@ fn judge(world: &mut World, alone: &[usize]) {
     }
 }
 
-/// Perhaps lets a node leave, and perhaps lets a node remove another that it knows. Returns the
-/// nodes that are alone after that.
+/// At random, lets one node leave and has a node remove one of its members. Returns the nodes that
+/// are isolated afterward.
 fn remove_some(world: &mut World, stream: &mut Stream) -> Vec<usize> {
     let mut alone = Vec::new();
     let live: Vec<_> = world.live().collect();

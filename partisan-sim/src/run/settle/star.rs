@@ -3,12 +3,15 @@
 
 use partisan_proto::config::ClientServerConfig;
 
-use super::{PARTING, REST, REUNION, ROUND, end_joins, reach, remove_some, severed};
+use super::{
+    IDLE_PERIOD, OPERATOR_INTERVAL, RECOVERY_TIMEOUT, REMOVAL_TIMEOUT, has_half_open_connection,
+    remove_some, wait_for_joins, wait_until,
+};
 use crate::check::{Violation, ViolationKind, mesh, star};
 use crate::draw::Stream;
 use crate::world::{Restart, World};
 
-/// Joins all nodes, removes some, and checks that the others notice.
+/// Reconnects all nodes, removes some, and checks that membership converges.
 pub(super) fn settle(
     world: &mut World,
     stream: &mut Stream,
@@ -17,19 +20,21 @@ pub(super) fn settle(
 ) {
     // A cluster needs a server, and the first node is one.
     world.restart(0, Restart { keep_state: true, new_address: false });
-    reunite(world, config);
-    end_joins(world);
-    reunite(world, config);
+    rejoin(world, config);
+    wait_for_joins(world);
+    rejoin(world, config);
     if !world.violations().is_empty() {
         return;
     }
-    remove_the_dead(world);
+    remove_dead_nodes(world);
     let groups = remove_some(world, stream);
-    let good = |world: &World| !severed(world) && star::problem(world, &groups, config).is_none();
-    reach(world, PARTING, good);
+    let is_converged = |world: &World| {
+        !has_half_open_connection(world) && star::problem(world, &groups, config).is_none()
+    };
+    wait_until(world, REMOVAL_TIMEOUT, is_converged);
     broadcasts(world);
     let before = world.frames();
-    for span in [None, Some(REST)] {
+    for span in [None, Some(IDLE_PERIOD)] {
         world.run_for(span.unwrap_or_default());
         if world.violations().is_empty()
             && let Some(problem) = star::problem(world, &groups, config)
@@ -38,24 +43,24 @@ pub(super) fn settle(
         }
     }
     let sent = world.frames() - before;
-    let most = mesh::frames_at_rest(world, REST.as_secs());
-    if sent > most {
-        let text = format!("{sent} frames in {REST:?} at rest, at most {most} are needed");
+    let max = mesh::frames_at_rest(world, IDLE_PERIOD.as_secs());
+    if sent > max {
+        let text =
+            format!("idle cluster sent {sent} frames in {IDLE_PERIOD:?}; the limit is {max}");
         world.report(Violation::new(ViolationKind::Restless, world.now(), None, text));
     }
 }
 
-/// Joins every node that is not in the cluster to a server. This is repeated, as an operator would
-/// do it. Then every client that has too few servers joins all servers, since they may have moved
-/// since the client last heard of them.
-fn reunite(world: &mut World, config: &ClientServerConfig) {
-    let end = world.now() + REUNION;
-    while world.now() < end && world.violations().is_empty() && !agreed(world, config) {
+/// Acts as an operator: repeatedly joins every node that is outside the cluster to a server. Then
+/// each client with too few servers joins all of them, because their addresses may have changed.
+fn rejoin(world: &mut World, config: &ClientServerConfig) {
+    let end = world.now() + RECOVERY_TIMEOUT;
+    while world.now() < end && world.violations().is_empty() && !has_agreed_members(world, config) {
         let contact = world.live().next().unwrap_or(0);
-        for node in strangers(world, config, contact) {
+        for node in unjoined_nodes(world, config, contact) {
             world.join(node, contact);
         }
-        world.run_for(ROUND);
+        world.run_for(OPERATOR_INTERVAL);
     }
     let (servers, clients): (Vec<_>, Vec<_>) =
         world.live().partition(|node| star::is_server(world, *node, config));
@@ -64,9 +69,10 @@ fn reunite(world: &mut World, config: &ClientServerConfig) {
             servers.iter().for_each(|server| _ = world.join(client, *server));
         }
     }
-    if world.violations().is_empty() && !agreed(world, config) {
+    if world.violations().is_empty() && !has_agreed_members(world, config) {
         let sets: Vec<_> = world.live().map(|node| (node, world.members(node))).collect();
-        let text = format!("not reunited {REUNION:?} after healing: {sets:?}");
+        let text =
+            format!("membership has not converged {RECOVERY_TIMEOUT:?} after healing: {sets:?}");
         let kind = ViolationKind::Membership;
         world.report(Violation::new(kind, world.now(), None, text));
     }
@@ -74,7 +80,7 @@ fn reunite(world: &mut World, config: &ClientServerConfig) {
 
 /// Each node removes the dead nodes that it knows. A client may know a newer incarnation of a dead
 /// node than the servers do.
-fn remove_the_dead(world: &mut World) {
+fn remove_dead_nodes(world: &mut World) {
     for node in world.live().collect::<Vec<_>>() {
         for peer in world.members(node) {
             if world.hosts()[peer].node().is_none() {
@@ -84,10 +90,10 @@ fn remove_the_dead(world: &mut World) {
     }
 }
 
-/// The live nodes that the contact does not know or that do not know the contact, the servers that
-/// are not connected to it, and the clients without a live server. If two nodes moved at the same
-/// time, neither can find the other.
-fn strangers(world: &World, config: &ClientServerConfig, contact: usize) -> Vec<usize> {
+/// The live nodes that are not fully joined: they and the contact do not list each other, or they
+/// are servers not connected to the contact, or clients without a live server. This happens if two
+/// nodes changed their addresses at once.
+fn unjoined_nodes(world: &World, config: &ClientServerConfig, contact: usize) -> Vec<usize> {
     let known = world.members(contact);
     let is_in = |node: usize| {
         let mutual = known.contains(&node) && world.members(node).contains(&contact);
@@ -110,13 +116,13 @@ fn strangers(world: &World, config: &ClientServerConfig, contact: usize) -> Vec<
     world.live().filter(|node| !is_in(*node)).collect()
 }
 
-/// Whether all servers know the same members, with all live nodes among them, and no node is a
-/// stranger.
-fn agreed(world: &World, config: &ClientServerConfig) -> bool {
+/// Whether all servers have the same member list, it includes all live nodes, and every node is
+/// fully joined.
+fn has_agreed_members(world: &World, config: &ClientServerConfig) -> bool {
     let contact = world.live().next().unwrap_or(0);
     let known = world.members(contact);
     let mut servers = world.live().filter(|node| star::is_server(world, *node, config));
-    strangers(world, config, contact).is_empty()
+    unjoined_nodes(world, config, contact).is_empty()
         && world.live().all(|node| known.contains(&node))
         && servers.all(|server| world.members(server) == known)
 }

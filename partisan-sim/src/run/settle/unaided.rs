@@ -1,16 +1,19 @@
-//! A cluster whose nodes have all restarted must become one cluster again without an operator.
+//! Checks that a cluster reassembles after restarts without an operator's help.
 
 use partisan_proto::config::ManagerConfig;
 
-use super::{LARGE, REUNION, ROUND, agreed, reach, severed, strangers};
+use super::{
+    LARGE, OPERATOR_INTERVAL, RECOVERY_TIMEOUT, has_agreed_members, has_half_open_connection,
+    unjoined_nodes, wait_until,
+};
 use crate::check::{Violation, ViolationKind, hyparview};
 use crate::run::Scenario;
 use crate::run::fault::FaultClass;
 use crate::run::workload::Work;
 use crate::world::{Restart, World};
 
-/// The faults after which nodes restart with a change.
-const CHANGING: [FaultClass; 5] = [
+/// The fault classes that restart nodes with a changed state, address or clock, or very late.
+const RESTART_FAULTS: [FaultClass; 5] = [
     FaultClass::SharedName,
     FaultClass::LostState,
     FaultClass::Addresses,
@@ -23,42 +26,45 @@ const CHANGING: [FaultClass; 5] = [
 /// Does nothing if an application changed the membership, if a join was lost because its node was
 /// dead, or if more than half of the nodes lost their state. In these cases several clusters are a
 /// correct result.
-pub(super) fn reunite(scenario: &Scenario, world: &mut World) {
-    if !scenario.faults.iter().any(|class| CHANGING.contains(class))
+pub(super) fn rejoin(scenario: &Scenario, world: &mut World) {
+    if !scenario.faults.iter().any(|class| RESTART_FAULTS.contains(class))
         || scenario.overlay.is_some()
         || scenario.nodes > LARGE
         || world.restarted_without_state() * 2 > scenario.nodes
-        || world.hosts().iter().any(|host| host.rest.lost_join)
+        || world.hosts().iter().any(|host| host.env.lost_join)
         || changes_members(scenario)
     {
         return;
     }
-    let united: fn(&World) -> bool = match &scenario.manager {
+    let is_one_cluster: fn(&World) -> bool = match &scenario.manager {
         ManagerConfig::HyParView(_) => |world| hyparview::parts(world).len() <= 1,
-        manager if manager.is_full_mesh() => |world| strangers(world).is_empty() && agreed(world),
+        manager if manager.is_full_mesh() => {
+            |world| unjoined_nodes(world).is_empty() && has_agreed_members(world)
+        }
         _ => return,
     };
     for node in 0..world.hosts().len() {
         world.restart(node, Restart { keep_state: true, new_address: false });
     }
     for node in 0..world.hosts().len() {
-        // The peers cannot find a node that moved, that advertises no address or that they have
-        // forgotten, and the node may not know their addresses. A node that died before its first
-        // join knows no other node.
-        let findable =
-            world.tells_address(node) && (!world.has_moved(node) || world.knows_unmoved_node(node));
-        let host = &world.hosts()[node].rest;
+        // Some nodes need an explicit join. Peers cannot find a node that changed its address,
+        // advertises none, or was evicted, and that node may not know their addresses either. A
+        // node that crashed before its first join knows no peers at all.
+        let findable = world.advertises_address(node)
+            && (!world.has_moved(node) || world.knows_unmoved_node(node));
+        let host = &world.hosts()[node].env;
         if !findable || !host.knew_members || !world.is_remembered(node) {
             world.join_all(node);
         }
     }
-    // Some nodes still believe that they are connected to dead ones.
-    world.run_for(ROUND);
-    let good = |world: &World| !severed(world) && united(world);
-    reach(world, REUNION, good);
-    if world.violations().is_empty() && !good(world) {
+    // Give the nodes time to detect their dead connections.
+    world.run_for(OPERATOR_INTERVAL);
+    let is_converged = |world: &World| !has_half_open_connection(world) && is_one_cluster(world);
+    wait_until(world, RECOVERY_TIMEOUT, is_converged);
+    if world.violations().is_empty() && !is_converged(world) {
         let sets: Vec<_> = world.live().map(|node| (node, world.members(node))).collect();
-        let text = format!("not one cluster {REUNION:?} after healing, without help: {sets:?}");
+        let text =
+            format!("not one cluster {RECOVERY_TIMEOUT:?} after healing, without help: {sets:?}");
         world.report(Violation::new(ViolationKind::Membership, world.now(), None, text));
     }
 }
@@ -100,7 +106,7 @@ mod tests {
                     _ => Verdict::Pass,
                 });
             }
-            reunite(&scenario, &mut world);
+            rejoin(&scenario, &mut world);
             world.violations().iter().map(|violation| violation.kind).collect::<Vec<_>>()
         };
         assert_eq!(left(false), []);

@@ -1,5 +1,5 @@
-//! The workload: what applications do. They form a cluster, send, broadcast, join, leave and
-//! remove.
+//! The workload: the operations of the simulated applications, such as joins, sends, broadcasts,
+//! leaves and removals.
 
 pub mod deed;
 pub mod processes;
@@ -21,6 +21,7 @@ use crate::world::store::KEYS;
 use crate::world::{Operation, World};
 
 /// One operation of an application.
+#[doc(alias = "workload operation")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
     /// A node joins another.
@@ -57,7 +58,7 @@ pub enum Work {
         to: usize,
         /// The channel.
         channel: ChannelId,
-        /// The partition key that selects the lane.
+        /// The ordering key that selects the lane.
         key: Option<u64>,
         /// Whether other nodes may relay the messages.
         relay: bool,
@@ -71,11 +72,11 @@ pub enum Work {
         /// How many hops the partition spreads.
         ttl: u8,
     },
-    /// A node ends the injected partitions that another node is part of.
+    /// A node resolves the injected partitions that are active on another node.
     ResolvePartitions {
-        /// The node that ends them.
+        /// The node that resolves them.
         by: usize,
-        /// The node that is part of them.
+        /// The node on which they are active.
         of: usize,
     },
     /// A node broadcasts several messages at once.
@@ -93,7 +94,7 @@ pub enum Work {
         /// The key of the store.
         key: u8,
     },
-    /// A process does something.
+    /// A process performs an operation.
     Deed {
         /// The node of the process.
         node: usize,
@@ -103,15 +104,16 @@ pub enum Work {
         /// have millions of sends.
         deed: Box<Deed<Aim>>,
     },
-    /// The users of the [application](crate::applications) on a node do something.
+    /// A simulated user of the [application](crate::applications) performs an operation.
     Use {
         /// The node.
         node: usize,
-        /// A random number that decides what the users do.
+        /// A random number that selects the operation.
         dice: u64,
     },
-    /// A node sends another a few reliable messages, which must arrive. After more than two without
-    /// a label it sends two more that are equal.
+    /// A node sends another a few reliable messages. If there are more than two and they have no
+    /// label, it also sends two with identical payloads.
+    #[doc(alias = "reliable messages")]
     Parcels {
         /// The sender.
         from: usize,
@@ -119,7 +121,7 @@ pub enum Work {
         to: usize,
         /// The channel.
         channel: ChannelId,
-        /// The partition key that selects the lane.
+        /// The ordering key that selects the lane.
         key: Option<u64>,
         /// The number of the label, if the messages are causally ordered.
         label: Option<u8>,
@@ -153,8 +155,10 @@ impl Work {
                 world.command(by, Command::Disconnect(node));
             }
             Self::SendLong { from, to, length } => {
-                let stamp = Stamp::next(world, (from, to), (ChannelId::DEFAULT, None, false));
-                world.send(from, to, ChannelId::DEFAULT, None, stamp.write_long(length as usize));
+                let key = None;
+                let relay = false;
+                let stamp = Stamp::next(world, (from, to), (ChannelId::DEFAULT, key, relay));
+                world.send(from, to, ChannelId::DEFAULT, key, stamp.write_long(length as usize));
             }
             Self::Send { from, to, channel, key, relay, count } => {
                 for _ in 0..count {
@@ -180,7 +184,7 @@ impl Work {
                 }
             }
             Self::Write { node, key } => _ = world.write(node, key),
-            Self::Deed { node, process, deed } => world.do_deed(node, process, *deed),
+            Self::Deed { node, process, deed } => world.perform_operation(node, process, *deed),
             Self::Use { node, dice } => world.use_application(node, dice),
             Self::Parcels { from, to, channel, key, label, expires, count } => {
                 let expires = expires.map(|after| Duration::from_millis(100 * u64::from(after)));
@@ -188,7 +192,7 @@ impl Work {
                     world.send_parcel((from, to), (channel, key), label, expires);
                 }
                 if count > 2 && label.is_none() {
-                    world.send_equals((from, to), (channel, key), expires);
+                    world.send_identical_pair((from, to), (channel, key), expires);
                 }
             }
         }
@@ -196,19 +200,19 @@ impl Work {
 }
 
 impl World {
-    /// Plans a list of work.
+    /// Schedules workload operations.
     pub fn plan_work(&mut self, mut work: Vec<(Instant, Work)>) {
         work.sort_by_key(|(at, _)| *at);
         self.plan_in_order(work.into_iter());
     }
 
-    /// Plans work that is already ordered by time.
+    /// Schedules workload operations that are already sorted by time.
     pub(crate) fn plan_in_order(
         &mut self,
         work: impl ExactSizeIterator<Item = (Instant, Work)> + 'static,
     ) {
         let operation = |work: Work| -> Operation { Box::new(|world| work.perform(world)) };
-        self.plan_list(work.map(move |(at, work)| (at, operation(work))));
+        self.schedule_work(work.map(move |(at, work)| (at, operation(work))));
     }
 }
 
@@ -229,7 +233,7 @@ impl Bootstrap {
     /// All ways to form a cluster.
     pub const ALL: [Self; 4] = [Self::Contact, Self::Chain, Self::Random, Self::AtOnce];
 
-    /// The joins, with `pause` between them.
+    /// Schedules the joins, at intervals of `pause`.
     #[must_use]
     pub fn plan(self, seed: u64, nodes: usize, pause: Duration) -> Vec<(Instant, Work)> {
         let mut stream = Stream::new(seed, Label::Bootstrap, 0);
@@ -301,8 +305,8 @@ impl Load {
     }
 }
 
-/// Draws the work, without the [`Sends`], of a run with `nodes` nodes and `channels` channels that
-/// lasts for `span`.
+/// Generates the workload, except the [`Sends`], for a run with `nodes` nodes and `channels`
+/// channels that lasts for `span`.
 #[must_use]
 pub fn draw_work(
     seed: u64,
@@ -339,8 +343,7 @@ pub fn draw_work(
     plan
 }
 
-/// Draws series of broadcasts. One node, some nodes or all nodes are senders. The messages of a
-/// series follow each other quickly.
+/// Generates bursts of broadcasts. The senders are one node, some nodes or all nodes.
 fn draw_broadcasts(
     plan: &mut Vec<(Instant, Work)>,
     seed: u64,
@@ -355,8 +358,8 @@ fn draw_broadcasts(
         _ => nodes,
     };
     let first = stream.below(nodes);
-    let storms = if load == Load::Broadcast { 10 } else { 4 };
-    for _ in 0..1 + stream.below(storms) {
+    let max_bursts = if load == Load::Broadcast { 10 } else { 4 };
+    for _ in 0..1 + stream.below(max_bursts) {
         let begin = stream.span(Duration::ZERO, span);
         let pause = stream.span(Duration::from_millis(1), Duration::from_secs(3));
         for number in 0..1 + stream.below(20) as u32 {
@@ -374,7 +377,7 @@ fn draw_broadcast(stream: &mut Stream, node: usize) -> Work {
     match stream.one_in(3) {
         true => Work::Write { node, key: stream.below(usize::from(KEYS)) as u8 },
         false => {
-            // One in four is a run that is announced as a range.
+            // A count of 12 gives enough consecutive messages to be announced as one range.
             let count = [1, 2, 3, 12][stream.below(4)];
             Work::Broadcast { node, count }
         }
@@ -427,7 +430,7 @@ mod tests {
             nodes.collect::<std::collections::BTreeSet<_>>().len()
         };
         let counts: Vec<_> = (0..60).map(roots).collect();
-        let some = |least, most| counts.iter().any(|count| (least..=most).contains(count));
+        let some = |min, max| counts.iter().any(|count| (min..=max).contains(count));
         assert!(some(1, 1) && some(3, 4) && some(8, 9), "{counts:?}");
     }
 }

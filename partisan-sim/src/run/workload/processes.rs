@@ -1,4 +1,4 @@
-//! The process workload: operations of processes, drawn from the seed, and reliable messages.
+//! The process workload: random process operations and reliable messages.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use partisan_proto::{
     SendReliable, Target, Ticket,
 };
 
-use super::deed::{Aim, Deed, Parcel, Said, answer_to, draw_deed, name};
+use super::deed::{Aim, Deed, Parcel, Said, answer_to, draw_operation, name};
 use super::worker::{Worker, function_name};
 use super::{Work, draw_pair};
 use crate::check::processes::said::EQUAL;
@@ -22,9 +22,9 @@ use crate::world::World;
 /// The labels of causal messages.
 const LABELS: [&str; 3] = ["red", "green", "blue"];
 /// How many processes each node starts with.
-const FIRST: u8 = 3;
+const INITIAL_PROCESSES: u8 = 3;
 /// How many of the processes that ever ran on a node the workload remembers.
-const MET: usize = 64;
+const MAX_SEEN_PROCESSES: usize = 64;
 
 /// The labels of causal messages, for the configuration.
 ///
@@ -32,7 +32,7 @@ const MET: usize = 64;
 /// Never: the names are valid.
 #[must_use]
 pub fn labels() -> Vec<LabelName> {
-    LABELS.iter().map(|text| LabelName::new(text).expect("a short plain name is good")).collect()
+    LABELS.iter().map(|text| LabelName::new(text).expect("the name is valid")).collect()
 }
 
 fn label(number: u8) -> Option<LabelId> {
@@ -42,51 +42,51 @@ fn label(number: u8) -> Option<LabelId> {
 /// Makes the nodes of a world start with processes and run a function.
 pub fn prepare(world: &mut World) {
     world.register_function(function_name(), Rc::new(run_function));
-    world.set_program(Rc::new(|_, _| (0..FIRST).map(first).collect()));
+    world.set_program(Rc::new(|_, _| (0..INITIAL_PROCESSES).map(initial_process).collect()));
 }
 
-fn first(number: u8) -> (Box<dyn Actor>, SpawnOptions) {
+fn initial_process(number: u8) -> (Box<dyn Actor>, SpawnOptions) {
     let trap_exit = number != 0;
     let options = SpawnOptions { name: Some(name(number)), trap_exit, ..SpawnOptions::default() };
     (Box::new(Worker::default()), options)
 }
 
-/// Answers like the processes do. The time that it takes is derived from the request.
+/// Replies as the processes do, after a delay that is derived from the request.
 fn run_function(question: &Bytes) -> (Duration, Result<Bytes, Failure>) {
-    let dice = question.iter().fold(0, |dice, byte| mix(dice ^ u64::from(*byte)));
-    (Duration::from_millis(dice % 3_000), Ok(answer_to(question)))
+    let random = question.iter().fold(0, |random, byte| mix(random ^ u64::from(*byte)));
+    (Duration::from_millis(random % 3_000), Ok(answer_to(question)))
 }
 
 impl World {
-    /// A process of a node performs an operation. If the node has too few processes, one is
-    /// spawned.
-    pub(crate) fn do_deed(&mut self, node: usize, pick: usize, deed: Deed<Aim>) {
+    /// Makes the process that `pick` selects perform an operation. Also spawns a process if the
+    /// node has too few.
+    pub(crate) fn perform_operation(&mut self, node: usize, pick: usize, deed: Deed<Aim>) {
         if self.hosts()[node].node().is_none() {
             return;
         }
-        let living = self.processes(node);
-        if living.len() < usize::from(FIRST) {
+        let running = self.processes(node);
+        if running.len() < usize::from(INITIAL_PROCESSES) {
             let options =
                 SpawnOptions { trap_exit: pick.is_multiple_of(2), ..SpawnOptions::default() };
             self.spawn_with(node, Box::new(Worker::default()), options);
         }
-        if living.is_empty() {
+        if running.is_empty() {
             return;
         }
-        self.order(living[pick % living.len()], deed);
+        self.perform_on(running[pick % running.len()], deed);
     }
 
-    /// A process of the workload performs an operation.
-    pub(crate) fn order(&mut self, process: ProcessId, deed: Deed<Aim>) {
+    /// Makes a workload process perform an operation.
+    pub(crate) fn perform_on(&mut self, process: ProcessId, deed: Deed<Aim>) {
         if let Some(node) = self.number(process.node)
             && let Some(deed) = deed.about(|aim| self.find(&aim))
         {
-            self.tell_process(node, process, &Said::Do(deed));
+            self.send_to_process(node, process, &Said::Do(deed));
         }
     }
 
     /// Sends a message from a node to one of its own processes.
-    fn tell_process(&mut self, node: usize, process: ProcessId, said: &Said) {
+    fn send_to_process(&mut self, node: usize, process: ProcessId, said: &Said) {
         let destination = Destination::of(&Target::Process(process));
         let to = process.node;
         let channel = ChannelId::DEFAULT;
@@ -95,7 +95,7 @@ impl World {
         self.command(node, Command::Send(send));
     }
 
-    /// Resolves an aim to a process or a name. Returns `None` if there is no such process.
+    /// Resolves an operation's target. Returns `None` if there is no such process.
     fn find(&mut self, aim: &Aim) -> Option<Reference> {
         match aim {
             Aim::Name { node, name: number } => {
@@ -103,26 +103,31 @@ impl World {
                 Some(Reference::Name { node, name: name(*number) })
             }
             Aim::Process { node, pick, former } => {
-                let living = self.processes(*node);
-                let met = self.met.entry(*node).or_default();
-                for process in &living {
-                    if !met.contains(process) {
-                        met.push_back(*process);
+                let running = self.processes(*node);
+                let seen_processes = self.seen_processes.entry(*node).or_default();
+                for process in &running {
+                    if !seen_processes.contains(process) {
+                        seen_processes.push_back(*process);
                     }
                 }
-                while met.len() > MET {
-                    met.pop_front();
+                while seen_processes.len() > MAX_SEEN_PROCESSES {
+                    seen_processes.pop_front();
                 }
-                let any =
-                    if *former || living.is_empty() { &*met.make_contiguous() } else { &living };
+                let any = if *former || running.is_empty() {
+                    &*seen_processes.make_contiguous()
+                } else {
+                    &running
+                };
                 (!any.is_empty()).then(|| Reference::Process(any[pick % any.len()]))
             }
         }
     }
 
-    /// Sends a reliable message from a live node to another. Without a label, a message with an odd
-    /// key keeps the order of its lane, and one message in three is sent twice with the same
-    /// identifier.
+    /// Sends a reliable message from a live node to another.
+    ///
+    /// Among messages without a label, those with an odd key request FIFO order, and one in three
+    /// is sent twice with the same ID to exercise deduplication.
+    #[doc(alias = "send_reliable")]
     pub fn send_parcel(
         &mut self,
         (from, to): (usize, usize),
@@ -161,8 +166,8 @@ impl World {
         self.command(from, Command::SendReliable(Box::new(send)))
     }
 
-    /// Sends two reliable messages that differ in nothing. Both must be delivered.
-    pub(super) fn send_equals(
+    /// Sends two identical reliable messages. Both must be delivered.
+    pub(super) fn send_identical_pair(
         &mut self,
         (from, to): (usize, usize),
         (channel, key): (ChannelId, Option<u64>),
@@ -176,7 +181,7 @@ impl World {
     }
 }
 
-/// Draws the operations of processes, and the reliable messages.
+/// Generates the process operations and the reliable messages.
 pub(super) fn draw_processes(
     plan: &mut Vec<(Instant, Work)>,
     seed: u64,
@@ -189,12 +194,12 @@ pub(super) fn draw_processes(
         let at = Instant::ZERO + stream.span(Duration::ZERO, span);
         let node = stream.below(nodes);
         let process = stream.below(64);
-        let deed = draw_deed(&mut stream, nodes, channels);
+        let deed = draw_operation(&mut stream, nodes, channels);
         plan.push((at, Work::Deed { node, process, deed: Box::new(deed) }));
     }
-    // The number of messages is drawn too, so that causal messages have many or few dependencies.
-    let most = 1 + stream.below(3);
-    for _ in 0..nodes * seconds * most / 2 {
+    // The message rate is random too, so that causal messages have many or few dependencies.
+    let max = 1 + stream.below(3);
+    for _ in 0..nodes * seconds * max / 2 {
         let at = Instant::ZERO + stream.span(Duration::ZERO, span);
         let (from, to) = draw_pair(&mut stream, nodes);
         let channel = ChannelId(1 + stream.below(usize::from(channels) - 1) as u8);

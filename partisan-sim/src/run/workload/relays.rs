@@ -5,12 +5,13 @@ use partisan_proto::{ChannelId, Duration, Instant};
 use super::{Load, Work, draw_pair};
 use crate::draw::{Label, Stream};
 
-/// The upper limit for the number of hops that an injected partition spreads.
-const FAR: usize = 4;
+/// The exclusive upper bound on the TTL of an injected partition, in hops.
+const MAX_PARTITION_TTL: usize = 4;
 
-/// Draws the relayed messages and the injected partitions of a run of `(seed, nodes, channels)`
-/// that lasts for `span`. They are a workload of their own. They are also part of other workloads,
-/// more of them if views are partial.
+/// Generates the relayed messages and injected partitions for a run that lasts for `span`.
+///
+/// They make up [`Load::Relay`]. Other workloads get fewer relayed messages, and fewer still unless
+/// the views are `partial`.
 #[must_use]
 pub fn draw_relays(
     (seed, nodes, channels): (u64, usize, u8),
@@ -50,12 +51,12 @@ fn draw_relay(stream: &mut Stream, nodes: usize, channels: u8) -> Work {
     Work::Send { from, to, channel, key, relay: true, count }
 }
 
-/// An injected partition, and the command with which some node ends it later.
+/// Generates an injected partition, and the later command that resolves it.
 fn draw_partition(stream: &mut Stream, nodes: usize, span: Duration) -> [(Instant, Work); 2] {
     let (node, by) = draw_pair(stream, nodes);
     let at = Instant::ZERO + stream.span(Duration::ZERO, span);
     let end = at + stream.span(Duration::from_millis(1), Duration::from_secs(20));
-    let ttl = stream.below(FAR) as u8;
+    let ttl = stream.below(MAX_PARTITION_TTL) as u8;
     let by = if stream.one_in(3) { node } else { by };
     let resolve = Work::ResolvePartitions { by, of: node };
     [(at, Work::InjectPartition { node, ttl }), (end, resolve)]

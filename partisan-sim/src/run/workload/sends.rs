@@ -7,13 +7,13 @@ use partisan_proto::{ChannelId, Duration, Instant};
 use super::{Load, Work, draw_pair};
 use crate::draw::{Label, Stream};
 
-/// How many numbers of the stream each send uses.
-const DRAWS: u64 = 7;
+/// How many random numbers each send consumes.
+const DRAWS_PER_SEND: u64 = 7;
 
 /// The sends of a run, ordered by time.
 ///
-/// Only the order is stored. The content of each send is drawn when it is due. There is one send
-/// per node and second, which would be much of the memory of a large cluster.
+/// Only the order is stored, and each send is generated when it is due. There is one send per node
+/// per second, so storing them would dominate the memory of a large cluster.
 #[derive(Clone, Debug)]
 pub struct Sends {
     stream: Stream,
@@ -40,9 +40,9 @@ impl Sends {
         sends
     }
 
-    /// The stream from which the send with this number is drawn.
+    /// The random stream, advanced to where the send with this index begins.
     fn stream_of(&self, number: u32) -> Stream {
-        self.stream.clone().after(u64::from(number) * DRAWS)
+        self.stream.clone().after(u64::from(number) * DRAWS_PER_SEND)
     }
 
     fn time(&self, stream: &mut Stream) -> Instant {
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sends_equal_those_drawn_one_after_the_other() {
+    fn lazily_generated_sends_match_eagerly_generated_ones() {
         let sends = Sends::new(7, 40, 3, Duration::from_secs(20), Load::Traffic);
         assert_eq!(sends.len(), 800);
         let mut stream = sends.stream.clone();

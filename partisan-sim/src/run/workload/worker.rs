@@ -1,4 +1,4 @@
-//! The process of the workload. It performs the operations that it is told, and answers requests.
+//! The workload's process. It performs the operations that it receives, and replies to requests.
 
 use bytes::Bytes;
 use partisan_proto::interface::{NodeFilter, Server, SpawnOptions};
@@ -8,21 +8,21 @@ use partisan_proto::{ChannelId, Duration, ExitReason, ProcessId, ProcessName, Re
 
 use super::deed::{Deed, Ending, FUNCTION, Manner, Note, Road, Said, answer_to, name};
 
-/// The lane of exit signals and links. Messages before and after them on that lane show whether
-/// they keep their place.
-const SIGNALS: Road = Road { channel: ChannelId::DEFAULT.0, key: None };
+/// The lane of exit and link signals. Messages sent before and after a signal on this lane let the
+/// checkers detect reordering.
+const SIGNAL_LANE: Road = Road { channel: ChannelId::DEFAULT.0, key: None };
 
 /// A process of the workload.
 #[derive(Debug, Default)]
 pub struct Worker {
-    watched: Vec<u64>,
+    monitors: Vec<u64>,
     linked: Vec<ProcessId>,
     timers: Vec<u64>,
-    asked: Vec<u64>,
-    /// Requests to answer when a timer fires: the timer, the request and its content.
-    owed: Vec<(u64, ReplyTo, Bytes)>,
-    notes: u64,
-    questions: u64,
+    calls: Vec<u64>,
+    /// Deferred replies: the timer that triggers each, its reply address, and the request.
+    deferred_replies: Vec<(u64, ReplyTo, Bytes)>,
+    last_message: u64,
+    last_call: u64,
 }
 
 impl Actor for Worker {
@@ -36,23 +36,25 @@ impl Actor for Worker {
                 _ => {}
             },
             Input::Request { reply_to, payload } => self.serve(cx, reply_to, payload),
-            Input::Signal(signal) => self.told(cx, &signal),
+            Input::Signal(signal) => self.on_signal(cx, &signal),
         }
     }
 }
 
 impl Worker {
-    fn told(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+    fn on_signal(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
         match signal {
             Signal::Down { number, .. } | Signal::NodeLost { number, .. } => {
-                self.watched.retain(|watched| watched != number);
+                self.monitors.retain(|monitors| monitors != number);
             }
-            Signal::Answer { number, .. } => self.asked.retain(|asked| asked != number),
+            Signal::Answer { number, .. } => self.calls.retain(|calls| calls != number),
             Signal::Exit { from, .. } => self.linked.retain(|linked| linked != from),
             Signal::Timer { number, .. } => {
                 self.timers.retain(|timer| timer != number);
-                if let Some(place) = self.owed.iter().position(|(timer, ..)| timer == number) {
-                    let (_, reply_to, question) = self.owed.remove(place);
+                if let Some(index) =
+                    self.deferred_replies.iter().position(|(timer, ..)| timer == number)
+                {
+                    let (_, reply_to, question) = self.deferred_replies.remove(index);
                     cx.reply(reply_to, Ok(answer_to(&question)));
                 }
             }
@@ -69,10 +71,10 @@ impl Worker {
             Manner::Later(after) => {
                 let after = Duration::from_millis(after.into());
                 let timer = cx.send_after(after, cx.me(), Said::Remind.write());
-                self.owed.push((timer, reply_to, payload));
+                self.deferred_replies.push((timer, reply_to, payload));
             }
             Manner::Never => {}
-            Manner::Ends => cx.end(own(cx.me(), 0)),
+            Manner::Ends => cx.end(unique_reason(cx.me(), 0)),
             Manner::Elsewhere(whom) => {
                 let question = String::from_utf8_lossy(&payload).into_owned();
                 let said = Said::AnswerFor { reply_to, question };
@@ -90,37 +92,37 @@ impl Worker {
             Deed::End(ending) => cx.end(reason(cx.me(), ending)),
             Deed::Watch(whom, road) => {
                 let number = target(&whom).map(|target| cx.monitor_on(target, road.into()));
-                self.watched.extend(number);
+                self.monitors.extend(number);
             }
             Deed::Unwatch(pick) => {
-                if let Some(number) = take(&mut self.watched, pick) {
+                if let Some(number) = take(&mut self.monitors, pick) {
                     cx.demonitor(number);
                 }
             }
-            Deed::WatchNode(whom) => self.watched.push(cx.monitor_node(whom.node())),
+            Deed::WatchNode(whom) => self.monitors.push(cx.monitor_node(whom.node())),
             Deed::Subscribe { present } => cx.monitor_nodes(NodeFilter { tag: None, present }),
             Deed::Unsubscribe => cx.demonitor_nodes(NodeFilter::default()),
             Deed::Link(whom) => {
                 if let Ok(other) = whom.process() {
                     cx.link(other);
                     self.linked.push(other);
-                    self.send(cx, &whom, SIGNALS, 1);
+                    self.send(cx, &whom, SIGNAL_LANE, 1);
                 }
             }
             Deed::Unlink(pick) => {
                 if let Some(other) = take(&mut self.linked, pick) {
                     cx.unlink(other);
-                    self.send(cx, &Reference::Process(other), SIGNALS, 1);
+                    self.send(cx, &Reference::Process(other), SIGNAL_LANE, 1);
                 }
             }
             Deed::Exit { whom, kill } => {
-                self.send(cx, &whom, SIGNALS, 1);
+                self.send(cx, &whom, SIGNAL_LANE, 1);
                 let said = ExitReason::other(&Said::Exit(whom.clone()).write());
                 let reason = if kill { Some(ExitReason::Kill) } else { said };
                 if let (Some(target), Some(reason)) = (target(&whom), reason) {
                     cx.exit(target, reason);
                 }
-                self.send(cx, &whom, SIGNALS, 1);
+                self.send(cx, &whom, SIGNAL_LANE, 1);
             }
             Deed::Trap(on) => cx.trap_exit(on),
             Deed::Register(number) => cx.register(name(number)),
@@ -139,7 +141,7 @@ impl Worker {
                 self.ask(cx, (whom, function), manner, timeout, road);
             }
             Deed::Abandon(pick) => {
-                if let Some(number) = take(&mut self.asked, pick) {
+                if let Some(number) = take(&mut self.calls, pick) {
                     cx.abandon(number);
                 }
             }
@@ -159,7 +161,7 @@ impl Worker {
         let child = Box::new(Self::default());
         let child = if watch {
             let (child, number) = cx.spawn_monitor_with(child, options);
-            self.watched.push(number);
+            self.monitors.push(number);
             child
         } else {
             cx.spawn_with(child, options)
@@ -184,12 +186,12 @@ impl Worker {
             true => Server::Function(whom.node(), function_name()),
             false => Server::Process(target),
         };
-        self.questions += 1;
+        self.last_call += 1;
         let by = cx.me();
-        let number = self.questions;
+        let number = self.last_call;
         let payload = Said::Question { by, number, whom, manner }.write();
         let timeout = timeout.map(|timeout| Duration::from_millis(timeout.into()));
-        self.asked.push(cx.call_on(server, payload, timeout, road.into()));
+        self.calls.push(cx.call_on(server, payload, timeout, road.into()));
     }
 
     fn send(&mut self, cx: &mut ActorContext<'_>, whom: &Reference, road: Road, count: u8) {
@@ -197,8 +199,8 @@ impl Worker {
             return;
         };
         for _ in 0..count {
-            self.notes += 1;
-            let note = Note { from: cx.me(), to: whom.clone(), road, number: self.notes };
+            self.last_message += 1;
+            let note = Note { from: cx.me(), to: whom.clone(), road, number: self.last_message };
             cx.send_on(&target, road.into(), Said::Note(note).write());
         }
     }
@@ -210,19 +212,19 @@ impl Worker {
 /// Never: the name is valid.
 #[must_use]
 pub(super) fn function_name() -> ProcessName {
-    ProcessName::new(FUNCTION).expect("a short plain name is good")
+    ProcessName::new(FUNCTION).expect("the name is valid")
 }
 
 fn reason(me: ProcessId, ending: Ending) -> ExitReason {
     match ending {
         Ending::Normal => ExitReason::Normal,
         Ending::Shutdown => ExitReason::Shutdown,
-        Ending::Own(number) => own(me, number),
+        Ending::Own(number) => unique_reason(me, number),
     }
 }
 
 /// An exit reason that no other process uses.
-fn own(me: ProcessId, number: u8) -> ExitReason {
+fn unique_reason(me: ProcessId, number: u8) -> ExitReason {
     ExitReason::other(format!("{me:?} ends {number}").as_bytes()).unwrap_or(ExitReason::Shutdown)
 }
 

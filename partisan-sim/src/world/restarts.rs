@@ -1,4 +1,4 @@
-//! Restarts under changed conditions: another wall clock, other addresses, no stored state.
+//! Restarts under changed conditions: clock skew, new addresses, or lost persisted state.
 
 use partisan_proto::{Address, Command, Contact, Duration, Ticket};
 
@@ -14,13 +14,14 @@ impl World {
         clock.saturating_add_signed(self.clocks.get(&node).copied().unwrap_or(0))
     }
 
-    /// How far the wall clock of a node was turned forward, if `true`, or back.
-    pub(super) fn clock_error(&self, node: usize) -> (bool, Duration) {
+    /// The offset of a node's wall clock: whether it is ahead, and by how much.
+    pub(super) fn clock_offset(&self, node: usize) -> (bool, Duration) {
         let by = self.clocks.get(&node).copied().unwrap_or(0);
         (by >= 0, Duration::from_millis(by.unsigned_abs()))
     }
 
-    /// Turns the wall clock of a node forward or back by `by`. Its monotonic clock is not changed.
+    /// Makes a node's wall clock jump forward or backward. Its monotonic clock is unaffected.
+    #[doc(alias("clock jump", "clock skew"))]
     pub fn turn_clock(&mut self, node: usize, ahead: bool, by: Duration) {
         let by = i64::try_from(by.as_millis()).unwrap_or(i64::MAX);
         let offset = self.clocks.entry(node).or_default();
@@ -36,16 +37,17 @@ impl World {
 
     /// Sets what a node advertises from its next start: these addresses besides its own, or no
     /// address at all with `None`. The node may be added later.
+    #[doc(alias = "advertise")]
     pub fn tell_addresses(&mut self, node: usize, more: Option<Vec<Address>>) {
         if more.is_none() {
             self.network.unlist(node);
         }
-        self.told.insert(node, more);
+        self.advertised.insert(node, more);
     }
 
-    pub(super) fn told_addresses(&self, node: usize) -> Vec<Address> {
+    pub(super) fn advertised_addresses(&self, node: usize) -> Vec<Address> {
         let own = self.network.address(node);
-        match self.told.get(&node) {
+        match self.advertised.get(&node) {
             None => vec![own],
             Some(None) => Vec::new(),
             Some(Some(more)) => more.iter().cloned().chain([own]).collect(),
@@ -53,24 +55,24 @@ impl World {
     }
 
     /// Whether a node advertises an address at which it can be dialed.
-    pub(crate) fn tells_address(&self, node: usize) -> bool {
-        !self.told_addresses(node).is_empty()
+    pub(crate) fn advertises_address(&self, node: usize) -> bool {
+        !self.advertised_addresses(node).is_empty()
     }
 
-    /// Whether another node has stored anything about this one.
+    /// Whether the persisted state of any other node mentions this one.
     pub(crate) fn is_remembered(&self, node: usize) -> bool {
         (0..self.hosts.len()).any(|other| other != node && self.remembers(other, node))
     }
 
-    /// Whether a node has stored the name of a node whose address never changed.
+    /// Whether a node's persisted state mentions a node whose address never changed.
     pub(crate) fn knows_unmoved_node(&self, node: usize) -> bool {
         let others = (0..self.hosts.len()).filter(|other| *other != node);
         others.filter(|other| !self.has_moved(*other)).any(|other| self.remembers(node, other))
     }
 
     fn remembers(&self, node: usize, other: usize) -> bool {
-        let name = self.hosts[other].rest.name.as_str().as_bytes();
-        let disk = self.hosts[node].rest.disk.as_ref();
+        let name = self.hosts[other].env.name.as_str().as_bytes();
+        let disk = self.hosts[node].env.disk.as_ref();
         disk.is_some_and(|disk| disk.windows(name.len()).any(|part| part == name))
     }
 
@@ -88,12 +90,12 @@ impl World {
     /// included.
     pub fn join_by_name(&mut self, node: usize) -> Ticket {
         let contact = Contact::at(cluster_address());
-        self.hosts[node].note_join(&contact);
+        self.hosts[node].record_join(&contact);
         self.command(node, Command::Join(contact))
     }
 
-    /// Joins a node through all other live nodes, as a program does that looks for its cluster: those
-    /// that it finds first may know as little as itself.
+    /// Joins a node through every other live node, like a program that searches for its cluster.
+    /// One contact is not enough, because that contact may be isolated too.
     pub(crate) fn join_all(&mut self, node: usize) {
         let others: Vec<usize> = self.live().filter(|other| *other != node).collect();
         for other in others {
@@ -101,7 +103,7 @@ impl World {
         }
     }
 
-    /// Restarts a dead node as a program would that joins by name at each start.
+    /// Restarts a crashed node and [joins by name](World::join_by_name), as a program would.
     pub fn restart_program(&mut self, node: usize, how: Restart) {
         if self.hosts[node].node.is_none() {
             self.restart(node, how);

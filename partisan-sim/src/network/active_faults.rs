@@ -1,15 +1,15 @@
-//! Network faults between nodes: partitions, stalled and slow links, addresses that do not answer.
+//! The active network faults: partitions, stalls, bandwidth limits, black holes and refusals.
 
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Duration, Instant};
 
-use super::places::Bandwidth;
+use super::addresses::Bandwidth;
 
-/// The current network faults. Usually there are none, and then each check is just one flag.
+/// The active network faults. There are usually none, and then each check only tests `any`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Obstacles {
+pub(super) struct ActiveFaults {
     any: bool,
-    /// Ordered pairs of nodes from the first to the second of which nothing passes.
+    /// The `(from, to)` pairs of nodes between which all packets are dropped.
     blocked: OrderedSet<(u32, u32)>,
     /// A partition: the group of each node (`u8::MAX` for a node in no group), and whether it is
     /// symmetric. Otherwise only packets from group 0 to the others are lost.
@@ -18,17 +18,17 @@ pub(super) struct Obstacles {
     clogged: OrderedSet<(u32, u32)>,
     /// Ordered pairs of nodes with a limit in bytes per second.
     slow: OrderedMap<(u32, u32), u64>,
-    /// Ordered pairs of nodes with a limited bandwidth that applies to long frames too. For each
-    /// pair: the connections that are sending, by place in the table, and until when each does.
+    /// Ordered pairs of nodes with a bandwidth limit whose delay, unlike that of `slow`, is not
+    /// capped. For each pair: the slots of the transmitting connections, and when each finishes.
     narrow: OrderedMap<(u32, u32), (Bandwidth, OrderedMap<u32, Instant>)>,
-    /// Nodes that do not answer dials.
+    /// Nodes that silently drop dials.
     black_holes: OrderedSet<u32>,
     /// Nodes that refuse every dial.
     refusing: OrderedSet<u32>,
     paused: OrderedSet<u32>,
 }
 
-impl Obstacles {
+impl ActiveFaults {
     fn changed(&mut self) {
         self.any = !(self.blocked.is_empty()
             && self.groups.is_none()
@@ -55,13 +55,13 @@ impl Obstacles {
         from != to && from != u8::MAX && to != u8::MAX && (*symmetric || from == 0)
     }
 
-    /// Whether frames from `from` wait in front of `to`. None of them is lost.
+    /// Whether frames from `from` to `to` are stalled. Stalled frames are not lost.
     pub(super) fn stalls(&self, from: u32, to: u32) -> bool {
         self.any && (self.paused.contains(&to) || self.clogged.contains(&(from, to)))
     }
 
     /// Whether nothing from one node reaches the other now.
-    pub(super) fn hold_up(&self, from: u32, to: u32) -> bool {
+    pub(super) fn is_obstructed(&self, from: u32, to: u32) -> bool {
         self.blocks(from, to) || self.stalls(from, to)
     }
 
@@ -73,21 +73,21 @@ impl Obstacles {
         self.any && self.narrow.contains_key(&(from, to))
     }
 
-    /// When `size` bytes have passed a narrow link, for the connection at `place`, whose line is
-    /// free at `free`. Returns `None` if the link is not narrow.
-    pub(super) fn leave_narrow(
+    /// Returns when `size` bytes have been transmitted over a bandwidth-limited link, on the
+    /// connection in `slot`, which is busy until `free`. Returns `None` if the link has no limit.
+    pub(super) fn transmit_limited(
         &mut self,
         (from, to): (u32, u32),
-        place: u32,
+        slot: u32,
         size: u32,
         (now, free): (Instant, Instant),
     ) -> Option<Instant> {
         let (bandwidth, sending) = self.narrow.get_mut(&(from, to))?;
         sending.retain(|_, until| *until > now);
-        let others = sending.keys().filter(|other| **other != place).count() as u64;
+        let others = sending.keys().filter(|other| **other != slot).count() as u64;
         let span: Duration = bandwidth.span(size, others + 1);
         let end = free.max(now) + span;
-        sending.insert(place, end);
+        sending.insert(slot, end);
         Some(end)
     }
 
@@ -156,14 +156,14 @@ impl Obstacles {
         self.changed();
     }
 
-    /// Ends partitions and blocks.
+    /// Heals partitions and blocked pairs.
     pub(super) fn heal(&mut self) {
         self.blocked.clear();
         self.groups = None;
         self.changed();
     }
 
-    /// Ends every fault except pauses.
+    /// Heals every fault except pauses.
     pub(super) fn clear(&mut self) {
         let paused = std::mem::take(&mut self.paused);
         *self = Self { paused, ..Self::default() };

@@ -1,4 +1,4 @@
-//! The application that is on trial in a world: its servers, its users and its promises.
+//! The application under test: its servers, its simulated users and its invariants.
 
 use std::fmt;
 use std::rc::Rc;
@@ -17,17 +17,17 @@ pub trait Application: fmt::Debug {
     /// Prepares a world, before any node is added, so that its `nodes` nodes run the application.
     fn install(self: Rc<Self>, world: &mut World, nodes: usize);
 
-    /// Lets the users on a live node do something. `dice` is a random number that decides what.
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64);
+    /// Performs one user operation on a live node. The random number `random` selects it.
+    fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64);
 
-    /// The maximum number of frames that this number of nodes sends for the application at rest
-    /// within `seconds`.
+    /// An upper bound on the frames that the application makes `nodes` idle nodes send within
+    /// `seconds`.
     fn frames_at_rest(&self, nodes: u64, seconds: u64) -> u64 {
         _ = (nodes, seconds);
         0
     }
 
-    /// Reports broken promises. All faults are healed at this time.
+    /// Checks the application's invariants and reports violations. All faults are healed by then.
     fn settle(self: Rc<Self>, world: &mut World);
 }
 
@@ -39,25 +39,26 @@ impl World {
         application.install(self, nodes);
     }
 
-    /// Lets the application report broken promises once all faults are healed.
+    /// Lets the application check its invariants. Call it once all faults are healed.
     pub fn settle_application(&mut self) {
         if let Some(application) = self.application.clone() {
             application.settle(self);
         }
     }
 
-    /// The application that the nodes run, if there is one.
+    /// The application under test, if there is one.
+    #[doc(alias = "application under test")]
     #[must_use]
     pub fn on_trial(&self) -> Option<&dyn Application> {
         self.application.as_deref()
     }
 
-    /// Lets the users of the application on a node do something, if the node is live.
-    pub(crate) fn use_application(&mut self, node: usize, dice: u64) {
+    /// Performs one user operation of the application, if the node is live.
+    pub(crate) fn use_application(&mut self, node: usize, random: u64) {
         if let Some(application) = self.application.clone()
             && self.hosts[node].node.is_some()
         {
-            application.act(self, node, dice);
+            application.act(self, node, random);
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Requests that a node itself sends to servers, not one of its processes. The simulated users of
-//! an application send them, and so do the questions about broadcasts that a server stores.
+//! Calls to servers whose caller is the node itself rather than one of its processes. They carry
+//! the requests of an application's simulated users, and queries to a broadcast store that is
+//! implemented as a server.
 
 use bytes::Bytes;
 use partisan_proto::interface::{Server, SpawnOptions};
@@ -14,22 +15,22 @@ use partisan_proto::{
 
 use super::World;
 
-/// What to do with an answer.
-pub(crate) type Then = Box<dyn FnOnce(&mut World, Result<Bytes, CallError>)>;
+/// The callback that receives the result of a call.
+pub(crate) type ReplyCallback = Box<dyn FnOnce(&mut World, Result<Bytes, CallError>)>;
 
-/// Sends a node's question to the server process that stores the messages, and decodes the answer.
-type Keep = fn(&mut World, usize, &ProcessName, (QuestionId, Question, StoreQuestion));
+/// Forwards a node's query to the server that stores the broadcasts, and decodes the reply.
+type ForwardQuery = fn(&mut World, usize, &ProcessName, (QuestionId, Question, StoreQuestion));
 
 /// The server that stores the messages of a broadcast handler.
 #[derive(Clone)]
-pub(super) struct Keeper {
+pub(super) struct StoreServer {
     server: ProcessName,
-    ask: Keep,
+    ask: ForwardQuery,
 }
 
 impl World {
-    /// Sends a request from a node to a server. `then` is called with the result, unless the node
-    /// dies first.
+    /// Calls a server from a node. `then` receives the result, unless the node crashes first.
+    #[doc(alias = "call")]
     pub fn ask<P: Protocol>(
         &mut self,
         node: usize,
@@ -45,65 +46,71 @@ impl World {
         let read = |result: Result<Bytes, CallError>| {
             ServerRef::<P>::read_reply(&result?).map_err(AnswerError::Decode)
         };
-        let then: Then = Box::new(move |world, result| then(world, read(result)));
+        let then: ReplyCallback = Box::new(move |world, result| then(world, read(result)));
         let Some((_, processes)) = self.processes_of(node) else { return };
-        let (number, first) = processes.expect_answer(then);
+        let (number, first) = processes.register_call(then);
         if first {
             let options = SpawnOptions::default();
             self.command(node, Command::Spawn { process: Serial::NODE, options });
         }
-        let (server, lane) = (Server::Process(server.target().clone()), server.lane());
+        let lane = server.lane();
+        let server = Server::Process(server.target().clone());
         let act = ProcessAct::Call { number, server, payload, timeout, lane };
         self.deliver(node, Event::Process { process: Serial::NODE, act: act.into() });
     }
 
     /// Stores the messages of a broadcast handler in the server with this name on each node.
     pub fn keep_broadcasts<P: StoreProtocol>(&mut self, handler: &HandlerName, name: ProcessName) {
-        let keeper = Keeper { server: name, ask: ask_keeper::<P> };
-        self.keepers.insert(HandlerId::of(handler), keeper);
+        let store_server = StoreServer { server: name, ask: forward_query::<P> };
+        self.store_servers.insert(HandlerId::of(handler), store_server);
     }
 
-    /// Passes a question on to the server that stores the messages of its handler. Returns `false`
-    /// if no server does.
-    pub(super) fn ask_server(&mut self, node: usize, id: QuestionId, question: &Question) -> bool {
+    /// Forwards a query to the server that stores its handler's broadcasts. Returns `false` if
+    /// there is no such server.
+    pub(super) fn query_store_server(
+        &mut self,
+        node: usize,
+        id: QuestionId,
+        question: &Question,
+    ) -> bool {
         let Some((handler, asked)) = StoreQuestion::of(question) else {
             return false;
         };
-        let Some(Keeper { server, ask }) = self.keepers.get(&handler).cloned() else {
+        let Some(StoreServer { server, ask }) = self.store_servers.get(&handler).cloned() else {
             return false;
         };
         ask(self, node, &server, (id, question.clone(), asked));
         true
     }
 
-    /// A signal arrived for the node itself. An answer is queued until the current event is
-    /// handled.
+    /// Handles a signal addressed to the node itself. A call result is queued, so that its callback
+    /// runs after the current event.
     pub(super) fn on_node_signal(&mut self, node: usize, signal: Signal) {
         if let Signal::Answer { number, result } = signal
-            && let Some(processes) = &mut self.hosts[node].rest.processes
-            && let Some(then) = processes.take_expected(number)
+            && let Some(processes) = &mut self.hosts[node].env.processes
+            && let Some(then) = processes.take_callback(number)
         {
-            self.answers.push_back((then, result));
+            self.completed_calls.push_back((then, result));
         }
     }
 
-    /// Handles the answers that arrived.
-    pub(super) fn handle_answers(&mut self) {
-        while let Some((then, result)) = self.answers.pop_front() {
+    /// Runs the callbacks of all completed calls.
+    pub(super) fn run_reply_callbacks(&mut self) {
+        while let Some((then, result)) = self.completed_calls.pop_front() {
             then(self, result);
         }
     }
 }
 
-fn ask_keeper<P: StoreProtocol>(
+fn forward_query<P: StoreProtocol>(
     world: &mut World,
     node: usize,
     server: &ProcessName,
     (id, question, asked): (QuestionId, Question, StoreQuestion),
 ) {
-    let server = ServerRef::<P>::named(world.hosts[node].rest.name.id(), server.clone());
+    let server = ServerRef::<P>::named(world.hosts[node].env.name.id(), server.clone());
     world.ask(node, &server, &asked.into(), None, move |world, reply| {
-        // If there is no answer, the node continues when the question times out.
+        // Without a usable reply, the node's query simply times out.
         if let Some(Ok(answer)) = reply.ok().map(TryInto::try_into)
             && let Some(response) = answer.response(&question)
         {

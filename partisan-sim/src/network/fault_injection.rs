@@ -1,4 +1,4 @@
-//! Faults of connections: dying nodes, cuts, partitions, and how they end.
+//! Fault injection for connections: crashes, cuts and partitions, and their healing.
 
 use partisan_proto::{CloseReason, Duration, Instant};
 
@@ -8,37 +8,39 @@ use crate::draw::{Label, between, draw};
 use crate::world::Happening;
 use crate::world::queue::Queue;
 
-/// How the peers of a dying node notice its death.
+/// The crash mode of a node, which determines how its peers detect the crash.
+#[doc(alias = "crash mode")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Death {
-    /// The process ends and its machine closes the connections. Peers learn of it after one
-    /// latency.
+    /// The OS process exits and the kernel closes its connections. Peers detect this after one
+    /// one-way latency.
     Process,
-    /// The machine disappears. The peers are not told.
+    /// The machine disappears, as in a power failure. Peers are not notified.
     Machine,
-    /// Drawn for each connection: the peer is told at once, after 1 to 10 s, or never.
+    /// Random for each connection: the peer is notified immediately, after 1 to 10 s, or never.
+    #[doc(alias = "random")]
     Drawn,
 }
 
-/// How a connection between two live nodes dies.
+/// How a connection between two live nodes fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Cut {
-    /// Both ends are told, each at its own time. A part of the frames in flight is lost.
+    /// Both ends are notified, each after its own delay. Some frames in flight may be lost.
     Reset,
-    /// Nothing passes any more, and neither end is told.
+    /// All further frames are lost, and neither end is notified.
     Silent,
-    /// Like `Silent`, but one end is told. Which one is drawn.
+    /// Like `Silent`, but one end, chosen at random, is notified.
     OneSide,
 }
 
 impl Network {
-    /// The node dies without closing its connections.
+    /// Crashes a node, without closing its connections gracefully.
     pub fn stop(&mut self, now: Instant, node: usize, death: Death, queue: &mut Queue<Happening>) {
-        self.stations[node].alive = false;
-        let links: Vec<_> = self.stations[node].links.iter().collect();
-        for (place, side) in links {
-            let Link { generation, key, .. } = self.links[place as usize];
-            let link = LinkRef { place, generation };
+        self.nodes[node].alive = false;
+        let links: Vec<_> = self.nodes[node].links.iter().collect();
+        for (slot, side) in links {
+            let Link { generation, key, .. } = self.links[slot as usize];
+            let link = LinkRef { slot, generation };
             let number = draw(self.seed, Label::Notice, key, 2);
             let notice = match death {
                 Death::Process => Some(Duration::ZERO),
@@ -49,10 +51,10 @@ impl Network {
                     _ => None,
                 },
             };
-            self.lose(link, side);
+            self.drop_in_flight(link, side);
             match notice {
-                Some(after) => self.announce(now + after, link, side, CloseReason::Broken, queue),
-                None => self.links[link.place as usize].way_mut(side).void = true,
+                Some(after) => self.send_close(now + after, link, side, CloseReason::Broken, queue),
+                None => self.links[link.slot as usize].direction_mut(side).close_lost = true,
             }
             self.end(link, side);
         }
@@ -89,34 +91,34 @@ impl Network {
 
     /// The open connections between two nodes.
     fn open_links(&self, a: usize, b: usize) -> Vec<LinkRef> {
-        let links = self.stations[a].links.iter().filter_map(|(place, _)| {
-            let link = &self.links[place as usize];
+        let links = self.nodes[a].links.iter().filter_map(|(slot, _)| {
+            let link = &self.links[slot as usize];
             let both = link.ends.iter().any(|end| end.node == b as u32);
             let open = link.end(Side::Listener).state == EndState::Open;
-            (both && open).then_some(LinkRef { place, generation: link.generation })
+            (both && open).then_some(LinkRef { slot, generation: link.generation })
         });
         links.collect()
     }
 
     fn cut_link(&mut self, now: Instant, link: LinkRef, how: Cut, queue: &mut Queue<Happening>) {
-        let key = self.links[link.place as usize].key;
-        let told = draw(self.seed, Label::Notice, key, 3) % 2;
+        let key = self.links[link.slot as usize].key;
+        let notified_side = draw(self.seed, Label::Notice, key, 3) % 2;
         for side in [Side::Dialler, Side::Listener] {
-            self.lose(link, side);
+            self.drop_in_flight(link, side);
             // Frames that are sent from now on do not arrive either.
-            let way = self.links[link.place as usize].way_mut(side);
-            way.cut = way.cut.min(way.sent);
+            let direction = self.links[link.slot as usize].direction_mut(side);
+            direction.cut = direction.cut.min(direction.sent);
             let number = draw(self.seed, Label::Notice, key, side as u64);
-            let hears = match how {
+            let is_notified = match how {
                 Cut::Reset => true,
                 Cut::Silent => false,
-                Cut::OneSide => told == side as u64,
+                Cut::OneSide => notified_side == side as u64,
             };
-            if hears {
+            if is_notified {
                 let after = between(number, Duration::ZERO, Duration::from_millis(200));
-                self.announce(now + after, link, side, CloseReason::Broken, queue);
+                self.send_close(now + after, link, side, CloseReason::Broken, queue);
             } else {
-                self.links[link.place as usize].way_mut(side).void = true;
+                self.links[link.slot as usize].direction_mut(side).close_lost = true;
             }
         }
     }
@@ -124,27 +126,28 @@ impl Network {
     /// Separates the nodes into groups. Nodes in no group reach all others. If `symmetric`, nothing
     /// passes between the groups. Otherwise nothing passes from the first group to the others.
     pub fn partition(&mut self, groups: &[Vec<usize>], symmetric: bool) {
-        self.obstacles.set_partition(groups, symmetric);
+        self.faults.set_partition(groups, symmetric);
     }
 
-    /// Nothing passes from one node to the other until [`Network::heal`].
+    /// Blocks all traffic from one node to the other until [`Network::heal`].
     pub fn block(&mut self, from: usize, to: usize) {
-        self.obstacles.block(from as u32, to as u32);
+        self.faults.block(from as u32, to as u32);
     }
 
-    /// Ends all partitions and blocks. The frames that they held up continue.
+    /// Heals all partitions and blocks, and releases the frames that they held back.
     pub fn heal(&mut self, now: Instant, queue: &mut Queue<Happening>) {
-        self.obstacles.heal();
+        self.faults.heal();
         self.release_all(now, queue);
     }
 
-    /// Ends every fault except pauses.
+    /// Heals every fault except pauses.
     pub fn clear(&mut self, now: Instant, queue: &mut Queue<Happening>) {
-        self.obstacles.clear();
+        self.faults.clear();
         self.release_all(now, queue);
     }
 
-    /// Stalls the open connections from one node to another, or lets them continue.
+    /// Stalls the open connections from one node to another, or clears the stall.
+    #[doc(alias = "stall")]
     pub fn clog(
         &mut self,
         now: Instant,
@@ -153,49 +156,50 @@ impl Network {
         on: bool,
         queue: &mut Queue<Happening>,
     ) {
-        self.obstacles.clog(from as u32, to as u32, on);
+        self.faults.clog(from as u32, to as u32, on);
         self.release_all(now, queue);
     }
 
     /// Limits the bytes per second of each connection from one node to another.
     pub fn slow(&mut self, from: usize, to: usize, bytes_per_second: Option<u64>) {
-        self.obstacles.slow(from as u32, to as u32, bytes_per_second);
+        self.faults.slow(from as u32, to as u32, bytes_per_second);
     }
 
     /// Limits the bandwidth from one node to another. A frame takes its length divided by the
     /// bandwidth, without an upper limit, and the frames of one connection wait for each other.
+    #[doc(alias = "limit bandwidth")]
     pub fn narrow(&mut self, from: usize, to: usize, bandwidth: Option<Bandwidth>) {
-        self.obstacles.narrow(from as u32, to as u32, bandwidth);
+        self.faults.narrow(from as u32, to as u32, bandwidth);
     }
 
-    /// Loses all dials to the node, or stops doing so.
+    /// Starts or stops silently dropping all dials to the node.
     pub fn black_hole(&mut self, node: usize, on: bool) {
-        self.obstacles.black_hole(node as u32, on);
+        self.faults.black_hole(node as u32, on);
     }
 
-    /// Refuses all dials to the node, or stops doing so.
+    /// Starts or stops refusing all dials to the node.
     pub fn refuse_dials(&mut self, node: usize, on: bool) {
-        self.obstacles.refuse(node as u32, on);
+        self.faults.refuse(node as u32, on);
     }
 
     /// Stops the node from reading its connections, or lets it read again.
     pub fn pause(&mut self, now: Instant, node: usize, on: bool, queue: &mut Queue<Happening>) {
-        self.obstacles.pause(node as u32, on);
+        self.faults.pause(node as u32, on);
         self.release_all(now, queue);
     }
 
-    /// Releases everything that was held up by a fault that has ended.
+    /// Releases the frames that healed faults were holding back.
     fn release_all(&mut self, now: Instant, queue: &mut Queue<Happening>) {
-        for place in 0..self.links.len() {
-            let found = &mut self.links[place];
-            let link = LinkRef { place: place as u32, generation: found.generation };
+        for slot in 0..self.links.len() {
+            let found = &mut self.links[slot];
+            let link = LinkRef { slot: slot as u32, generation: found.generation };
             for side in [Side::Dialler, Side::Listener] {
-                let found = &mut self.links[place];
-                if found.is_held(side) && !found.way_mut(side).releasing {
-                    found.way_mut(side).releasing = true;
+                let found = &mut self.links[slot];
+                if found.is_held(side) && !found.direction_mut(side).releasing {
+                    found.direction_mut(side).releasing = true;
                     let from = found.end(side).node;
                     let to = found.end(side.other()).node;
-                    let span = self.travel_time(link, from, to);
+                    let span = self.sample_latency(link, from, to);
                     queue.push(now + span, Happening::Net(Signal::Release(link, side)));
                 }
             }

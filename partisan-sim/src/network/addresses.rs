@@ -1,4 +1,4 @@
-//! Addresses of nodes: hosts that nodes exchanged, and a name that resolves to any live node.
+//! Node addresses: hosts that nodes have swapped, and a DNS name that resolves to any live node.
 
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_proto::{Address, Duration, Host};
@@ -16,9 +16,9 @@ pub fn cluster_address() -> Address {
     Address { host: Host::Name(CLUSTER_NAME.into()), port: FIRST_PORT }
 }
 
-/// The exchanged hosts. Node `n` has host `n` unless these maps say otherwise.
+/// Which node has which host. Node `n` has host `n` unless these maps say otherwise.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct HostMap {
     host_of: OrderedMap<u32, u32>,
     node_at: OrderedMap<u32, u32>,
     /// Pairs of a node and a host that it had before.
@@ -27,7 +27,7 @@ pub(super) struct Places {
     unlisted: OrderedSet<u32>,
 }
 
-impl Places {
+impl HostMap {
     pub(super) fn host(&self, node: u32) -> u32 {
         self.host_of.get(&node).copied().unwrap_or(node)
     }
@@ -47,44 +47,44 @@ impl Places {
 }
 
 impl Network {
-    /// Exchanges the addresses of two nodes. Both must be dead, since a machine keeps its address
+    /// Exchanges the addresses of two nodes. Both must be dead, because a machine keeps its address
     /// while it runs.
     pub fn swap_addresses(&mut self, a: usize, b: usize) {
-        self.places.swap(a as u32, b as u32);
-        let ports = (self.stations[a].port, self.stations[b].port);
-        (self.stations[a].port, self.stations[b].port) = (ports.1, ports.0);
+        self.hosts.swap(a as u32, b as u32);
+        let ports = (self.nodes[a].port, self.nodes[b].port);
+        (self.nodes[a].port, self.nodes[b].port) = (ports.1, ports.0);
     }
 
     /// The address at which the node listens.
     #[must_use]
     pub fn address(&self, node: usize) -> Address {
-        let host = self.places.host(node as u32);
-        Address { port: self.stations[node].port, ..address(host as usize) }
+        let host = self.hosts.host(node as u32);
+        Address { port: self.nodes[node].port, ..address(host as usize) }
     }
 
     /// The current host of a node, and all hosts that it had before.
     pub(crate) fn hosts(&self, node: usize) -> impl Iterator<Item = Host> + '_ {
         let node = node as u32;
-        let former = self.places.former.range((node, 0)..=(node, u32::MAX)).map(|(_, host)| *host);
-        former.chain([self.places.host(node)]).map(|host| address(host as usize).host)
+        let former = self.hosts.former.range((node, 0)..=(node, u32::MAX)).map(|(_, host)| *host);
+        former.chain([self.hosts.host(node)]).map(|host| address(host as usize).host)
     }
 
     /// Excludes this node from [`CLUSTER_NAME`].
     pub(crate) fn unlist(&mut self, node: usize) {
-        self.places.unlisted.insert(node as u32);
+        self.hosts.unlisted.insert(node as u32);
     }
 
-    /// The live nodes that [`CLUSTER_NAME`] stands for.
+    /// The live nodes that [`CLUSTER_NAME`] resolves to.
     pub(crate) fn named(&self) -> impl Iterator<Item = u32> {
-        let live = (0..).zip(&self.stations).filter(|(_, station)| station.alive);
-        live.map(|(node, _)| node).filter(|node| !self.places.unlisted.contains(node))
+        let live = (0..).zip(&self.nodes).filter(|(_, node_state)| node_state.alive);
+        live.map(|(node, _)| node).filter(|node| !self.hosts.unlisted.contains(node))
     }
 
-    /// The live node that a dial with this key reaches by [`CLUSTER_NAME`].
+    /// The live node that [`CLUSTER_NAME`] resolves to for a dial with this key.
     pub(super) fn any_live(&self, key: u64) -> Option<u32> {
         let count = self.named().count() as u64;
-        let place = scale(draw(self.seed, Label::Lookup, key, 0), count.max(1));
-        self.named().nth(place as usize)
+        let slot = scale(draw(self.seed, Label::Lookup, key, 0), count.max(1));
+        self.named().nth(slot as usize)
     }
 }
 
@@ -98,7 +98,7 @@ pub struct Bandwidth {
 }
 
 impl Bandwidth {
-    /// How long `size` bytes take while `sending` connections send.
+    /// The time to transmit `size` bytes while `sending` connections are transmitting.
     pub(super) fn span(self, size: u32, sending: u64) -> Duration {
         let share = if self.shared { sending.max(1) } else { 1 };
         let nanoseconds = u128::from(size) * 1_000_000_000 * u128::from(share);
