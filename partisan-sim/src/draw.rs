@@ -1,23 +1,23 @@
-//! Deterministic randomness: each choice is a hash of the seed and of the subject of the choice.
+//! Deterministic randomness: each random value is a hash of the seed and of what the value is for.
 //!
-//! The choices do not come from one shared stream of random numbers. Leaving out one fault or one
-//! node therefore changes no other choice, so failing runs can be shrunk.
+//! The values do not come from one shared generator. Removing one fault or one node therefore
+//! changes no other value, which makes it possible to shrink failing runs.
 
 use partisan_proto::{Duration, Seed};
 
-/// The subject of a choice. It is part of the hash.
+/// What a random value is for. It is hashed in, to separate the random streams.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
 pub enum Label {
-    /// How long a frame takes, or a packet that opens a connection.
+    /// The latency of a frame, or of a packet that opens a connection.
     Latency = 1,
     /// How many of the frames in flight survive a reset.
     PrefixLoss,
-    /// When an end of a connection notices that the connection is dead.
+    /// When one end of a connection detects that the connection is dead.
     Notice,
     /// The seed of a node.
     Node,
-    /// Which faults strike.
+    /// Which faults are injected.
     Faults,
     /// Which traffic and membership operations run.
     Work,
@@ -31,9 +31,9 @@ pub enum Label {
     Place,
     /// The events of a named scenario.
     Story,
-    /// How an application answers a question.
+    /// How an application responds to a query.
     Application,
-    /// When a process takes its next input.
+    /// When a process handles its next input.
     Process,
     /// The node that a name resolves to.
     Lookup,
@@ -41,7 +41,7 @@ pub enum Label {
     Specs,
 }
 
-/// The random number for the choice about `a` and `b` in the run with this `seed`.
+/// Returns the random number for `label` and the keys `a` and `b`, in the run with this `seed`.
 #[must_use]
 pub const fn draw(seed: u64, label: Label, a: u64, b: u64) -> u64 {
     mix(mix(mix(seed ^ label as u64) ^ a) ^ b)
@@ -56,7 +56,7 @@ pub const fn mix(number: u64) -> u64 {
     number ^ (number >> 31)
 }
 
-/// The seed of node `node` at its start number `start`.
+/// Returns the seed of `node` for its `start`-th start.
 #[must_use]
 pub fn node_seed(seed: u64, node: usize, start: u32) -> Seed {
     let mut out = [0; 32];
@@ -68,7 +68,7 @@ pub fn node_seed(seed: u64, node: usize, start: u32) -> Seed {
     out
 }
 
-/// A stream of random numbers about one subject, for plans that are made before a run.
+/// A sequential stream of random numbers, for plans that are generated before a run.
 #[derive(Clone, Debug)]
 pub struct Stream {
     base: u64,
@@ -76,13 +76,13 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// The stream about `subject`.
+    /// Creates the stream for `label` and `subject`.
     #[must_use]
     pub const fn new(seed: u64, label: Label, subject: u64) -> Self {
         Self { base: draw(seed, label, subject, 0), used: 0 }
     }
 
-    /// This stream without its next `count` numbers.
+    /// Skips the next `count` numbers.
     #[must_use]
     pub const fn after(mut self, count: u64) -> Self {
         self.used += count;
@@ -100,9 +100,9 @@ impl Stream {
         scale(self.next_u64(), bound as u64) as usize
     }
 
-    /// A duration from `least` to `most`.
-    pub fn span(&mut self, least: Duration, most: Duration) -> Duration {
-        between(self.next_u64(), least, most)
+    /// A uniformly random duration from `min` to `max`, inclusive.
+    pub fn span(&mut self, min: Duration, max: Duration) -> Duration {
+        between(self.next_u64(), min, max)
     }
 
     /// `true` with probability 1/`times`.
@@ -117,10 +117,10 @@ pub const fn scale(number: u64, bound: u64) -> u64 {
     ((number as u128 * bound as u128) >> 64) as u64
 }
 
-/// Maps a uniform `number` to a duration from `least` to `most`.
+/// Maps a uniform `number` to a duration from `min` to `max`, inclusive.
 #[must_use]
-pub fn between(number: u64, least: Duration, most: Duration) -> Duration {
-    let least = least.as_nanos() as u64;
-    let most = most.as_nanos() as u64;
-    Duration::from_nanos(least + scale(number, most.saturating_sub(least) + 1))
+pub fn between(number: u64, min: Duration, max: Duration) -> Duration {
+    let min = min.as_nanos() as u64;
+    let max = max.as_nanos() as u64;
+    Duration::from_nanos(min + scale(number, max.saturating_sub(min) + 1))
 }

@@ -1,11 +1,12 @@
-//! Tests a Partisan cluster in one process: in virtual time, with faults from a seed. One seed gives one
-//! run, identical to the bit. There are two simulators.
+//! Deterministic simulation testing for Partisan: runs a whole cluster in one process, in virtual
+//! time, with seeded fault injection. A seed always reproduces the same run, bit for bit. There are
+//! two simulators.
 //!
 //! # Test your service
 //!
-//! *The service simulator* ([`services`], with the cargo feature of that name) runs real nodes of
-//! `partisan-tokio`, and your ordinary async code on them. A sweep runs a test with many seeds, and
-//! shrinks a failure to the faults that matter.
+//! *The service simulator* ([`services`], behind the cargo feature of that name) runs real
+//! `partisan-tokio` nodes, and your ordinary async code on them. A sweep runs a test with many
+//! seeds, and shrinks a failure to the faults that cause it.
 //!
 //! ```
 //! # #[cfg(feature = "services")]
@@ -34,9 +35,9 @@
 //!
 //! # Test a protocol, or a large cluster
 //!
-//! *The protocol simulator* ([`World`]) performs the actions of the same [`partisan_proto::Node`]
-//! that runs on real networks. It runs state machines: actors, behaviors and managers. Hours of
-//! cluster time pass in seconds, and a cluster may have thousands of nodes.
+//! *The protocol simulator* ([`World`]) drives the same [`partisan_proto::Node`] that runs on real
+//! networks. It runs sans-IO state machines: actors, behaviors and managers. Hours of cluster time
+//! pass in seconds, and a cluster may have thousands of nodes.
 //!
 //! ```
 //! use partisan_proto::{ChannelId, Duration};
@@ -62,13 +63,13 @@
 //! assert_eq!(world.violations(), []);
 //! ```
 //!
-//! | to | use |
+//! | Task | Module |
 //! |---|---|
 //! | script a cluster | [`world`] |
 //! | set latency, cut links, drop or rewrite single frames | [`network`] |
-//! | sweep whole runs with faults and workloads | [`run`]; for your own overlay, [`CustomOverlay`] |
-//! | try every run of a small cluster, or of your own protocol | [`explore`] |
-//! | check rules, measure an overlay, draw a run | [`check`], [`measure`], [`picture`] |
+//! | sweep seeds with faults and workloads | [`run`]; for your own overlay, [`CustomOverlay`] |
+//! | model-check a small cluster, or your own protocol | [`explore`] |
+//! | check invariants, measure an overlay, draw a run | [`check`], [`measure`], [`picture`] |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
@@ -89,7 +90,7 @@ pub mod world;
 
 #[path = ""]
 pub mod showcase {
-    //! Whole applications and the experiments of papers, in the protocol simulator.
+    //! Sample applications and reproductions of published experiments, in the protocol simulator.
 
     pub mod applications;
     pub mod paper;
@@ -116,5 +117,5 @@ pub use run::{CustomOverlay, Report, Scenario};
 #[doc(inline)]
 pub use world::{Restart, Wire, World, WorldOptions};
 
-/// The protocol. Types in signatures of this crate that have no name here have one there.
+/// The protocol core. It defines the types in this crate's API that are not re-exported here.
 pub use partisan_proto;

@@ -1,4 +1,4 @@
-//! The paths of earlier releases: programs that name them keep compiling.
+//! Deprecated module paths, re-exported for backward compatibility.
 
 #[deprecated(note = "it is in `showcase`")]
 #[doc(hidden)]

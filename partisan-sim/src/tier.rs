@@ -11,15 +11,15 @@ use std::{env, thread};
 const VARIABLE: &str = "PARTISAN_TESTS";
 /// The environment variable that selects one seed of a sweep.
 pub(crate) const SEED: &str = "PARTISAN_SIM_SEED";
-/// The variables that change the run of a seed.
+/// The environment variables besides the seed that affect a run.
 const SIZE_VARIABLES: [&str; 3] = [VARIABLE, "PARTISAN_SIM_NODES", "PARTISAN_CHAT_NODES"];
-/// The quick tier runs one of this many seeds.
+/// The quick tier runs one in this many seeds.
 const SEED_RATIO: u64 = 20;
 
 /// Returns the value for the selected tier. The nightly tier gets `long`.
 ///
 /// # Panics
-/// If `PARTISAN_TESTS` names no tier, so that a typing error cannot shorten the tests.
+/// If `PARTISAN_TESTS` is not a valid tier, so that a typo cannot silently shorten the tests.
 pub fn pick<T>(quick: T, long: T) -> T {
     match env::var_os(VARIABLE) {
         None => quick,
@@ -42,7 +42,7 @@ pub fn seeds(seeds: Range<u64>) -> Range<u64> {
     pick(seeds.start..seeds.end.min(seeds.start.saturating_add(count)), seeds)
 }
 
-/// Returns the command that runs one seed of the present test again, with the same tier and sizes.
+/// Returns the command that reruns one seed of the current test, with the same tier and sizes.
 pub fn command_to_repeat(seed: u64) -> String {
     let set = SIZE_VARIABLES.into_iter().filter_map(|name| Some((name, env::var(name).ok()?)));
     let runs_ignored = env::args_os().any(|it| it == "--ignored" || it == "--include-ignored");

@@ -1,6 +1,5 @@
-//! Process groups under test. Their server is a part of `partisan-proto`
-//! ([`groups`](partisan_proto::processes::groups)); here are simulated users and the checker of its
-//! promises.
+//! The workload for process groups ([`groups`](partisan_proto::processes::groups) in
+//! `partisan-proto`): simulated users, and checks of the guarantees.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -21,25 +20,25 @@ use super::{Application, ask_all, broken, process, process_name, server_of};
 use crate::check::{Violation, ViolationKind, broadcast};
 use crate::world::World;
 
-/// The number of groups. There are few, so that many processes are in the same.
+/// The number of groups. There are few, so that many processes share each one.
 const GROUPS: u64 = 3;
-/// How long a user waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long nodes may take to know the same processes after all faults are healed. They give up
-/// nodes that they cannot reach after 180 s at the latest.
-const EQUAL: Duration = Duration::from_secs(200);
+/// How long a user waits for a reply.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long group membership may take to converge after all faults have healed. A node declares an
+/// unreachable node dead after at most 180 s.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(200);
 
 /// Process groups under test.
 #[derive(Debug, Default)]
 pub struct Trial(RefCell<Ledger>);
 
-/// What the users did.
+/// A record of the users' operations.
 #[derive(Debug, Default)]
 struct Ledger {
     /// The processes that joined, by group.
     joined: OrderedSet<(ProcessName, ProcessId)>,
-    /// Those whose last request was not answered.
-    unsure: OrderedSet<(ProcessName, ProcessId)>,
+    /// The entries whose last request has no reply, so that its outcome is unknown.
+    unacknowledged: OrderedSet<(ProcessName, ProcessId)>,
 }
 
 /// The name of the group server on each node.
@@ -62,18 +61,18 @@ impl Application for Trial {
         }));
     }
 
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let what = dice % 5;
-        let dice = dice / 5;
+    fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
+        let what = random % 5;
+        let random = random / 5;
         match what {
-            0 | 1 => self.join(world, node, dice),
-            2 => self.leave(world, node, dice),
-            3 => self.register(world, node, dice),
-            _ => self.look(world, node, &group(dice)),
+            0 | 1 => self.join(world, node, random),
+            2 => self.leave(world, node, random),
+            3 => self.register(world, node, random),
+            _ => self.check_local_members(world, node, &group(random)),
         }
     }
 
-    /// Each comparison takes at most two questions and three answers.
+    /// Each anti-entropy exchange takes at most two requests and three replies.
     fn frames_at_rest(&self, nodes: u64, seconds: u64) -> u64 {
         nodes * (seconds / 10 + 1) * 5
     }
@@ -82,8 +81,10 @@ impl Application for Trial {
         for node in world.live().collect::<Vec<_>>() {
             self.clone().join(world, node, node as u64);
         }
-        let end = world.now() + EQUAL;
-        while let Some((node, text)) = self.difference(world).or_else(|| disagreement(world)) {
+        let end = world.now() + CONVERGENCE_TIMEOUT;
+        while let Some((node, text)) =
+            self.find_group_divergence(world).or_else(|| find_name_conflict(world))
+        {
             if world.now() >= end {
                 let kind = ViolationKind::Undelivered;
                 return world.report(Violation::new(kind, world.now(), Some(node), text));
@@ -94,38 +95,41 @@ impl Application for Trial {
 }
 
 impl Trial {
-    /// Starts a process that joins a group. Some end by themselves.
-    fn join(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let group = group(dice);
-        let life = Duration::from_secs(dice / GROUPS % 20);
-        let life = (!dice.is_multiple_of(5)).then_some(life);
-        let Some(process) = world.spawn(node, Mayfly(life)) else { return };
-        self.ask(world, node, (group, process), true);
+    /// Starts a process that joins a group. Most of these processes exit after a while.
+    fn join(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
+        let group = group(random);
+        let lifetime = Duration::from_secs(random / GROUPS % 20);
+        let lifetime = (!random.is_multiple_of(5)).then_some(lifetime);
+        let Some(process) = world.spawn(node, IdleProcess(lifetime)) else { return };
+        let joins = true;
+        self.join_or_leave(world, node, (group, process), joins);
     }
 
-    /// Starts a process that registers a cluster name. Only the end of a run checks who has it.
-    fn register(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let life = (!dice.is_multiple_of(5)).then(|| Duration::from_secs(dice / GROUPS % 20));
-        let Some(process) = world.spawn(node, Mayfly(life)) else { return };
-        let call = GroupCall::Register(group(dice), process);
+    /// Starts a process that registers a cluster name. Only the final check verifies the holder.
+    fn register(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
+        let lifetime =
+            (!random.is_multiple_of(5)).then(|| Duration::from_secs(random / GROUPS % 20));
+        let Some(process) = world.spawn(node, IdleProcess(lifetime)) else { return };
+        let call = GroupCall::Register(group(random), process);
         let server = server_of::<GroupServer>(world, node, &server_name());
-        world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| match reply {
+        world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| match reply {
             Ok(GroupReply::Done | GroupReply::Taken(_)) | Err(_) => {}
             other => broken(world, node, format!("a registration got the reply {other:?}")),
         });
     }
 
-    fn leave(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
+    fn leave(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
         let id = world.hosts()[node].name().id();
         let ledger = self.0.borrow();
         let here: Vec<_> = ledger.joined.iter().filter(|(_, it)| it.node == id).cloned().collect();
         drop(ledger);
-        if let Some(entry) = here.get(dice as usize % here.len().max(1)) {
-            self.ask(world, node, entry.clone(), false);
+        if let Some(entry) = here.get(random as usize % here.len().max(1)) {
+            let joins = false;
+            self.join_or_leave(world, node, entry.clone(), joins);
         }
     }
 
-    fn ask(
+    fn join_or_leave(
         self: Rc<Self>,
         world: &mut World,
         node: usize,
@@ -137,35 +141,36 @@ impl Trial {
             true => GroupCall::Join(group, process),
             false => GroupCall::Leave(group, process),
         };
-        self.0.borrow_mut().unsure.insert(entry.clone());
+        self.0.borrow_mut().unacknowledged.insert(entry.clone());
         let server = server_of::<GroupServer>(world, node, &server_name());
-        world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| match reply {
+        world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| match reply {
             Ok(GroupReply::Done) => {
                 let mut ledger = self.0.borrow_mut();
-                ledger.unsure.remove(&entry);
+                ledger.unacknowledged.remove(&entry);
                 match joins {
                     true => _ = ledger.joined.insert(entry),
                     false => _ = ledger.joined.remove(&entry),
                 }
             }
-            // A process of an earlier start of the node.
+            // The process belongs to an earlier incarnation of the node.
             Ok(GroupReply::NotHere) if !joins => {}
             Err(_) => {}
             other => broken(world, node, format!("a join or leave got the reply {other:?}")),
         });
     }
 
-    /// Checks that a node knows its own processes at any time.
-    fn look(self: Rc<Self>, world: &mut World, node: usize, group: &ProcessName) {
+    /// Checks that a node's view of a group includes all its local members, even during faults.
+    fn check_local_members(self: Rc<Self>, world: &mut World, node: usize, group: &ProcessName) {
         let server = server_of::<GroupServer>(world, node, &server_name());
         let name = group.clone();
         let call = GroupCall::Processes(group.clone());
-        world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| {
+        world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| {
             let Ok(GroupReply::Processes(found)) = reply else { return };
             let ledger = self.0.borrow();
             let own = self.expected(world, &[node], &name);
             let missing = own.into_iter().find(|process| {
-                !found.contains(process) && !ledger.unsure.contains(&(name.clone(), *process))
+                !found.contains(process)
+                    && !ledger.unacknowledged.contains(&(name.clone(), *process))
             });
             drop(ledger);
             if let Some(process) = missing {
@@ -186,29 +191,29 @@ impl Trial {
         alive.filter(|process| ledger.joined.contains(&(group.clone(), *process))).collect()
     }
 
-    /// Finds a node that does not know the processes of all nodes that it can reach.
-    fn difference(&self, world: &mut World) -> Option<(usize, String)> {
+    /// Finds a node whose view of a group differs from the members in its connected component.
+    fn find_group_divergence(&self, world: &mut World) -> Option<(usize, String)> {
         for group in (0..GROUPS).map(group) {
             let call = GroupCall::Processes(group.clone());
-            let known = ask_all::<GroupServer>(world, &server_name(), &call, PATIENCE);
+            let known = ask_all::<GroupServer>(world, &server_name(), &call, CALL_TIMEOUT);
             let watched =
-                ask_all::<Watcher>(world, &process_name(WATCHER), &group.clone(), PATIENCE);
-            for part in broadcast::components(world) {
-                let expected = self.expected(world, &part, &group);
-                let unsure = |process: &ProcessId| {
-                    self.0.borrow().unsure.contains(&(group.clone(), *process))
+                ask_all::<Watcher>(world, &process_name(WATCHER), &group.clone(), CALL_TIMEOUT);
+            for component in broadcast::components(world) {
+                let expected = self.expected(world, &component, &group);
+                let unacknowledged = |process: &ProcessId| {
+                    self.0.borrow().unacknowledged.contains(&(group.clone(), *process))
                 };
-                let sure = |found: &[ProcessId]| -> OrderedSet<ProcessId> {
-                    found.iter().copied().filter(|process| !unsure(process)).collect()
+                let acknowledged = |found: &[ProcessId]| -> OrderedSet<ProcessId> {
+                    found.iter().copied().filter(|process| !unacknowledged(process)).collect()
                 };
                 let expected: OrderedSet<_> =
-                    expected.into_iter().filter(|process| !unsure(process)).collect();
-                for node in part {
+                    expected.into_iter().filter(|process| !unacknowledged(process)).collect();
+                for node in component {
                     let found = match known.get(&node) {
-                        Some(GroupReply::Processes(found)) => sure(found),
+                        Some(GroupReply::Processes(found)) => acknowledged(found),
                         other => return Some((node, format!("{group}: {other:?}"))),
                     };
-                    let watched = watched.get(&node).map(|found| sure(found));
+                    let watched = watched.get(&node).map(|found| acknowledged(found));
                     if found != expected || watched.as_ref() != Some(&expected) {
                         let text = format!(
                             "{group} has {expected:?}; the node knows {found:?}, and its watcher \
@@ -223,17 +228,17 @@ impl Trial {
     }
 }
 
-/// Finds a node that knows another holder of a cluster name than the first node that it can reach, or
-/// one that does not exist.
-fn disagreement(world: &mut World) -> Option<(usize, String)> {
+/// Finds a node that disagrees with the first node of its connected component on the holder of a
+/// cluster name, or that reports a holder that is not alive there.
+fn find_name_conflict(world: &mut World) -> Option<(usize, String)> {
     for name in (0..GROUPS).map(group) {
         let call = GroupCall::Whereis(name.clone());
-        let known = ask_all::<GroupServer>(world, &server_name(), &call, PATIENCE);
-        for part in broadcast::components(world) {
-            let alive = part.iter().flat_map(|node| world.processes(*node));
+        let known = ask_all::<GroupServer>(world, &server_name(), &call, CALL_TIMEOUT);
+        for component in broadcast::components(world) {
+            let alive = component.iter().flat_map(|node| world.processes(*node));
             let alive: OrderedSet<ProcessId> = alive.collect();
-            let first = part.first().and_then(|first| known.get(first));
-            for node in &part {
+            let first = component.first().and_then(|first| known.get(first));
+            for node in &component {
                 let wrong = match known.get(node) {
                     Some(GroupReply::Taken(holder)) => !alive.contains(holder),
                     other => other != Some(&GroupReply::Free),
@@ -248,14 +253,14 @@ fn disagreement(world: &mut World) -> Option<(usize, String)> {
     None
 }
 
-/// A process that does nothing, and may end after a while.
+/// A process that does nothing, and exits after the given time, if there is one.
 #[derive(Debug)]
-struct Mayfly(Option<Duration>);
+struct IdleProcess(Option<Duration>);
 
-impl Actor for Mayfly {
+impl Actor for IdleProcess {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        if let Some(life) = self.0 {
-            cx.send_after(life, cx.me(), Vec::new().into());
+        if let Some(lifetime) = self.0 {
+            cx.send_after(lifetime, cx.me(), Vec::new().into());
         }
     }
 
@@ -269,7 +274,7 @@ impl Actor for Mayfly {
 /// The name of the watcher on each node.
 const WATCHER: &str = "watcher";
 
-/// Follows the changes of all groups, and tells the processes that it knows.
+/// Watches all groups for changes, and replies to calls with the members that it has tracked.
 #[derive(Debug, Default)]
 struct Watcher {
     asked: Vec<(ProcessName, Pending<GroupReply>)>,

@@ -1,6 +1,5 @@
-//! Leases under test. Their server is a part of `partisan-proto`
-//! ([`leases`](partisan_proto::processes::leases)); here are processes that compete for them, and the
-//! checker of what is promised.
+//! The workload for leases ([`leases`](partisan_proto::processes::leases) in `partisan-proto`):
+//! processes that compete for leases, and checks of mutual exclusion and availability.
 
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,44 +18,44 @@ use crate::world::{World, node_name};
 
 /// The number of leases. There are few, so that many processes compete for each.
 const LEASES: u64 = 3;
-/// The length of a lease.
-const LENGTH: Duration = Duration::from_secs(4);
+/// The duration of a lease.
+const LEASE_DURATION: Duration = Duration::from_secs(4);
 /// The time between two steps of a holder.
-const STEP: Duration = Duration::from_millis(100);
-/// How long it may take to get a free lease after all faults are healed.
-const FREE: Duration = Duration::from_secs(30);
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// How long it may take to acquire a free lease after all faults have healed.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Leases under test.
 #[derive(Debug, Default)]
 pub struct Trial(Ledger);
 
-/// What the holders of all nodes did, in the order in which it happened.
+/// A record of the work of all lease holders, in global order.
 #[derive(Clone, Debug, Default)]
 struct Ledger(Arc<Mutex<Steps>>);
 
 #[derive(Debug, Default)]
 struct Steps {
-    /// The process that worked last under each lease.
+    /// The process that most recently worked under each lease.
     last: OrderedMap<ProcessName, ProcessId>,
-    /// Processes that others have followed.
-    past: OrderedSet<(ProcessName, ProcessId)>,
-    /// Describes two processes that worked at the same time.
-    wrong: Option<String>,
+    /// Former holders, which another holder has superseded.
+    superseded: OrderedSet<(ProcessName, ProcessId)>,
+    /// The first violation of mutual exclusion.
+    violation: Option<String>,
 }
 
 impl Ledger {
-    /// Notes that a process works under a lease.
+    /// Records that a process works under a lease, and checks that it has not been superseded.
     fn work(&self, lease: &ProcessName, process: ProcessId) {
         let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if steps.past.contains(&(lease.clone(), process)) {
+        if steps.superseded.contains(&(lease.clone(), process)) {
             let other = steps.last.get(lease).copied();
             let text = || format!("{process:?} works under {lease} after {other:?}");
-            steps.wrong.get_or_insert_with(text);
+            steps.violation.get_or_insert_with(text);
         }
         if let Some(before) = steps.last.insert(lease.clone(), process)
             && before != process
         {
-            steps.past.insert((lease.clone(), before));
+            steps.superseded.insert((lease.clone(), before));
         }
     }
 
@@ -65,8 +64,8 @@ impl Ledger {
         steps.last.values().any(|last| *last == process)
     }
 
-    fn wrong(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).wrong.take()
+    fn violation(&self) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).violation.take()
     }
 }
 
@@ -77,15 +76,15 @@ fn voters(nodes: usize) -> Vec<NodeName> {
 
 impl Application for Trial {
     fn install(self: Rc<Self>, world: &mut World, nodes: usize) {
-        let options = LeaseOptions::new(&voters(nodes)).length(LENGTH);
+        let options = LeaseOptions::new(&voters(nodes)).length(LEASE_DURATION);
         world.set_program(Rc::new(move |_, _| vec![Service::Leases(options.clone()).program()]));
     }
 
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let lease = process_name(&format!("lease-{}", dice % LEASES));
-        let steps = dice / LEASES % 100;
+    fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
+        let lease = process_name(&format!("lease-{}", random % LEASES));
+        let steps = random / LEASES % 100;
         world.spawn(node, Worker::new(lease, steps, &self.0));
-        self.judge(world);
+        self.report_violation(world);
     }
 
     fn settle(self: Rc<Self>, world: &mut World) {
@@ -96,7 +95,7 @@ impl Application for Trial {
                 let up = |voter: &&usize| **voter == node || world.is_connected(node, **voter);
                 2 * voters.iter().filter(up).count() > voters.len()
             };
-            let end = world.now() + FREE;
+            let end = world.now() + ACQUIRE_TIMEOUT;
             while reachable(world) && world.violations().is_empty() {
                 let lease = process_name(&format!("own-{node}"));
                 let worker = Worker::new(lease, 1, &self.0);
@@ -112,26 +111,26 @@ impl Application for Trial {
                 }
             }
         }
-        // The last holders end.
-        world.run_for(STEP * 100);
-        self.judge(world);
+        // Let the last holders finish.
+        world.run_for(STEP_INTERVAL * 100);
+        self.report_violation(world);
     }
 }
 
 impl Trial {
-    fn judge(&self, world: &mut World) {
-        if let Some(text) = self.0.wrong() {
+    fn report_violation(&self, world: &mut World) {
+        if let Some(text) = self.0.violation() {
             broken(world, 0, text);
         }
     }
 }
 
-/// A process that works under a lease for some steps, and then ends.
+/// A process that works under a lease for some steps, and then exits.
 #[derive(Debug)]
 struct Worker {
     lease: ProcessName,
     steps: u64,
-    asked: Option<Pending<LeaseReply>>,
+    pending: Option<Pending<LeaseReply>>,
     /// The process must not work after this time.
     until: Instant,
     ledger: Ledger,
@@ -139,12 +138,12 @@ struct Worker {
 
 impl Worker {
     fn new(lease: ProcessName, steps: u64, ledger: &Ledger) -> Self {
-        Self { lease, steps, asked: None, until: Instant::ZERO, ledger: ledger.clone() }
+        Self { lease, steps, pending: None, until: Instant::ZERO, ledger: ledger.clone() }
     }
 
     fn acquire(&mut self, cx: &mut ActorContext<'_>) {
         let acquire = LeaseCall::Acquire(self.lease.clone(), cx.me());
-        self.asked = LeaseServer::on(cx.me().node).call(cx, &acquire, Some(LENGTH)).ok();
+        self.pending = LeaseServer::on(cx.me().node).call(cx, &acquire, Some(LEASE_DURATION)).ok();
     }
 
     fn work(&mut self, cx: &mut ActorContext<'_>) {
@@ -156,7 +155,7 @@ impl Worker {
             return cx.end(ExitReason::Normal);
         }
         self.steps -= 1;
-        cx.send_after(STEP, cx.me(), Bytes::new());
+        cx.send_after(STEP_INTERVAL, cx.me(), Bytes::new());
     }
 }
 
@@ -167,7 +166,7 @@ impl Actor for Worker {
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         let Input::Signal(signal) = input else { return };
-        match self.asked.as_ref().and_then(|asked| asked.answer(&signal)) {
+        match self.pending.as_ref().and_then(|pending| pending.answer(&signal)) {
             Some(Ok(LeaseReply::Held(until))) => {
                 self.until = until;
                 self.work(cx);

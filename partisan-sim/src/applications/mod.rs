@@ -1,10 +1,13 @@
-//! Applications as workloads: a [`Scenario`](crate::Scenario) tests each with simulated users and faults.
+//! Applications as workloads: a [`Scenario`](crate::Scenario) tests each with simulated users and
+//! faults.
 //!
-//! An [`Application`] acts as the users of some servers, and checks what those promise. Implement it to test
-//! your own. [`groups`], [`leases`] and [`streams`] are the ones that test the services of `partisan-proto`.
+//! An [`Application`] simulates the users of some servers, and checks the servers' guarantees.
+//! Implement it to test your own. [`groups`], [`leases`] and [`streams`] test the services of
+//! `partisan-proto`.
 //!
-//! The workloads `actors`, `cache`, `chat`, `kv` and `router` test sample applications, which are documented
-//! only in their source. For what they do, use keyed servers, topics, leases and `BroadcastStore`.
+//! The workloads `actors`, `cache`, `chat`, `kv` and `router` test sample applications, which are
+//! documented only in their source. In your own code, use keyed servers, topics, leases and
+//! `BroadcastStore` instead.
 
 #[cfg_attr(not(api_check), doc(hidden))]
 pub mod actors;
@@ -39,11 +42,11 @@ use crate::check::{Violation, ViolationKind, broadcast};
 use crate::run::workload::Load;
 use crate::world::World;
 
-/// How long to wait for the replies when all servers are asked.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long to wait for the replies to a request to all servers.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-// The variants of `Load` are public API and name the applications. This method is the only way from
-// a scenario to them.
+// The variants of `Load` are public API and name the applications. This method is the only
+// dependency of scenarios on the applications themselves.
 impl Load {
     /// The application that the nodes run, if there is one.
     #[must_use]
@@ -99,8 +102,8 @@ pub fn ask_all<P: Protocol>(
     answers.take()
 }
 
-/// Waits until all servers with this name that can reach each other give the same reply. Reports a
-/// violation if they do not in time.
+/// Waits until, within each connected component, all servers with this name give the same reply.
+/// Reports a violation if they do not converge in time.
 pub fn agree<P: Protocol<Reply: PartialEq>>(
     world: &mut World,
     name: &ProcessName,
@@ -109,20 +112,25 @@ pub fn agree<P: Protocol<Reply: PartialEq>>(
 ) {
     let end = world.now() + within;
     while world.violations().is_empty() {
-        let replies = ask_all::<P>(world, name, call, PATIENCE);
-        let differ = |part: &Vec<usize>| {
-            let mut replies = part.iter().map(|node| replies.get(node));
+        let replies = ask_all::<P>(world, name, call, CALL_TIMEOUT);
+        let differ = |component: &Vec<usize>| {
+            let mut replies = component.iter().map(|node| replies.get(node));
             let first = replies.next().flatten();
-            !part.is_empty() && (first.is_none() || replies.any(|reply| reply != first))
+            !component.is_empty() && (first.is_none() || replies.any(|reply| reply != first))
         };
-        let parts = broadcast::components(world);
-        let Some(part) = parts.iter().find(|part| differ(part)) else {
+        let components = broadcast::components(world);
+        let Some(component) = components.iter().find(|component| differ(component)) else {
             return;
         };
         if world.now() >= end {
-            let text = format!("{part:?} differ after {within:?}: {replies:?}");
+            let text = format!("{component:?} differ after {within:?}: {replies:?}");
             let kind = ViolationKind::Undelivered;
-            return world.report(Violation::new(kind, world.now(), part.first().copied(), text));
+            return world.report(Violation::new(
+                kind,
+                world.now(),
+                component.first().copied(),
+                text,
+            ));
         }
         world.run_for(Duration::from_secs(1));
     }
@@ -139,12 +147,13 @@ fn handler_name(text: &str) -> HandlerName {
 }
 
 /// Configures that the application stores the messages of a handler.
-fn keep(config: &mut Config, handler: HandlerName) {
+fn use_application_store(config: &mut Config, handler: HandlerName) {
     let options = HandlerOptions { store: StoreConfig::Application, ..HandlerOptions::default() };
     config.broadcast.handlers.insert(handler, options);
 }
 
-/// Reports a broken promise.
+/// Reports that an application has violated one of its guarantees.
+#[doc(alias = "report_violation")]
 pub fn broken(world: &mut World, node: usize, text: String) {
     let kind = ViolationKind::Promise;
     world.report(Violation::new(kind, world.now(), Some(node), text));

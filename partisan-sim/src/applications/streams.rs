@@ -1,6 +1,5 @@
-//! Streams under test. They are a part of `partisan-proto`
-//! ([`streams`](partisan_proto::processes::streams)); here are processes that send data to depots on
-//! all nodes, and the checker of what streams promise.
+//! The workload for streams ([`streams`](partisan_proto::processes::streams) in `partisan-proto`):
+//! processes that stream data to an acceptor on each node, and checks of the guarantees.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -22,34 +21,34 @@ use super::{Application, broken, process, process_name};
 use crate::check::{Violation, ViolationKind};
 use crate::world::World;
 
-/// How long a sender waits for a depot to accept its stream.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long both sides may take to learn of the end of a stream after all faults are healed.
-const ENDED: Duration = Duration::from_secs(120);
+/// How long a sender waits for its stream to be accepted.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long both sides may take to detect the end of a stream after all faults have healed.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Streams under test.
 #[derive(Debug, Default)]
 pub struct Trial(Ledger);
 
-/// What became of all streams. The processes of all nodes write it.
+/// The outcomes of all streams, shared by the processes of all nodes.
 #[derive(Clone, Debug, Default)]
 struct Ledger(Arc<Mutex<OrderedMap<u64, Record>>>);
 
-/// What became of one stream.
+/// The outcome of one stream.
 #[derive(Debug, Default)]
 struct Record {
     sender: Option<ProcessId>,
     receiver: Option<ProcessId>,
     /// How the stream ended for its sender.
     sent: Option<Progress>,
-    /// How the stream ended for its receiver: with all of its bytes or not.
+    /// Whether the receiver got all bytes, once the stream has ended for it.
     received: Option<bool>,
-    /// The offset of the first byte that was not the right one.
+    /// The offset of the first corrupted byte.
     wrong: Option<u64>,
 }
 
 impl Ledger {
-    fn note<T>(&self, stream: u64, change: impl FnOnce(&mut Record) -> T) -> T {
+    fn update<T>(&self, stream: u64, change: impl FnOnce(&mut Record) -> T) -> T {
         let mut records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         change(records.entry(stream).or_default())
     }
@@ -66,21 +65,21 @@ impl Ledger {
 
 /// The header of a stream.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Order {
+struct StreamParams {
     stream: u64,
     length: u64,
     /// How long the receiver takes for each piece.
     pause: Duration,
 }
 
-impl Order {
-    /// Streams take turns with a narrow, the default and a wide window.
+impl StreamParams {
+    /// Consecutive streams cycle through a narrow, the default and a wide window.
     fn window(&self) -> StreamWindow {
         let pieces = [1, WINDOW, 4 * WINDOW][self.stream as usize % 3];
         StreamWindow::new(pieces * MAX_PIECE).expect("within the limits")
     }
 
-    /// The bytes of a piece. The longest streams have more pieces than their window.
+    /// The size of a piece in bytes, chosen so that the longest streams exceed their window.
     fn piece(&self) -> u64 {
         (40_000 / self.window().pieces() as u64).min(5_000)
     }
@@ -91,42 +90,44 @@ const fn byte(stream: u64, offset: u64) -> u8 {
     (stream ^ offset ^ (offset >> 8)) as u8
 }
 
-/// The name of the depot on each node.
-fn depot() -> ProcessName {
+/// The name of the acceptor on each node.
+fn acceptor_name() -> ProcessName {
     process_name("depot")
 }
 
 impl Application for Trial {
     fn install(self: Rc<Self>, world: &mut World, _: usize) {
         let ledger = self.0.clone();
-        world.set_program(Rc::new(move |_, _| vec![process(depot(), Depot(ledger.clone()))]));
+        world.set_program(Rc::new(move |_, _| {
+            vec![process(acceptor_name(), Acceptor(ledger.clone()))]
+        }));
     }
 
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let to = dice as usize % world.hosts().len();
-        let dice = dice / 64;
+    fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
+        let to = random as usize % world.hosts().len();
+        let random = random / 64;
         let id = world.hosts()[to].name().id();
-        let length = [0, 1, 3_000, 60_000][dice as usize % 4] + dice / 4 % 1_000;
-        let pause = Duration::from_millis([0, 0, 10, 500][dice as usize / 16 % 4]);
-        let quits = (dice / 64).is_multiple_of(5).then_some(length / 2);
-        self.begin(world, (node, id), (length, pause), quits);
+        let length = [0, 1, 3_000, 60_000][random as usize % 4] + random / 4 % 1_000;
+        let pause = Duration::from_millis([0, 0, 10, 500][random as usize / 16 % 4]);
+        let exit_offset = (random / 64).is_multiple_of(5).then_some(length / 2);
+        self.begin(world, (node, id), (length, pause), exit_offset);
     }
 
     fn settle(self: Rc<Self>, world: &mut World) {
-        self.await_ends(world);
+        self.await_completion(world);
         let live: Vec<usize> = world.live().collect();
         for (from, to) in live.iter().flat_map(|from| live.iter().map(|to| (*from, *to))) {
             if world.violations().is_empty() {
-                self.reach(world, from, to);
+                self.check_reachable(world, from, to);
             }
         }
     }
 }
 
 impl Trial {
-    /// Sends a stream between two connected nodes. Overlays may disconnect neighbors also at rest, so it
-    /// has some attempts.
-    fn reach(&self, world: &mut World, from: usize, to: usize) {
+    /// Checks that a stream between two connected nodes succeeds. It retries, because overlays may
+    /// disconnect neighbors even without faults.
+    fn check_reachable(&self, world: &mut World, from: usize, to: usize) {
         let mut end = None;
         for _ in 0..5 {
             if !world.is_connected(from, to) || !world.is_connected(to, from) {
@@ -134,8 +135,8 @@ impl Trial {
             }
             let id = world.hosts()[to].name().id();
             let stream = self.begin(world, (from, id), (50_000, Duration::ZERO), None);
-            self.await_ends(world);
-            end = self.0.note(stream, |record| record.sent.clone());
+            self.await_completion(world);
+            end = self.0.update(stream, |record| record.sent.clone());
             if end == Some(Progress::Confirmed) {
                 return;
             }
@@ -149,20 +150,26 @@ impl Trial {
         world: &mut World,
         (node, to): (usize, NodeId),
         (length, pause): (u64, Duration),
-        quits: Option<u64>,
+        exit_offset: Option<u64>,
     ) -> u64 {
-        let order = Order { stream: self.0.len(), length, pause };
+        let params = StreamParams { stream: self.0.len(), length, pause };
         let ledger = self.0.clone();
-        let sender =
-            Sender { order, to: (to, depot()).into(), sent: 0, quits, stream: None, ledger };
+        let sender = Sender {
+            params,
+            to: (to, acceptor_name()).into(),
+            sent: 0,
+            exit_offset,
+            stream: None,
+            ledger,
+        };
         let sender = world.spawn(node, sender);
-        self.0.note(order.stream, |record| record.sender = sender);
-        order.stream
+        self.0.update(params.stream, |record| record.sender = sender);
+        params.stream
     }
 
-    /// Waits until every live sender and receiver knows how its stream ended. Reports one that does not
-    /// learn it, and one that was told something false.
-    fn await_ends(&self, world: &mut World) {
+    /// Waits until every live sender and receiver knows the outcome of its stream. Reports a
+    /// violation on timeout, on corrupted data, or if an incomplete stream was confirmed.
+    fn await_completion(&self, world: &mut World) {
         let waits = |world: &World| {
             let alive = |process: Option<ProcessId>| {
                 let process = process?;
@@ -175,9 +182,9 @@ impl Trial {
                 sender.or(receiver).map(|node| (node, format!("stream {stream}: {record:?}")))
             })
         };
-        // New processes start only now.
+        // Let newly spawned processes start.
         world.run_for(Duration::from_secs(1));
-        let end = world.now() + ENDED;
+        let end = world.now() + COMPLETION_TIMEOUT;
         while let Some((node, text)) = waits(world) {
             if world.now() >= end {
                 let kind = ViolationKind::Undelivered;
@@ -185,12 +192,12 @@ impl Trial {
             }
             world.run_for(Duration::from_secs(1));
         }
-        let lie = self.0.find(|stream, record| {
+        let violation = self.0.find(|stream, record| {
             let confirmed = record.sent == Some(Progress::Confirmed);
-            let lie = record.wrong.is_some() || (confirmed && record.received != Some(true));
-            lie.then(|| format!("stream {stream}: {record:?}"))
+            let violation = record.wrong.is_some() || (confirmed && record.received != Some(true));
+            violation.then(|| format!("stream {stream}: {record:?}"))
         });
-        if let Some(text) = lie {
+        if let Some(text) = violation {
             broken(world, 0, text);
         }
     }
@@ -199,11 +206,11 @@ impl Trial {
 /// Sends one stream.
 #[derive(Debug)]
 struct Sender {
-    order: Order,
+    params: StreamParams,
     to: Target,
     sent: u64,
-    /// The offset at which this process ends without a word.
-    quits: Option<u64>,
+    /// The offset at which this process exits without closing the stream.
+    exit_offset: Option<u64>,
     stream: Option<OutgoingStream>,
     ledger: Ledger,
 }
@@ -213,12 +220,12 @@ impl Sender {
         while let Some(stream) = &mut self.stream
             && stream.room() > 0
         {
-            if self.quits.is_some_and(|offset| self.sent >= offset) {
+            if self.exit_offset.is_some_and(|offset| self.sent >= offset) {
                 return cx.end(ExitReason::Normal);
             }
-            let end = self.order.length.min(self.sent + self.order.piece());
+            let end = self.params.length.min(self.sent + self.params.piece());
             let data: Vec<u8> =
-                (self.sent..end).map(|offset| byte(self.order.stream, offset)).collect();
+                (self.sent..end).map(|offset| byte(self.params.stream, offset)).collect();
             let mut piece = Piece::default();
             self.sent += piece.add(&data) as u64;
             if stream.send(cx, piece).is_err() {
@@ -230,9 +237,10 @@ impl Sender {
 
 impl Actor for Sender {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        let header = write_whole(&self.order).expect("plain numbers can be written");
+        let header = write_whole(&self.params).expect("plain numbers can be written");
         let to = self.to.clone();
-        self.stream = Some(OutgoingStream::open(cx, to, &header, Lane::default(), Some(PATIENCE)));
+        self.stream =
+            Some(OutgoingStream::open(cx, to, &header, Lane::default(), Some(CALL_TIMEOUT)));
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
@@ -240,7 +248,7 @@ impl Actor for Sender {
         match stream.handle(cx, &signal) {
             Some(Progress::Continues) => self.fill(cx),
             Some(end) => {
-                self.ledger.note(self.order.stream, |record| record.sent = Some(end));
+                self.ledger.update(self.params.stream, |record| record.sent = Some(end));
                 cx.end(ExitReason::Normal);
             }
             None => {}
@@ -250,17 +258,23 @@ impl Actor for Sender {
 
 /// Starts a receiver for each stream.
 #[derive(Debug)]
-struct Depot(Ledger);
+struct Acceptor(Ledger);
 
-impl Actor for Depot {
+impl Actor for Acceptor {
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
         let Input::Request { reply_to, payload } = input else { return };
-        match opening_header(&payload).map(|header| read_whole::<Order>(&header)) {
-            Some(Ok(order)) => {
+        match opening_header(&payload).map(|header| read_whole::<StreamParams>(&header)) {
+            Some(Ok(params)) => {
                 let ledger = self.0.clone();
-                let held = VecDeque::new();
-                let receiver =
-                    Receiver { order, opening: reply_to, received: 0, stream: None, held, ledger };
+                let in_progress = VecDeque::new();
+                let receiver = Receiver {
+                    params,
+                    opening: reply_to,
+                    received: 0,
+                    stream: None,
+                    in_progress,
+                    ledger,
+                };
                 cx.spawn(Box::new(receiver));
             }
             _ => cx.reply(reply_to, Err(Failure::NotUnderstood)),
@@ -271,21 +285,22 @@ impl Actor for Depot {
 /// Receives one stream.
 #[derive(Debug)]
 struct Receiver {
-    order: Order,
+    params: StreamParams,
     opening: ReplyTo,
     received: u64,
     stream: Option<IncomingStream>,
-    /// The receipts of what this process still works on, and whether each is the last one.
-    held: VecDeque<(Receipt, bool)>,
+    /// The receipts of the pieces still being processed, each with whether it ends the stream.
+    in_progress: VecDeque<(Receipt, bool)>,
     ledger: Ledger,
 }
 
 impl Receiver {
     fn check(&mut self, bytes: &Bytes) {
         for got in bytes {
-            if *got != byte(self.order.stream, self.received) {
+            if *got != byte(self.params.stream, self.received) {
                 let offset = self.received;
-                self.ledger.note(self.order.stream, |record| *record.wrong.get_or_insert(offset));
+                self.ledger
+                    .update(self.params.stream, |record| *record.wrong.get_or_insert(offset));
             }
             self.received += 1;
         }
@@ -293,25 +308,25 @@ impl Receiver {
 
     fn on_timer(&mut self, cx: &mut ActorContext<'_>, input: &Input) {
         if let Input::Signal(Signal::Timer { .. }) = input
-            && let Some((receipt, is_last)) = self.held.pop_front()
+            && let Some((receipt, is_last)) = self.in_progress.pop_front()
         {
             receipt.give(cx);
             if is_last {
-                self.end(cx, self.received == self.order.length);
+                self.end(cx, self.received == self.params.length);
             }
         }
     }
 
     fn end(&self, cx: &mut ActorContext<'_>, whole: bool) {
-        self.ledger.note(self.order.stream, |record| record.received = Some(whole));
+        self.ledger.update(self.params.stream, |record| record.received = Some(whole));
         cx.end(ExitReason::Normal);
     }
 }
 
 impl Actor for Receiver {
     fn start(&mut self, cx: &mut ActorContext<'_>) {
-        self.stream = Some(IncomingStream::accept_with(cx, self.opening, self.order.window()));
-        self.ledger.note(self.order.stream, |record| record.receiver = Some(cx.me()));
+        self.stream = Some(IncomingStream::accept_with(cx, self.opening, self.params.window()));
+        self.ledger.update(self.params.stream, |record| record.receiver = Some(cx.me()));
     }
 
     fn handle(&mut self, cx: &mut ActorContext<'_>, input: Input) {
@@ -326,7 +341,7 @@ impl Actor for Receiver {
             Some(Arrival::Refused) => return,
             None => return self.on_timer(cx, &input),
         };
-        self.held.push_back((receipt, is_last));
-        cx.send_after(self.order.pause, cx.me(), Bytes::new());
+        self.in_progress.push_back((receipt, is_last));
+        cx.send_after(self.params.pause, cx.me(), Bytes::new());
     }
 }

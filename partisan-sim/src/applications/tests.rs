@@ -35,7 +35,7 @@ fn reply<S: GenServer>(server: &mut Server<S>, request: ReplyTo) -> Option<S::Re
     Some(ServerRef::<S>::read_reply(&reply.unwrap()).unwrap())
 }
 
-/// Sends a request that the server answers at once.
+/// Sends a request to which the server replies immediately.
 fn ask<S: GenServer>(server: &mut Server<S>, call: &S::Call) -> S::Reply {
     let request = request(server, call);
     reply(server, request).expect("the server answers at once")
@@ -82,7 +82,7 @@ fn answer<S: GenServer>(server: &mut Server<S>, number: u64, reply: &impl serde:
 }
 
 /// A process on another node.
-fn elsewhere(node: u64) -> ProcessId {
+fn remote_process(node: u64) -> ProcessId {
     ProcessId { node: NodeId::from_u64(node), birth: Incarnation(1), serial: Serial(1) }
 }
 
@@ -95,7 +95,7 @@ fn up(node: u64) -> Signal {
     Signal::NodeUp { instance: instance(node), spec: Arc::new(spec) }
 }
 
-mod the_store {
+mod store {
     use super::*;
 
     fn put(value: &str, copies: u8) -> KvCall {
@@ -111,10 +111,10 @@ mod the_store {
             panic!("it is stored");
         };
         assert_eq!((dot.writer, holders), (here.me(), vec![here.me()]));
-        let told = broadcasts(here.take_effects()).remove(0);
+        let broadcast_sent = broadcasts(here.take_effects()).remove(0);
         let mut there = start(Kv::new(Limits::default()));
-        let key = told.key.to_vec();
-        let payload = told.payload.to_vec();
+        let key = broadcast_sent.key.to_vec();
+        let payload = broadcast_sent.payload.to_vec();
         let mut about = |question| ask(&mut there, &KvCall::Store(question));
         let stale = |key: &[u8]| StoreQuestion::IsStale { key: key.to_vec() };
         assert_eq!(about(stale(&key)), KvReply::Store(StoreAnswer::Missing));
@@ -124,26 +124,26 @@ mod the_store {
         assert_eq!(about(stale(&key)), KvReply::Store(StoreAnswer::Stale));
         let fetched = about(StoreQuestion::Fetch { key });
         assert!(matches!(fetched, KvReply::Store(StoreAnswer::Found(_))), "{fetched:?}");
-        let spoilt = StoreQuestion::Merge { key: b"?".to_vec(), payload: b"?".to_vec() };
-        assert_eq!(about(spoilt), KvReply::Store(StoreAnswer::Invalid));
+        let corrupt = StoreQuestion::Merge { key: b"?".to_vec(), payload: b"?".to_vec() };
+        assert_eq!(about(corrupt), KvReply::Store(StoreAnswer::Invalid));
     }
 
     #[test]
-    fn a_write_waits_for_its_copies_until_a_deadline() {
+    fn a_write_waits_for_replica_acks_until_it_times_out() {
         let mut kv = start(Kv::new(Limits::default()));
         let first = request(&mut kv, &put("v", 3));
         let me = kv.me();
         let dot = Dot { writer: me, number: 1 };
         let held = |holder| KvCast::Held { key: b"k".to_vec(), dot, holder };
         for holder in [2, 2] {
-            cast(&mut kv, &held(elsewhere(holder)));
+            cast(&mut kv, &held(remote_process(holder)));
             assert_eq!(reply(&mut kv, first), None, "two copies");
         }
-        cast(&mut kv, &held(elsewhere(3)));
+        cast(&mut kv, &held(remote_process(3)));
         let Some(KvReply::Stored { holders, .. }) = reply(&mut kv, first) else {
             panic!("three copies");
         };
-        assert_eq!(holders, [me, elsewhere(2), elsewhere(3)]);
+        assert_eq!(holders, [me, remote_process(2), remote_process(3)]);
         let second = request(&mut kv, &put("w", 2));
         kv.advance(Duration::from_secs(4));
         let too_few = KvReply::Refused(Refusal::TooFewCopies { holders: vec![me] });
@@ -151,10 +151,10 @@ mod the_store {
     }
 
     #[test]
-    fn a_comparison_ends_with_an_empty_step_or_a_lost_connection() {
+    fn anti_entropy_ends_on_an_empty_step_or_a_lost_connection() {
         let mut kv = start(Kv::new(Limits::default()));
         let exchange = KvCall::Store(StoreQuestion::Exchange { peer: instance(2) });
-        let asked = request(&mut kv, &exchange);
+        let pending = request(&mut kv, &exchange);
         let number = calls(&kv.take_effects())[0];
         let mut other = start(Kv::new(Limits::default()));
         ask(&mut other, &put("v", 1));
@@ -163,12 +163,12 @@ mod the_store {
         answer(&mut kv, number, &step);
         let number = calls(&kv.take_effects())[0];
         answer(&mut kv, number, &KvReply::Step(Default::default()));
-        assert_eq!(reply(&mut kv, asked), Some(KvReply::Store(StoreAnswer::Done)));
-        let asked = request(&mut kv, &exchange);
+        assert_eq!(reply(&mut kv, pending), Some(KvReply::Store(StoreAnswer::Done)));
+        let pending = request(&mut kv, &exchange);
         let number = calls(&kv.take_effects())[0];
         let result = Err(no_connection());
         signal(&mut kv, Signal::Answer { number, result });
-        assert_eq!(reply(&mut kv, asked), Some(KvReply::Store(StoreAnswer::Failed)));
+        assert_eq!(reply(&mut kv, pending), Some(KvReply::Store(StoreAnswer::Failed)));
         assert_eq!(ask(&mut kv, &KvCall::Get(b"x".to_vec())), KvReply::Found(Object::default()));
     }
 }
@@ -177,7 +177,7 @@ fn no_connection() -> partisan_proto::types::CallError {
     partisan_proto::types::CallError::NoConnection
 }
 
-mod the_router {
+mod router {
     use super::*;
     use partisan_proto::ChannelId;
 
@@ -185,10 +185,10 @@ mod the_router {
         start(Router::new(ChannelId::DEFAULT))
     }
 
-    /// Node 2 reports that it wants these topics.
-    fn wanted(router: &mut Server<Router>, changes: u64, topics: &[&str]) {
+    /// Simulates node 2 announcing that it subscribes to these topics.
+    fn announce_topics(router: &mut Server<Router>, changes: u64, topics: &[&str]) {
         let topics = topics.iter().map(|topic| (*topic).to_owned()).collect();
-        cast(router, &RouterCast::Topics(elsewhere(2), changes, topics));
+        cast(router, &RouterCast::Topics(remote_process(2), changes, topics));
     }
 
     fn publish(router: &mut Server<Router>, topic: &str) -> RouterReply {
@@ -204,7 +204,7 @@ mod the_router {
     fn each_subscribed_node_gets_an_event_once_on_the_lane_of_its_session() {
         let mut router = router();
         signal(&mut router, up(2));
-        wanted(&mut router, 1, &["a"]);
+        announce_topics(&mut router, 1, &["a"]);
         assert_eq!(publish(&mut router, "a"), RouterReply::Published { number: 2, nodes: 1 });
         let first = sends(router.take_effects()).remove(0);
         assert_eq!((first.to, first.key.is_some()), (NodeId::from_u64(2), true));
@@ -221,18 +221,18 @@ mod the_router {
     fn a_router_requests_missed_changes_and_ignores_old_ones() {
         let mut router = router();
         signal(&mut router, up(2));
-        wanted(&mut router, 2, &["a"]);
-        wanted(&mut router, 1, &[]);
+        announce_topics(&mut router, 2, &["a"]);
+        announce_topics(&mut router, 1, &[]);
         assert_eq!(ask(&mut router, &RouterCall::Reach("a".into())), RouterReply::Reach(1));
         router.take_effects();
-        cast(&mut router, &RouterCast::Changes(elsewhere(2), 2));
+        cast(&mut router, &RouterCast::Changes(remote_process(2), 2));
         assert_eq!(sends(router.take_effects()).len(), 0);
-        cast(&mut router, &RouterCast::Changes(elsewhere(2), 3));
+        cast(&mut router, &RouterCast::Changes(remote_process(2), 3));
         assert_eq!(sends(router.take_effects()).len(), 1, "it asks for the topics");
     }
 
     #[test]
-    fn local_subscribers_get_events_until_they_end() {
+    fn local_subscribers_receive_events_until_they_exit() {
         let mut router = router();
         let subscriber = router.other();
         let subscribe = RouterCall::Subscribe("a".into(), subscriber);
@@ -263,20 +263,20 @@ mod the_router {
             RouterReply::Refused(refusal) => refusal,
             other => panic!("{other:?}"),
         };
-        let stranger = RouterCall::Subscribe("a".into(), elsewhere(9));
-        assert_eq!(refused(stranger), RouterRefusal::NotHere);
-        let long = RouterCall::Subscribe("a".repeat(256), elsewhere(9));
+        let remote_subscriber = RouterCall::Subscribe("a".into(), remote_process(9));
+        assert_eq!(refused(remote_subscriber), RouterRefusal::NotHere);
+        let long = RouterCall::Subscribe("a".repeat(256), remote_process(9));
         assert_eq!(refused(long), RouterRefusal::TopicTooLong);
-        let session = super::super::router::Session { router: elsewhere(9), number: 1 };
+        let session = super::super::router::Session { router: remote_process(9), number: 1 };
         let publish = RouterCall::Publish(session, "a".into(), vec![]);
         assert_eq!(refused(publish), RouterRefusal::NoSession);
     }
 }
 
-mod the_silo {
+mod silo {
     use super::*;
 
-    /// A silo of three voters, its own node among them, that has run long enough to vote.
+    /// A silo whose own node is one of three voters, and that has run long enough to vote.
     fn silo() -> Server<Silo<Counter>> {
         let voters = (1..=3).map(NodeId::from_u64).collect();
         let lease = Duration::from_secs(4);
@@ -292,16 +292,16 @@ mod the_silo {
     }
 
     #[test]
-    fn a_silo_serves_a_slot_with_more_than_half_of_the_votes() {
+    fn a_silo_serves_a_slot_with_a_quorum_of_votes() {
         let mut silo = silo();
-        let asked = request(&mut silo, &call());
+        let pending = request(&mut silo, &call());
         let votes = calls(&silo.take_effects());
         assert_eq!(votes.len(), 2, "the third vote is its own");
         answer(&mut silo, votes[1], &SiloReply::Granted);
         let effects = silo.take_effects();
         assert!(effects.iter().any(|effect| matches!(effect, Effect::Spawn { .. })), "{effects:?}");
         let task = Task::read(&sends(effects)[0].payload).unwrap();
-        assert_eq!((task.id.as_str(), task.caller.reply_to()), ("a", asked));
+        assert_eq!((task.id.as_str(), task.caller.reply_to()), ("a", pending));
         assert!(task.is_due(silo.now()));
         assert!(
             !task.is_due(silo.now() + Duration::from_secs(4)),
@@ -312,26 +312,26 @@ mod the_silo {
     #[test]
     fn a_silo_without_a_majority_does_not_serve() {
         let mut silo = silo();
-        let asked = request(&mut silo, &call());
+        let pending = request(&mut silo, &call());
         for number in calls(&silo.take_effects()) {
             signal(&mut silo, Signal::Answer { number, result: Err(no_connection()) });
         }
-        assert_eq!(reply(&mut silo, asked), Some(SiloReply::Unavailable));
+        assert_eq!(reply(&mut silo, pending), Some(SiloReply::Unavailable));
     }
 
     #[test]
     fn a_request_goes_to_the_silo_that_serves_the_slot() {
         let mut silo = silo();
-        let asked = request(&mut silo, &call());
+        let pending = request(&mut silo, &call());
         for number in calls(&silo.take_effects()) {
-            answer(&mut silo, number, &SiloReply::Denied(Some(elsewhere(3))));
+            answer(&mut silo, number, &SiloReply::Denied(Some(remote_process(3))));
         }
         let sent = sends(silo.take_effects());
         let to: Vec<_> = sent.iter().map(|send| send.to.as_u64()).collect();
         assert_eq!(to, [2, 3, 3], "both get their votes back, and one gets the request");
         assert!(sent[0].payload == sent[1].payload && sent[1].payload != sent[2].payload);
-        assert_eq!(reply(&mut silo, asked), None, "the other silo answers");
-        let mut free = |slot| ask(&mut silo, &SiloCall::Vote(slot, (elsewhere(2), 1)));
+        assert_eq!(reply(&mut silo, pending), None, "the other silo answers");
+        let mut free = |slot| ask(&mut silo, &SiloCall::Vote(slot, (remote_process(2), 1)));
         assert!(
             (0..SLOTS).all(|slot| free(slot) == SiloReply::Granted),
             "its own vote is free too"
@@ -339,7 +339,7 @@ mod the_silo {
     }
 
     #[test]
-    fn activations_end_when_the_lease_is_over() {
+    fn activations_stop_when_the_lease_expires() {
         let mut silo = silo();
         request(&mut silo, &call());
         let votes = calls(&silo.take_effects());
@@ -353,7 +353,7 @@ mod the_silo {
     }
 }
 
-mod the_room {
+mod room {
     use super::*;
 
     fn merge(room: &mut Server<Room>, line: &Line) -> ChatReply {
@@ -363,7 +363,7 @@ mod the_room {
     }
 
     fn line(writer: u64, number: u64, after: &Context, text: &str) -> Line {
-        let dot = Dot { writer: elsewhere(writer), number };
+        let dot = Dot { writer: remote_process(writer), number };
         Line { dot, after: after.clone(), nick: "x".into(), text: text.into() }
     }
 
@@ -375,7 +375,7 @@ mod the_room {
     }
 
     #[test]
-    fn a_line_waits_for_all_lines_that_precede_it() {
+    fn lines_are_shown_in_causal_order() {
         let mut room = start(Room::default());
         let question = line(2, 1, &Context::default(), "question");
         let mut after = Context::default();
@@ -396,7 +396,7 @@ mod the_room {
     fn a_new_line_is_shown_broadcast_and_sent_to_members() {
         let mut room = start(Room::default());
         let member = room.other();
-        assert_eq!(ask(&mut room, &ChatCall::Enter(elsewhere(9))), ChatReply::Refused);
+        assert_eq!(ask(&mut room, &ChatCall::Enter(remote_process(9))), ChatReply::Refused);
         assert_eq!(ask(&mut room, &ChatCall::Enter(member)), ChatReply::Lines(vec![]));
         room.take_effects();
         let long = ChatCall::Say("x".into(), "y".repeat(2_000));
@@ -404,23 +404,23 @@ mod the_room {
         let said = ask(&mut room, &ChatCall::Say("x".into(), "hello".into()));
         assert_eq!(said, ChatReply::Said(Dot { writer: room.me(), number: 1 }));
         let effects = room.take_effects();
-        let told = effects.iter().filter(|e| matches!(e, Effect::Broadcast(_))).count();
-        assert_eq!((told, sends(effects).len(), shown(&mut room).len()), (1, 1, 1));
+        let broadcast_sent = effects.iter().filter(|e| matches!(e, Effect::Broadcast(_))).count();
+        assert_eq!((broadcast_sent, sends(effects).len(), shown(&mut room).len()), (1, 1, 1));
     }
 
     #[test]
-    fn copies_exchange_missing_lines() {
+    fn replicas_exchange_missing_lines() {
         let mut here = start(Room::default());
         let mut there = start(Room::default());
         ask(&mut here, &ChatCall::Say("x".into(), "hello".into()));
         let exchange = ChatCall::Store(StoreQuestion::Exchange { peer: instance(2) });
-        let asked = request(&mut here, &exchange);
+        let pending = request(&mut here, &exchange);
         let number = calls(&here.take_effects())[0];
         let differs = ask(&mut there, &ChatCall::Compare(Context::default()));
         answer(&mut here, number, &differs);
         let effects = here.take_effects();
         let number = calls(&effects)[0];
         answer(&mut here, number, &ChatReply::Done);
-        assert_eq!(reply(&mut here, asked), Some(ChatReply::Store(StoreAnswer::Done)));
+        assert_eq!(reply(&mut here, pending), Some(ChatReply::Store(StoreAnswer::Done)));
     }
 }

@@ -1,18 +1,18 @@
-//! What can happen next in a state, and what follows from it.
+//! The transitions that are enabled in a state, and how to apply them.
 
 use super::machine::Machine;
 use super::state::{Lane, State};
 use super::steps::{Input, Steps};
 use super::{Fault, Order, Scope};
 
-/// One thing that can happen next.
+/// One enabled transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// A message arrives. The number is its place among those on their way.
+    /// A message arrives. The value is its index in [`State::in_flight`].
     Arrival(usize),
-    /// A timer fires. The number is its place among the timers.
+    /// A timer fires. The value is its index in [`State::timers`].
     Timer(usize),
-    /// A fault strikes: a message, a timer or a node.
+    /// A fault occurs. The value is the index of a message, a timer or a node, as the fault needs.
     Fault(Fault, usize),
 }
 
@@ -20,16 +20,16 @@ impl Choice {
     /// The node that takes the step.
     pub(super) fn node(self, state: &State) -> usize {
         match self {
-            Self::Timer(place) | Self::Fault(Fault::Delay, place) => {
-                state.timers[place].node as usize
+            Self::Timer(index) | Self::Fault(Fault::Delay, index) => {
+                state.timers[index].node as usize
             }
             Self::Fault(Fault::Crash | Fault::Restart, node) => node,
-            Self::Arrival(place) | Self::Fault(_, place) => state.flight[place].0.to(),
+            Self::Arrival(index) | Self::Fault(_, index) => state.in_flight[index].0.to(),
         }
     }
 }
 
-/// The choices in a state. Returns whether anything is left to happen without a fault.
+/// Collects the enabled choices of a state. Returns whether any of them is not a fault.
 pub(super) fn choices(state: &State, scope: &Scope, choices: &mut Vec<Choice>) -> bool {
     choices.clear();
     add_choices(state, scope, choices);
@@ -38,20 +38,20 @@ pub(super) fn choices(state: &State, scope: &Scope, choices: &mut Vec<Choice>) -
         let next = next_timers(state, scope);
         choices.splice(..0, (0..next).map(Choice::Timer));
     }
-    let goes_on = choices.iter().any(|choice| !matches!(choice, Choice::Fault(..)));
-    if goes_on && is_in_one_order(state, scope) {
+    let has_step = choices.iter().any(|choice| !matches!(choice, Choice::Fault(..)));
+    if has_step && is_outside_window(state, scope) {
         choices.truncate(1);
     }
-    goes_on
+    has_step
 }
 
-/// Whether the scope has only one order and no faults at this time.
-pub(super) fn is_in_one_order(state: &State, scope: &Scope) -> bool {
+/// Whether the state is outside the scope's exploration window: one order only, and no faults.
+pub(super) fn is_outside_window(state: &State, scope: &Scope) -> bool {
     let now = u128::from(state.now);
     now < scope.begin.as_nanos() || now >= scope.calm.as_nanos()
 }
 
-/// The choices for which no time has to pass.
+/// Appends the choices that are enabled without advancing the clock.
 pub(super) fn add_choices(state: &State, scope: &Scope, choices: &mut Vec<Choice>) {
     let before = choices.len();
     choices.extend(arrivals(state, scope).map(Choice::Arrival));
@@ -60,10 +60,11 @@ pub(super) fn add_choices(state: &State, scope: &Scope, choices: &mut Vec<Choice
     if scope.order == Order::Sending {
         choices.truncate(before + 1);
     }
-    // Where one order counts, only the node whose turn it is can fail, or any node between turns.
+    // With `Order::Sending`, only the node that takes the next step can crash or restart. If no
+    // step is pending, any node can.
     let turn = choices[before..].first().filter(|_| scope.order == Order::Sending);
     let turn = turn.map(|choice| choice.node(state));
-    if state.has_faults() && !is_in_one_order(state, scope) {
+    if state.has_fault_budget() && !is_outside_window(state, scope) {
         for fault in &scope.kinds {
             add_faults(state, scope, (*fault, turn), choices);
         }
@@ -76,8 +77,8 @@ fn add_faults(
     (fault, turn): (Fault, Option<usize>),
     choices: &mut Vec<Choice>,
 ) {
-    let mut add = |place| {
-        let choice = Choice::Fault(fault, place);
+    let mut add = |index| {
+        let choice = Choice::Fault(fault, index);
         if state.allows_fault(choice.node(state)) {
             choices.push(choice);
         }
@@ -86,15 +87,15 @@ fn add_faults(
     match fault {
         Fault::Loss | Fault::Duplicate => arrivals(state, scope).for_each(add),
         Fault::Overtaking => overtaking(state, scope).for_each(add),
-        // Without messages on their way, the next timers fire anyway.
-        Fault::Delay if state.flight.is_empty() => {}
+        // With no message in flight, the next timers fire anyway, so a delay adds nothing.
+        Fault::Delay if state.in_flight.is_empty() => {}
         Fault::Delay => (0..next_timers(state, scope)).for_each(add),
         Fault::Crash => nodes.filter(|node| state.is_up(*node)).for_each(&mut add),
         Fault::Restart => nodes.filter(|node| !state.is_up(*node)).for_each(&mut add),
     }
 }
 
-/// How many timers fire first, all at the same time.
+/// Returns how many timers share the earliest deadline, or 0 if it is beyond the scope's end.
 fn next_timers(state: &State, scope: &Scope) -> usize {
     let next = state.timers.first().filter(|due| u128::from(due.at) <= scope.end.as_nanos());
     next.map_or(0, |next| state.timers.partition_point(|due| due.at <= next.at))
@@ -102,40 +103,40 @@ fn next_timers(state: &State, scope: &Scope) -> usize {
 
 /// The messages that can arrive next without a fault.
 fn arrivals<'a>(state: &'a State, scope: &Scope) -> impl Iterator<Item = usize> + 'a {
-    let flight = &state.flight;
+    let in_flight = &state.in_flight;
     let order = scope.order;
-    let can_arrive = move |place: &usize| {
-        let message = flight[*place];
-        let mut earlier = earlier(state, *place, order);
+    let can_arrive = move |index: &usize| {
+        let message = in_flight[*index];
+        let mut earlier = earlier(state, *index, order);
         if order == Order::Any {
             !earlier.any(|other| other == message)
         } else {
             earlier.next().is_none()
         }
     };
-    (0..flight.len()).filter(can_arrive)
+    (0..in_flight.len()).filter(can_arrive)
 }
 
 /// The messages that can overtake earlier ones on other connections.
 fn overtaking<'a>(state: &'a State, scope: &Scope) -> impl Iterator<Item = usize> + 'a {
     let order = scope.order;
-    let can_overtake = move |place: &usize| {
-        let lane = state.flight[*place].0;
+    let can_overtake = move |index: &usize| {
+        let lane = state.in_flight[*index].0;
         let mut any = false;
-        let is_first = earlier(state, *place, order).inspect(|_| any = true).all(|m| m.0 != lane);
+        let is_first = earlier(state, *index, order).inspect(|_| any = true).all(|m| m.0 != lane);
         is_first && any
     };
-    (0..state.flight.len()).filter(can_overtake)
+    (0..state.in_flight.len()).filter(can_overtake)
 }
 
-/// The messages that the order has before the one at this place.
-fn earlier(state: &State, place: usize, order: Order) -> impl Iterator<Item = (Lane, u32)> + '_ {
-    let pair = state.flight[place].0.pair();
-    let earlier = state.flight[..place].iter().rev().copied();
+/// The in-flight messages that precede the one at `index` under `order`.
+fn earlier(state: &State, index: usize, order: Order) -> impl Iterator<Item = (Lane, u32)> + '_ {
+    let pair = state.in_flight[index].0.pair();
+    let earlier = state.in_flight[..index].iter().rev().copied();
     earlier.take_while(move |other| order == Order::Sending || other.0.pair() == pair)
 }
 
-/// Lets it happen. Returns the numbers of the node and of the effect, if a node took a step.
+/// Applies a choice. Returns the node and the index of the effect, if a node took a step.
 pub(super) fn perform<M: Machine>(
     state: &mut State,
     choice: Choice,
@@ -143,23 +144,23 @@ pub(super) fn perform<M: Machine>(
 ) -> Option<(usize, u32)> {
     let node = choice.node(state);
     if let Choice::Fault(..) = choice {
-        state.use_fault(node);
+        state.spend_fault(node);
     }
     let message = |(lane, message): (Lane, u32)| Input::Message(lane.from(), message);
     let input = match choice {
-        Choice::Arrival(place) | Choice::Fault(Fault::Overtaking, place) => {
-            message(state.flight.remove(place))
+        Choice::Arrival(index) | Choice::Fault(Fault::Overtaking, index) => {
+            message(state.in_flight.remove(index))
         }
-        Choice::Timer(place) | Choice::Fault(Fault::Delay, place) => {
-            let due = state.timers.remove(place);
+        Choice::Timer(index) | Choice::Fault(Fault::Delay, index) => {
+            let due = state.timers.remove(index);
             state.now = state.now.max(due.at);
             Input::Message(node, due.message)
         }
-        Choice::Fault(Fault::Duplicate, place) => message(state.flight[place]),
-        Choice::Fault(Fault::Loss, place) => {
-            let (lane, lost) = state.flight.remove(place);
+        Choice::Fault(Fault::Duplicate, index) => message(state.in_flight[index]),
+        Choice::Fault(Fault::Loss, index) => {
+            let (lane, lost) = state.in_flight.remove(index);
             let instead = steps.machine.instead_of(steps.messages.get(lost))?;
-            Input::Message(lane.from(), steps.messages.number(instead))
+            Input::Message(lane.from(), steps.messages.intern(instead))
         }
         Choice::Fault(Fault::Crash, _) => {
             state.up &= !(1 << node);

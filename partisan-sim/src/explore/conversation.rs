@@ -1,4 +1,4 @@
-//! A single run as text: each step of a node, with the messages that it gets and sends.
+//! A counterexample trace: each step of a node, with the messages that it receives and sends.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -8,7 +8,7 @@ use partisan_proto::types::ordered::OrderedMap;
 
 use super::choices::{Choice, perform};
 use super::machine::Machine;
-use super::search::{choice_at, first_states};
+use super::search::{choice_at, initial_states};
 use super::state::{Lane, State};
 use super::steps::Steps;
 use super::{Fault, Scope};
@@ -17,7 +17,7 @@ use crate::picture::{Message, Picture, Seen};
 /// One step of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moment {
-    /// The time. Messages take none.
+    /// The virtual time. Messages have no latency.
     pub at: Instant,
     /// The node that takes the step; for a lost message its receiver.
     pub node: usize,
@@ -31,17 +31,18 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// Whether a timer fires and the node sends nothing. [`Conversation`] does not print that.
+    /// Whether a timer fires and the node sends nothing. [`Conversation`] omits such steps.
     fn is_idle(&self) -> bool {
         let own = self.message.as_ref().is_some_and(|(from, _)| *from == self.node);
         own && self.fault.is_none() && self.sent.is_empty()
     }
 }
 
-/// A run that breaks a promise.
+/// A counterexample: the trace of a run that violates a property.
+#[doc(alias("trace", "counterexample"))]
 #[derive(Clone, Debug)]
 pub struct Conversation {
-    /// What is wrong at its end.
+    /// The violation at the end of the run.
     pub wrong: String,
     /// The steps, from [`Scope::begin`] on.
     pub moments: Vec<Moment>,
@@ -50,33 +51,33 @@ pub struct Conversation {
 }
 
 impl Conversation {
-    /// Repeats the run with this first state and these choices.
-    pub(super) fn repeat<M: Machine>(
+    /// Replays the run that starts in initial state `first` and takes the choices in `path`.
+    pub(super) fn replay<M: Machine>(
         machine: &M,
         scope: &Scope,
         (first, path): (u32, &[u32]),
         wrong: String,
     ) -> Self {
         let mut steps = Steps::new(machine, scope.order);
-        let mut state = first_states(scope, &mut steps).0.swap_remove(first as usize);
-        let mut writer = Writer::default();
-        let is_told = |state: &State| u128::from(state.now) >= scope.begin.as_nanos();
-        if is_told(&state) {
-            (0..machine.nodes()).for_each(|node| writer.note_start(node, &state, &steps));
+        let mut state = initial_states(scope, &mut steps).0.swap_remove(first as usize);
+        let mut builder = TraceBuilder::default();
+        let is_traced = |state: &State| u128::from(state.now) >= scope.begin.as_nanos();
+        if is_traced(&state) {
+            (0..machine.nodes()).for_each(|node| builder.record_start(node, &state, &steps));
         }
         for number in path {
             let choice = choice_at(&state, scope, *number);
             let message = message_of(&state, choice);
             let taken = perform(&mut state, choice, &mut steps);
-            if is_told(&state) {
-                writer.note(&state, choice, message, taken, &steps);
+            if is_traced(&state) {
+                builder.record_step(&state, choice, message, taken, &steps);
             }
         }
-        let Writer { moments, seen, .. } = writer;
+        let TraceBuilder { moments, seen, .. } = builder;
         Self { wrong, moments, seen, nodes: machine.nodes() }
     }
 
-    /// How many faults the run needs.
+    /// The number of faults in the run.
     #[must_use]
     pub fn faults(&self) -> usize {
         self.moments.iter().filter(|moment| moment.fault.is_some()).count()
@@ -127,25 +128,25 @@ impl fmt::Display for Moment {
     }
 }
 
-/// Notes a run while it is repeated.
+/// Builds the trace while a run is replayed.
 #[derive(Default)]
-struct Writer {
+struct TraceBuilder {
     moments: Vec<Moment>,
     seen: Seen,
-    /// The messages on their way, with their places in the record.
-    under_way: OrderedMap<(Lane, u32), VecDeque<usize>>,
+    /// The messages in flight, with their indexes in `seen.messages`.
+    in_flight: OrderedMap<(Lane, u32), VecDeque<usize>>,
 }
 
-impl Writer {
-    fn note_start<M: Machine>(&mut self, node: usize, state: &State, steps: &Steps<'_, M>) {
-        let flight = state.flight.iter().filter(|(lane, _)| lane.from() == node);
-        let sent: Vec<_> = flight.copied().collect();
+impl TraceBuilder {
+    fn record_start<M: Machine>(&mut self, node: usize, state: &State, steps: &Steps<'_, M>) {
+        let in_flight = state.in_flight.iter().filter(|(lane, _)| lane.from() == node);
+        let sent: Vec<_> = in_flight.copied().collect();
         let moment = Moment { at: Instant::ZERO, node, fault: None, message: None, sent: vec![] };
         self.seen.lives.push((node, self.time(), false));
         self.push(moment, &sent, steps);
     }
 
-    fn note<M: Machine>(
+    fn record_step<M: Machine>(
         &mut self,
         state: &State,
         choice: Choice,
@@ -158,22 +159,22 @@ impl Writer {
         let node = node.unwrap_or_default();
         let now = self.time();
         if let Some(message) = message
-            && let Some(places) = self.under_way.get_mut(&message)
-            && let Some(place) = places.front().copied()
+            && let Some(indexes) = self.in_flight.get_mut(&message)
+            && let Some(index) = indexes.front().copied()
         {
             if fault != Some(Fault::Loss) {
-                self.seen.messages[place].arrived = Some((node, now));
+                self.seen.messages[index].arrived = Some((node, now));
             }
             if fault != Some(Fault::Duplicate) {
-                places.pop_front();
+                indexes.pop_front();
             }
         }
         if let Some(Fault::Crash | Fault::Restart) = fault {
             self.seen.lives.push((node, now, fault == Some(Fault::Crash)));
         }
-        let told = message.map(|(lane, message)| (lane.from(), name(steps, message)));
+        let received = message.map(|(lane, message)| (lane.from(), name(steps, message)));
         let at = Instant::from_nanos(state.now);
-        let moment = Moment { at, node, fault, message: told, sent: Vec::new() };
+        let moment = Moment { at, node, fault, message: received, sent: Vec::new() };
         let sent = taken.map(|(_, effect)| &steps.effect(effect).sent[..]).unwrap_or_default();
         self.push(moment, sent, steps);
     }
@@ -182,8 +183,8 @@ impl Writer {
         let now = self.time();
         let names = sent.iter().map(|(lane, message)| (lane.to(), name(steps, *message))).collect();
         for (lane, message) in sent {
-            let place = self.seen.messages.len();
-            self.under_way.entry((*lane, *message)).or_default().push_back(place);
+            let index = self.seen.messages.len();
+            self.in_flight.entry((*lane, *message)).or_default().push_back(index);
             let name = name(steps, *message);
             self.seen.messages.push(Message { from: lane.from(), sent: now, arrived: None, name });
         }
@@ -203,12 +204,12 @@ fn name<M: Machine>(steps: &Steps<'_, M>, message: u32) -> String {
 /// The message that a choice concerns, and its lane. A timer's message comes from the node itself.
 fn message_of(state: &State, choice: Choice) -> Option<(Lane, u32)> {
     match choice {
-        Choice::Arrival(place)
-        | Choice::Fault(Fault::Loss | Fault::Duplicate | Fault::Overtaking, place) => {
-            Some(state.flight[place])
+        Choice::Arrival(index)
+        | Choice::Fault(Fault::Loss | Fault::Duplicate | Fault::Overtaking, index) => {
+            Some(state.in_flight[index])
         }
-        Choice::Timer(place) | Choice::Fault(Fault::Delay, place) => {
-            let due = state.timers[place];
+        Choice::Timer(index) | Choice::Fault(Fault::Delay, index) => {
+            let due = state.timers[index];
             Some((Lane::new(due.node as usize, due.node as usize, 0), due.message))
         }
         Choice::Fault(Fault::Crash | Fault::Restart, _) => None,

@@ -1,11 +1,13 @@
-//! Finds nodes that may go first, since their next steps do not depend on what the others do before.
+//! Partial-order reduction with persistent sets (Godefroid 1996).
 //!
-//! The steps of two nodes can be swapped: each changes its own node, takes from the front of a queue
-//! to it, and appends to others. So the order matters only where a node could take either of two
-//! messages. Let a set of nodes have a message on every way on which the others could send it one
-//! before it acts. Then whatever the others do, it has the same choices, and to try only these misses
-//! no run, up to the order of independent steps. In the theory of partial-order reduction they are a
-//! persistent set (Godefroid 1996).
+//! Steps of different nodes commute, because a step only changes its own node, pops one of that
+//! node's incoming queues, and appends to other queues. Order matters only if a node could receive
+//! either of two messages first.
+//!
+//! Consider a set of nodes in which every incoming queue that the other nodes could append to,
+//! before the set takes a step, is already nonempty. Whatever the others do, the set has the same
+//! choices. Exploring only those choices therefore misses no run, up to the order of independent
+//! steps: they are a persistent set.
 
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
@@ -16,23 +18,23 @@ use super::machine::Machine;
 use super::state::{MAX_NODES, State};
 use super::steps::Steps;
 
-/// How many states of the other nodes to look at. Beyond, the node counts as dependent.
-const MAX_LOOK: usize = 256;
+/// The maximum number of states of the other nodes to search. Beyond it, a set counts as dependent.
+const MAX_LOOKAHEAD_STATES: usize = 256;
 
-/// The known answers, by what they depend on.
+/// Memoizes independence checks, keyed by a hash of the part of the state that they depend on.
 #[derive(Debug, Default)]
 pub(super) struct Independence {
     known: HashMap<u64, bool, FixedState>,
 }
 
 impl Independence {
-    /// What the known answers take.
+    /// The approximate memory use of the cache, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.known.capacity() * 17
     }
 
-    /// The nodes whose choices to try, one bit for each: those that may go first, or all.
-    pub(super) fn first<M: Machine>(
+    /// Returns the bit set of nodes whose choices to explore: a persistent set, or else all nodes.
+    pub(super) fn persistent_set<M: Machine>(
         &mut self,
         state: &State,
         scope: &Scope,
@@ -53,13 +55,14 @@ impl Independence {
             .filter(|set| set & !active == 0 && *set != active && set & can_step != 0)
             .map(|set| (members(set).map(|node| count[node]).sum(), set))
             .collect();
-        // The fewest choices leave the fewest states.
+        // Prefer the set with the fewest choices, because it yields the fewest successor states.
         sets.sort_unstable();
-        let first = sets.into_iter().find(|(_, set)| self.ask(state, *set, scope, steps));
+        let first =
+            sets.into_iter().find(|(_, set)| self.is_independent(state, *set, scope, steps));
         first.map_or(u32::MAX, |(_, set)| set)
     }
 
-    fn ask<M: Machine>(
+    fn is_independent<M: Machine>(
         &mut self,
         state: &State,
         set: u32,
@@ -67,13 +70,13 @@ impl Independence {
         steps: &mut Steps<'_, M>,
     ) -> bool {
         let mut others = state.clone();
-        let known = without(&mut others, set);
+        let known = remove_inputs(&mut others, set);
         members(set).for_each(|node| others.nodes[node] = 0);
         let key = others.hash() ^ crate::draw::mix(known ^ u64::from(set) << 56);
         if let Some(answer) = self.known.get(&key) {
             return *answer;
         }
-        let answer = !can_get_more(others, set, known, scope, steps);
+        let answer = !can_receive_from_new_sender(others, set, known, scope, steps);
         self.known.insert(key, answer);
         answer
     }
@@ -83,24 +86,24 @@ fn members(set: u32) -> impl Iterator<Item = usize> {
     (0..MAX_NODES).filter(move |node| set >> node & 1 == 1)
 }
 
-/// Takes away what a set of nodes could do. Returns the pairs of nodes with a message for the set on
-/// its way, one bit for each pair.
-fn without(state: &mut State, set: u32) -> u64 {
+/// Removes the incoming messages, timers and fault budget of the nodes in `set`. Returns one bit
+/// for each (receiver, sender) pair whose messages were removed.
+fn remove_inputs(state: &mut State, set: u32) -> u64 {
     let is_in = |node: usize| set >> node & 1 == 1;
     let mut pairs = 0;
-    state.flight.retain(|(lane, _)| {
+    state.in_flight.retain(|(lane, _)| {
         if is_in(lane.to()) {
             pairs |= 1 << (lane.to() * MAX_NODES + lane.from());
         }
         !is_in(lane.to())
     });
     state.timers.retain(|due| !is_in(due.node as usize));
-    members(set).for_each(|node| state.take_faults_of(node));
+    members(set).for_each(|node| state.clear_fault_budget(node));
     pairs
 }
 
-/// Whether the set could get a message on another way before it acts.
-fn can_get_more<M: Machine>(
+/// Whether the other nodes can send to `set` over a (receiver, sender) pair that is not in `known`.
+fn can_receive_from_new_sender<M: Machine>(
     others: State,
     set: u32,
     known: u64,
@@ -108,21 +111,21 @@ fn can_get_more<M: Machine>(
     steps: &mut Steps<'_, M>,
 ) -> bool {
     let mut seen: HashSet<u64, FixedState> = HashSet::default();
-    let mut waiting = vec![others];
+    let mut stack = vec![others];
     let mut choices = Vec::new();
-    while let Some(state) = waiting.pop() {
+    while let Some(state) = stack.pop() {
         add_choices(&state, scope, &mut choices);
         for choice in choices.drain(..) {
             let mut next = state.clone();
             perform(&mut next, choice, steps);
-            if without(&mut next, set) & !known != 0 {
+            if remove_inputs(&mut next, set) & !known != 0 {
                 return true;
             }
             if seen.insert(next.hash()) {
-                waiting.push(next);
+                stack.push(next);
             }
         }
-        if seen.len() > MAX_LOOK {
+        if seen.len() > MAX_LOOKAHEAD_STATES {
             return true;
         }
     }

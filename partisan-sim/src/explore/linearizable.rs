@@ -1,13 +1,13 @@
-//! Whether a store did what one register would have done: linearizability (Herlihy and Wing 1990).
+//! A linearizability checker for a single register (Herlihy and Wing 1990).
 
 use std::collections::HashSet;
 
 use partisan_proto::Instant;
 
-/// The greatest number of operations in a history.
+/// The maximum number of operations in a history.
 const MAX_OPERATIONS: usize = 64;
 
-/// What a client did with a register that first holds 0.
+/// A client's access to a register whose initial value is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Access {
     /// It wrote this value.
@@ -19,18 +19,18 @@ pub enum Access {
 /// An operation of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Operation {
-    /// When the client asked.
+    /// The invocation time.
+    #[doc(alias = "invoked")]
     pub asked: Instant,
-    /// When it got the answer. A write without an answer may have an effect at any later time, or
-    /// none.
+    /// The response time. A write without a response may take effect at any later time, or never.
     pub answered: Option<Instant>,
-    /// What it did.
+    /// The read or write.
     pub access: Access,
 }
 
-/// Whether the operations have an order that explains every answer, in which each operation takes
-/// effect between its question and its answer. Searches the orders as Wing and Gong (1993) do, and
-/// tries no combination of operations and value twice.
+/// Whether the history is linearizable: some order of the operations explains every response, and
+/// each operation takes effect between its invocation and its response. Uses the search of Wing and
+/// Gong (1993), and memoizes each pair of linearized operations and register value.
 ///
 /// # Panics
 /// If there are more than 64 operations.
@@ -38,27 +38,27 @@ pub struct Operation {
 pub fn is_linearizable(history: &[Operation]) -> bool {
     assert!(history.len() <= MAX_OPERATIONS, "at most {MAX_OPERATIONS} operations");
     let answered = history.iter().enumerate().filter(|(_, one)| one.answered.is_some());
-    let needed = answered.fold(0u64, |all, (place, _)| all | 1 << place);
-    let mut waiting = vec![(0u64, 0u64)];
+    let needed = answered.fold(0u64, |all, (index, _)| all | 1 << index);
+    let mut stack = vec![(0u64, 0u64)];
     let mut seen = HashSet::new();
-    while let Some((done, value)) = waiting.pop() {
+    while let Some((done, value)) = stack.pop() {
         if done & needed == needed {
             return true;
         }
-        let is_left = |place: usize| done >> place & 1 == 0;
-        let left = || history.iter().enumerate().filter(|(place, _)| is_left(*place));
-        // An operation that was answered before another was asked comes first.
+        let is_left = |index: usize| done >> index & 1 == 0;
+        let left = || history.iter().enumerate().filter(|(index, _)| is_left(*index));
+        // Real-time order: an operation that completed before another was invoked comes first.
         let first_answer = left().filter_map(|(_, one)| one.answered).min();
-        for (place, operation) in left() {
+        for (index, operation) in left() {
             let after = match operation.access {
                 Access::Write(written) => written,
                 Access::Read(read) if read == value => value,
                 Access::Read(_) => continue,
             };
             let is_late = first_answer.is_some_and(|first| first < operation.asked);
-            let next = (done | 1 << place, after);
+            let next = (done | 1 << index, after);
             if !is_late && seen.insert(next) {
-                waiting.push(next);
+                stack.push(next);
             }
         }
     }
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_was_read_does_not_vanish() {
+    fn a_stale_read_after_a_newer_read_is_not_linearizable() {
         let write = operation(1, 9, Access::Write(5));
         let new = operation(2, 3, Access::Read(5));
         let old = operation(4, 5, Access::Read(0));
@@ -86,13 +86,13 @@ mod tests {
         assert!(is_linearizable(&[unanswered, old]) && !is_linearizable(&[unanswered, new, old]));
     }
 
-    /// Tries every order of the operations, and every choice of writes that had no effect.
-    fn by_force(history: &[Operation], left: &mut Vec<usize>, value: u64) -> bool {
-        if left.iter().all(|place| history[*place].answered.is_none()) {
+    /// The reference: tries every order of operations, and every choice of writes without effect.
+    fn brute_force(history: &[Operation], left: &mut Vec<usize>, value: u64) -> bool {
+        if left.iter().all(|index| history[*index].answered.is_none()) {
             return true;
         }
-        (0..left.len()).any(|place| {
-            let one = history[left[place]];
+        (0..left.len()).any(|index| {
+            let one = history[left[index]];
             let overdue =
                 left.iter().any(|o| history[*o].answered.is_some_and(|at| at < one.asked));
             let after = match one.access {
@@ -100,18 +100,18 @@ mod tests {
                 Access::Read(read) if read == value => value,
                 Access::Read(_) => return false,
             };
-            let number = left.remove(place);
-            let good = !overdue && by_force(history, left, after);
-            left.insert(place, number);
+            let number = left.remove(index);
+            let good = !overdue && brute_force(history, left, after);
+            left.insert(index, number);
             good
         })
     }
 
     #[test]
-    fn the_search_agrees_with_every_order_tried() {
+    fn the_search_agrees_with_brute_force() {
         let mut good = 0;
         for seed in 0..2_000u64 {
-            let draw = |place: u64, bound: u64| mix(seed << 8 | place) % bound;
+            let draw = |index: u64, bound: u64| mix(seed << 8 | index) % bound;
             let operations = (0..5).map(|number| {
                 let asked = draw(4 * number, 8);
                 let lasts = draw(4 * number + 1, 5);
@@ -121,7 +121,7 @@ mod tests {
                 operation(asked, if lasts == 0 && writes { 0 } else { asked + lasts + 1 }, access)
             });
             let history: Vec<_> = operations.collect();
-            let expected = by_force(&history, &mut (0..5).collect(), 0);
+            let expected = brute_force(&history, &mut (0..5).collect(), 0);
             assert_eq!(is_linearizable(&history), expected, "{history:?}");
             good += u32::from(expected);
         }

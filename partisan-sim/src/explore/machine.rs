@@ -13,7 +13,7 @@ use partisan_proto::{Duration, Instant};
 /// ```
 /// use partisan_sim::explore::{Fault, Machine, Nodes, Output, Scope, explore};
 ///
-/// /// Node 0 sends everybody a word, once.
+/// /// Node 0 sends one message to every other node, without retries.
 /// struct DirectMail;
 ///
 /// impl Machine for DirectMail {
@@ -50,16 +50,16 @@ use partisan_proto::{Duration, Instant};
 pub trait Machine {
     /// The state of one node.
     type Node: Clone + Eq + Hash;
-    /// What nodes send each other, and what their timers bring them.
+    /// The messages that nodes send each other, and that their timers deliver.
     type Message: Clone + Eq + Hash + Debug;
 
     /// How many nodes there are: 1 to 7.
     fn nodes(&self) -> usize;
 
-    /// A node starts.
+    /// Returns the initial state of a node.
     fn start(&self, out: &mut Output<Self::Message>) -> Self::Node;
 
-    /// A message arrives. `from` is the node itself if one of its timers brings the message.
+    /// Handles a message. `from` is the node itself if one of its timers delivers the message.
     fn on_message(
         &self,
         node: &mut Self::Node,
@@ -68,17 +68,17 @@ pub trait Machine {
         out: &mut Output<Self::Message>,
     );
 
-    /// A node crashed. Its timers are gone. What `out` sends is what the others notice: nothing, if
-    /// the protocol does not learn of broken connections.
+    /// Handles the crash of a node, whose timers are already canceled. Send messages with `out` to
+    /// model what peers observe, such as broken connections. By default they observe nothing.
     fn on_crash(&self, _node: &mut Self::Node, _out: &mut Output<Self::Message>) {}
 
-    /// A crashed node starts again. `node` is its state when it crashed. A node that stores nothing
-    /// begins anew.
+    /// Handles the restart of a crashed node. `node` is its state at the time of the crash. By
+    /// default nothing is persistent, and the node starts from its initial state.
     fn on_restart(&self, node: &mut Self::Node, out: &mut Output<Self::Message>) {
         *node = self.start(out);
     }
 
-    /// A message arrives at a crashed node. Usually it is lost.
+    /// Handles a message that arrives at a crashed node. By default it is dropped.
     fn on_message_while_down(
         &self,
         _node: &mut Self::Node,
@@ -88,29 +88,29 @@ pub trait Machine {
     ) {
     }
 
-    /// What the receiver gets instead of a lost message. Usually that is nothing.
+    /// Returns the message that the receiver gets in place of a lost one. By default there is none.
     fn instead_of(&self, _lost: &Self::Message) -> Option<Self::Message> {
         None
     }
 
-    /// Checks what must always hold.
+    /// Checks the invariants, which must hold in every state.
     ///
     /// # Errors
-    /// What is wrong, in one sentence.
+    /// A one-sentence description of the violation.
     fn check(&self, _nodes: &Nodes<'_, Self::Node>) -> Result<(), String> {
         Ok(())
     }
 
-    /// Checks what must hold when nothing is left to happen.
+    /// Checks the properties that must hold in a final state, where only faults remain enabled.
     ///
     /// # Errors
-    /// What is wrong, in one sentence.
+    /// A one-sentence description of the violation.
     fn check_end(&self, _nodes: &Nodes<'_, Self::Node>) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// Takes what a node does in one step.
+/// Collects the effects of one step of a node.
 #[derive(Clone, Debug)]
 pub struct Output<M> {
     me: usize,
@@ -132,7 +132,7 @@ impl<M> Output<M> {
         self.me
     }
 
-    /// The present time. It passes only between two timers.
+    /// The current virtual time. It advances only when a timer fires.
     #[must_use]
     pub const fn now(&self) -> Instant {
         self.now
@@ -157,30 +157,30 @@ impl<M> Output<M> {
         self.sent.push((to, connection, message));
     }
 
-    /// Sets a timer that brings this node a message.
+    /// Sets a timer that delivers `message` to this node after `span`.
     pub fn after(&mut self, span: Duration, message: M) {
         self.set.push((self.now + span, message));
     }
 
-    /// Cancels the timers of this node that would bring this message.
+    /// Cancels this node's timers that would deliver `message`.
     pub fn cancel(&mut self, message: M) {
         self.canceled.push(message);
     }
 
-    /// Reports that this step broke a promise.
+    /// Reports that this step violated a property.
     pub fn fail(&mut self, explanation: impl Into<String>) {
         self.failure.get_or_insert_with(|| explanation.into());
     }
 }
 
-/// The nodes at one moment.
+/// A snapshot of all nodes.
 #[derive(Clone, Debug)]
 pub struct Nodes<'a, N> {
     pub(super) states: Vec<(&'a N, bool)>,
 }
 
 impl<'a, N> Nodes<'a, N> {
-    /// The state of a node. That of a crashed node is its last one.
+    /// The state of a node. For a crashed node, this is its last state.
     ///
     /// # Panics
     /// If there is no node with this number.
@@ -194,7 +194,7 @@ impl<'a, N> Nodes<'a, N> {
         self.states.iter().map(|(node, _)| *node).enumerate()
     }
 
-    /// The nodes that run, with their numbers.
+    /// The running nodes, with their numbers.
     pub fn up(&self) -> impl Iterator<Item = (usize, &'a N)> {
         let all = self.states.iter().enumerate();
         all.filter_map(|(number, (node, up))| up.then_some((number, *node)))

@@ -1,20 +1,23 @@
-//! Explores every run of a small cluster, where a [sweep](crate::run) draws some.
+//! A bounded model checker: explores every run of a small cluster, whereas a [sweep](crate::run)
+//! samples runs at random.
 //!
-//! [`explore`] takes a protocol, as a [`Machine`], and a [`Scope`]. Within the scope it tries every
-//! order in which messages can arrive, and every choice of a few faults. If a run breaks a promise,
-//! the result is a shortest one that does, as a [`Conversation`].
+//! [`explore`] takes a protocol, as a [`Machine`], and a [`Scope`]. Within the scope it searches
+//! breadth first through every delivery order and every combination of a few faults. If a run
+//! violates a property, the result is a shortest counterexample, as a [`Conversation`].
 //!
-//! | what keeps the number of states small | |
-//! |---|---|
-//! | Equal states are visited once. | A state is that of all nodes, messages on their way and timers. |
-//! | Messages of one sender stay in order. | Only the first of each can arrive next; that one on another connection overtakes it is a fault. |
-//! | Timers wait. | Time passes only when no message is on its way. That a message is late is a fault. |
-//! | A step of one node is computed once. | Most states of the whole differ in other nodes. |
+//! These techniques keep the search small:
 //!
-//! The explorer drives nodes by itself, without a [`World`](crate::World). A node cannot be copied,
-//! so it keeps what each node experienced, and a state of the whole is a list of small numbers. A
-//! cluster has a hundred times more states than its nodes have. The price: the checkers of
-//! [`check`](crate::check) watch a world, so the explorer has promises of its own.
+//! - **Equal states are visited once.** A global state consists of all node states, the messages in
+//!   flight and the timers.
+//! - **Messages from one sender are FIFO.** Only the oldest can arrive next. If a message on
+//!   another connection overtakes it, that counts as a fault.
+//! - **Time advances only when no message is in flight.** A late message counts as a fault.
+//! - **Node steps are memoized,** because many global states differ only in the other nodes.
+//!
+//! The explorer drives nodes itself, without a [`World`](crate::World). A node cannot be cloned, so
+//! the explorer stores each node's input history, and represents a global state as a list of small
+//! indexes. A cluster has about a hundred times as many global states as node states. The drawback
+//! is that the checkers in [`check`](crate::check) need a `World`, so the explorer has its own.
 
 mod choices;
 pub mod cluster;
@@ -36,21 +39,20 @@ use std::fmt;
 use clap::ValueEnum;
 use partisan_proto::Duration;
 
-/// Something that goes wrong.
+/// A kind of fault that the explorer injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub enum Fault {
     /// A message is lost.
     Loss,
     /// A message arrives, and arrives once more later.
     Duplicate,
-    /// A message arrives before an earlier one on another connection, although the [`Order`] has that
-    /// first.
+    /// A message overtakes an earlier one on another connection, in violation of the [`Order`].
     Overtaking,
-    /// The next timer fires although messages are on their way.
+    /// The next timer fires although messages are still in flight.
     Delay,
-    /// A node stops. It does not return by itself.
+    /// A node crashes. It does not restart by itself.
     Crash,
-    /// A crashed node starts again.
+    /// A crashed node restarts.
     Restart,
 }
 
@@ -63,39 +65,40 @@ impl Fault {
 /// The orders in which messages can arrive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
 pub enum Order {
-    /// Any, as with datagrams.
+    /// Any order, as with datagrams.
     Any,
-    /// Those of one sender arrive in the order of sending, as with TCP. Any sender may be the next.
+    /// FIFO per sender, as with TCP. Messages of different senders interleave in any order.
     #[default]
     Connection,
-    /// All arrive in the order of sending. Every other order counts as a fault, as
-    /// [`Fault::Overtaking`]. A node crashes or returns when it is its turn to get a message, or when
-    /// no message is on its way. So there are few runs, even of clusters with many messages.
+    /// One global FIFO order. Any other order counts as a [`Fault::Overtaking`]. A node crashes or
+    /// restarts only when it is next to receive a message, or when no message is in flight. This
+    /// keeps the number of runs small, even if a cluster sends many messages.
     Sending,
 }
 
 /// Which runs to explore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scope {
-    /// The greatest number of faults in one run. Default 0.
+    /// The maximum number of faults in one run. Default 0.
     pub faults: usize,
     /// The kinds of faults. Default: all.
     pub kinds: Vec<Fault>,
     /// The orders in which messages can arrive without a fault.
     pub order: Order,
-    /// Whether to visit also states that differ only in how far independent nodes have got.
-    /// [`Machine::check`] needs that if it compares nodes. Without it there are far fewer states, but
-    /// a counterexample may contain steps that it does not need. Default true.
+    /// Whether to visit every interleaving of independent steps, which disables partial-order
+    /// reduction. [`Machine::check`] needs this if it compares nodes. Without it there are far
+    /// fewer states, but a counterexample may contain unnecessary steps. Default true.
+    #[doc(alias = "partial-order reduction")]
     pub every_moment: bool,
-    /// Until this time there are no faults, and messages arrive in one order only. Default zero.
+    /// Before this time there are no faults, and only one delivery order. Default zero.
     pub begin: Duration,
-    /// From this time on there are no faults, and messages arrive in one order only. Default never.
+    /// From this time on there are no faults, and only one delivery order. Default never.
     pub calm: Duration,
     /// No timer fires after this time. Default one hour.
     pub end: Duration,
-    /// The search ends after so many states. Default 50 million.
+    /// The search stops after this many states. Default 50 million.
     pub max_states: usize,
-    /// The search ends when it has used about so many bytes of memory. Default 1 GiB.
+    /// The search stops when it has used about this many bytes of memory. Default 1 GiB.
     pub max_bytes: usize,
 }
 
@@ -115,7 +118,7 @@ impl Default for Scope {
     }
 }
 
-/// How far a search went.
+/// How much of the scope a search covered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Covered {
     /// Every run within the scope.
@@ -123,33 +126,33 @@ pub enum Covered {
     Everything,
     /// Every run up to the length of the counterexample.
     UpToCounterexample,
-    /// A part of the runs: the search reached a limit of the scope.
+    /// Only some runs, because the search reached the scope's state or memory limit.
     UpToLimit,
 }
 
 /// The result of [`explore`].
 #[derive(Clone, Debug, Default)]
 pub struct Explored {
-    /// How many different states were found.
+    /// The number of distinct states.
     pub states: u64,
-    /// How many choices were tried.
+    /// The number of transitions that were explored.
     pub transitions: u64,
-    /// How many different steps of single nodes there were.
+    /// The number of distinct steps of single nodes.
     pub node_steps: u64,
     /// The number of steps in the longest run.
     pub depth: u32,
-    /// About how much memory the search used at most, in bytes.
+    /// The approximate peak memory use of the search, in bytes.
     pub bytes: usize,
     /// How long the search took.
     pub seconds: f64,
-    /// How far the search went.
+    /// How much of the scope the search covered.
     pub covered: Covered,
-    /// A shortest run that breaks a promise, if there is one.
+    /// A shortest run that violates a property, if there is one.
     pub counterexample: Option<Conversation>,
 }
 
 impl Explored {
-    /// Whether every run within the scope was tried, and none breaks a promise.
+    /// Whether every run within the scope was explored without finding a violation.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.covered == Covered::Everything

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 
-use super::choices::{Choice, choices, is_in_one_order, perform};
+use super::choices::{Choice, choices, is_outside_window, perform};
 use super::conversation::Conversation;
 use super::independence::Independence;
 use super::machine::{Machine, Nodes};
@@ -13,15 +13,15 @@ use super::state::{MAX_FAULTS, MAX_NODES, State, distributions};
 use super::steps::{Input, Steps};
 use super::{Covered, Explored, Fault, Order, Scope};
 
-/// How a state was reached: the number of the state before it, and of the choice there. For a first
-/// state that is [`FIRST`], and its number.
+/// How a state was reached: the index of its predecessor, and of the choice taken there. For an
+/// initial state, it is [`INITIAL`] and the index among the initial states.
 type Origin = (u32, u32);
-const FIRST: u32 = u32::MAX;
+const INITIAL: u32 = u32::MAX;
 
-/// What the hash of a state takes in the set of all, and its origin, in bytes.
+/// The memory per visited state, in bytes: its entry in the hash set, and its origin.
 const BYTES_PER_STATE: usize = 18 + size_of::<Origin>();
-/// What a step of a node takes, in bytes: about what was measured for clusters, whose nodes are the
-/// greatest.
+/// The memory per memoized node step, in bytes. This is roughly the value measured for clusters,
+/// which have the largest node states.
 const BYTES_PER_STEP: usize = 1_000;
 
 struct Search<'a, M: Machine> {
@@ -30,14 +30,14 @@ struct Search<'a, M: Machine> {
     independence: Independence,
     seen: HashSet<u64, FixedState>,
     origins: Vec<Origin>,
-    /// States whose choices are still to be tried, with their numbers.
-    waiting: VecDeque<(u32, Box<[u32]>)>,
-    /// What they take, in bytes.
-    waiting_bytes: usize,
+    /// The packed states that have not been expanded yet, with their indexes.
+    frontier: VecDeque<(u32, Box<[u32]>)>,
+    /// The total size of these states, in bytes.
+    frontier_bytes: usize,
     explored: Explored,
 }
 
-/// Goes through every run of a protocol within a scope.
+/// Explores every run of a protocol within a scope.
 ///
 /// # Panics
 /// If the protocol has no nodes or more than 7, if the scope has more than 15 faults, or if a node
@@ -54,8 +54,8 @@ pub fn explore<M: Machine>(machine: &M, scope: &Scope) -> Explored {
         independence: Independence::default(),
         seen: HashSet::default(),
         origins: Vec::new(),
-        waiting: VecDeque::new(),
-        waiting_bytes: 0,
+        frontier: VecDeque::new(),
+        frontier_bytes: 0,
         explored: Explored::default(),
     };
     search.run();
@@ -66,9 +66,11 @@ pub fn explore<M: Machine>(machine: &M, scope: &Scope) -> Explored {
     explored
 }
 
-/// The states in which all nodes have started, and the promise that one broke. They differ in which
-/// nodes the faults may strike: with that fixed, a fault at one node does not depend on the others.
-pub(super) fn first_states<M: Machine>(
+/// Returns the states in which all nodes have just started, and any violation during startup.
+///
+/// With partial-order reduction there is one state for each way to split the fault budget among the
+/// nodes, because a budget per node makes faults at different nodes independent.
+pub(super) fn initial_states<M: Machine>(
     scope: &Scope,
     steps: &mut Steps<'_, M>,
 ) -> (Vec<State>, Option<String>) {
@@ -87,24 +89,24 @@ pub(super) fn first_states<M: Machine>(
     (faults.into_iter().map(|faults| State { faults, ..state.clone() }).collect(), failure)
 }
 
-/// Whether independent steps are tried in one order only. A delay strikes all nodes at once, so with
-/// delays no step is independent.
+/// Whether partial-order reduction applies. A delay advances the clock of all nodes, so no steps
+/// are independent if delays are allowed.
 fn is_reduced(scope: &Scope) -> bool {
     !scope.every_moment && scope.order == Order::Connection && !scope.kinds.contains(&Fault::Delay)
 }
 
 impl<M: Machine> Search<'_, M> {
     fn run(&mut self) {
-        let (first, failure) = first_states(self.scope, &mut self.steps);
+        let (first, failure) = initial_states(self.scope, &mut self.steps);
         for (number, state) in first.iter().enumerate() {
-            if self.visit(state, (FIRST, number as u32), failure.clone()) {
+            if self.visit(state, (INITIAL, number as u32), failure.clone()) {
                 return;
             }
         }
         let mut possible = Vec::new();
         let mut last_of_level = first.len() as u32 - 1;
-        while let Some((number, packed)) = self.waiting.pop_front() {
-            self.waiting_bytes -= size_of_val(&*packed);
+        while let Some((number, packed)) = self.frontier.pop_front() {
+            self.frontier_bytes -= size_of_val(&*packed);
             if number > last_of_level {
                 last_of_level = self.origins.len() as u32 - 1;
                 self.explored.depth += 1;
@@ -113,10 +115,10 @@ impl<M: Machine> Search<'_, M> {
             if !choices(&state, self.scope, &mut possible)
                 && let Err(text) = self.steps.machine.check_end(&self.nodes(&state))
             {
-                return self.found(number, text);
+                return self.record_counterexample(number, text);
             }
-            let first = self.first(&state, &possible);
-            for (place, choice) in possible.iter().enumerate() {
+            let first = self.nodes_to_expand(&state, &possible);
+            for (index, choice) in possible.iter().enumerate() {
                 if first >> choice.node(&state) & 1 == 0 {
                     continue;
                 }
@@ -125,11 +127,11 @@ impl<M: Machine> Search<'_, M> {
                 self.explored.transitions += 1;
                 let failure =
                     taken.and_then(|(_, effect)| self.steps.effect(effect).failure.clone());
-                if self.visit(&next, (number, place as u32), failure) {
+                if self.visit(&next, (number, index as u32), failure) {
                     return;
                 }
             }
-            if self.is_full() {
+            if self.has_reached_limit() {
                 self.explored.covered = Covered::UpToLimit;
                 return;
             }
@@ -137,18 +139,18 @@ impl<M: Machine> Search<'_, M> {
         self.explored.covered = Covered::Everything;
     }
 
-    /// The nodes whose choices to try in a state, one bit for each.
-    fn first(&mut self, state: &State, possible: &[Choice]) -> u32 {
-        // A timer that lets time pass depends on everything else.
-        let takes_no_time = !state.flight.is_empty() || state.is_timer_due();
-        if takes_no_time && is_reduced(self.scope) && !is_in_one_order(state, self.scope) {
-            self.independence.first(state, self.scope, &mut self.steps, possible)
+    /// Returns the bit set of nodes whose choices to explore in this state.
+    fn nodes_to_expand(&mut self, state: &State, possible: &[Choice]) -> u32 {
+        // A timer that advances the clock is dependent on every other step.
+        let takes_no_time = !state.in_flight.is_empty() || state.is_timer_due();
+        if takes_no_time && is_reduced(self.scope) && !is_outside_window(state, self.scope) {
+            self.independence.persistent_set(state, self.scope, &mut self.steps, possible)
         } else {
             u32::MAX
         }
     }
 
-    /// Notes a state if it is new. Returns whether it is a counterexample.
+    /// Checks a state and enqueues it if it is new. Returns whether it is a counterexample.
     fn visit(&mut self, state: &State, origin: Origin, failure: Option<String>) -> bool {
         let wrong = match failure {
             None if !self.seen.insert(state.hash()) => return false,
@@ -158,12 +160,12 @@ impl<M: Machine> Search<'_, M> {
         let number = self.origins.len() as u32;
         self.origins.push(origin);
         if let Some(text) = wrong {
-            self.found(number, text);
+            self.record_counterexample(number, text);
             return true;
         }
         let packed = state.pack();
-        self.waiting_bytes += size_of_val(&*packed);
-        self.waiting.push_back((number, packed));
+        self.frontier_bytes += size_of_val(&*packed);
+        self.frontier.push_back((number, packed));
         let bytes = self.bytes();
         self.explored.bytes = self.explored.bytes.max(bytes);
         false
@@ -177,21 +179,21 @@ impl<M: Machine> Search<'_, M> {
     }
 
     fn bytes(&self) -> usize {
-        let waiting = self.waiting_bytes + self.waiting.len() * 24;
+        let frontier = self.frontier_bytes + self.frontier.len() * 24;
         let known = self.steps.len() * BYTES_PER_STEP + self.independence.bytes();
-        self.origins.len() * BYTES_PER_STATE + waiting + known
+        self.origins.len() * BYTES_PER_STATE + frontier + known
     }
 
-    fn is_full(&self) -> bool {
+    fn has_reached_limit(&self) -> bool {
         self.origins.len() >= self.scope.max_states || self.bytes() >= self.scope.max_bytes
     }
 
-    fn found(&mut self, number: u32, wrong: String) {
+    fn record_counterexample(&mut self, number: u32, wrong: String) {
         let mut path = Vec::new();
         let mut at = number;
         let first = loop {
             let (before, choice) = self.origins[at as usize];
-            if before == FIRST {
+            if before == INITIAL {
                 break choice;
             }
             path.push(choice);
@@ -200,7 +202,7 @@ impl<M: Machine> Search<'_, M> {
         path.reverse();
         self.explored.covered = Covered::UpToCounterexample;
         self.explored.counterexample =
-            Some(Conversation::repeat(self.steps.machine, self.scope, (first, &path), wrong));
+            Some(Conversation::replay(self.steps.machine, self.scope, (first, &path), wrong));
     }
 }
 

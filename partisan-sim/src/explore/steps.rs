@@ -1,4 +1,4 @@
-//! The steps of single nodes. Each is computed once, however many states of the whole contain it.
+//! Memoizes the steps of single nodes, so that each is computed once for all global states.
 
 use std::panic::{self, AssertUnwindSafe};
 
@@ -8,9 +8,9 @@ use partisan_proto::Instant;
 
 use super::Order;
 use super::machine::{Machine, Output};
-use super::state::{Due, Lane, Numbered, State};
+use super::state::{Interner, Lane, State, Timer};
 
-/// What happens to a node.
+/// The input of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Input {
     Start,
@@ -26,7 +26,7 @@ pub(super) enum Input {
 pub(super) struct Effect {
     node: u32,
     pub(super) sent: Box<[(Lane, u32)]>,
-    set: Box<[Due]>,
+    set: Box<[Timer]>,
     canceled: Box<[u32]>,
     pub(super) failure: Option<String>,
 }
@@ -34,34 +34,34 @@ pub(super) struct Effect {
 pub(super) struct Steps<'a, M: Machine> {
     pub(super) machine: &'a M,
     order: Order,
-    pub(super) nodes: Numbered<M::Node>,
-    pub(super) messages: Numbered<M::Message>,
-    /// By the time, the node, its state and the input.
-    known: HashMap<(u64, usize, u32, Input), u32, FixedState>,
+    pub(super) nodes: Interner<M::Node>,
+    pub(super) messages: Interner<M::Message>,
+    /// The index of each computed effect, keyed by time, node, node state and input.
+    memoized: HashMap<(u64, usize, u32, Input), u32, FixedState>,
     effects: Vec<Effect>,
 }
 
 impl<'a, M: Machine> Steps<'a, M> {
     pub(super) fn new(machine: &'a M, order: Order) -> Self {
-        let nodes = Numbered::default();
-        let messages = Numbered::default();
-        Self { machine, order, nodes, messages, known: HashMap::default(), effects: Vec::new() }
+        let nodes = Interner::default();
+        let messages = Interner::default();
+        Self { machine, order, nodes, messages, memoized: HashMap::default(), effects: Vec::new() }
     }
 
-    /// How many different steps there were.
+    /// The number of distinct steps so far.
     pub(super) const fn len(&self) -> usize {
         self.effects.len()
     }
 
-    /// Lets a node take a step. Returns the number of its effect.
+    /// Applies one step of a node to `state`. Returns the index of its effect.
     pub(super) fn take(&mut self, state: &mut State, me: usize, input: Input) -> u32 {
         let node = state.nodes.get(me).copied().unwrap_or_default();
         let key = (state.now, me, node, input);
-        let number = self.known.get(&key).copied().unwrap_or_else(|| {
+        let number = self.memoized.get(&key).copied().unwrap_or_else(|| {
             let effect = self.compute(state.now, me, node, input);
             self.effects.push(effect);
             let number = self.effects.len() as u32 - 1;
-            self.known.insert(key, number);
+            self.memoized.insert(key, number);
             number
         });
         let effect = &self.effects[number as usize];
@@ -71,7 +71,7 @@ impl<'a, M: Machine> Steps<'a, M> {
         }
         if !effect.canceled.is_empty() {
             let canceled =
-                |due: &Due| due.node == me as u32 && effect.canceled.contains(&due.message);
+                |due: &Timer| due.node == me as u32 && effect.canceled.contains(&due.message);
             state.timers.retain(|due| !canceled(due));
         }
         effect.set.iter().for_each(|due| state.set_timer(*due));
@@ -108,7 +108,7 @@ impl<'a, M: Machine> Steps<'a, M> {
             node
         });
         let node = match panic::catch_unwind(step) {
-            Ok(after) => self.nodes.number(after),
+            Ok(after) => self.nodes.intern(after),
             Err(cause) => {
                 let text = cause.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| cause.downcast_ref::<&str>().copied());
@@ -116,17 +116,17 @@ impl<'a, M: Machine> Steps<'a, M> {
                 node
             }
         };
-        let canceled = out.canceled.into_iter().map(|message| self.messages.number(message));
+        let canceled = out.canceled.into_iter().map(|message| self.messages.intern(message));
         let canceled = canceled.collect();
         let set = self.due(me, out.set);
         let sent = self.on_lanes(me, out.sent);
         Effect { node, sent, set, canceled, failure: out.failure }
     }
 
-    fn due(&mut self, me: usize, set: Vec<(Instant, M::Message)>) -> Box<[Due]> {
+    fn due(&mut self, me: usize, set: Vec<(Instant, M::Message)>) -> Box<[Timer]> {
         let due = |(at, message): (Instant, _)| {
-            let message = self.messages.number(message);
-            Due { at: at.as_nanos(), node: me as u32, message }
+            let message = self.messages.intern(message);
+            Timer { at: at.as_nanos(), node: me as u32, message }
         };
         set.into_iter().map(due).collect()
     }
@@ -135,7 +135,7 @@ impl<'a, M: Machine> Steps<'a, M> {
         let count = self.machine.nodes();
         let sent = sent.into_iter().map(|(to, connection, message)| {
             assert!(to < count, "node {me} sends to node {to}, but there are {count} nodes");
-            (Lane::new(me, to, connection), self.messages.number(message))
+            (Lane::new(me, to, connection), self.messages.intern(message))
         });
         sent.collect()
     }

@@ -1,7 +1,7 @@
-//! An overlay with fixed random neighbors. It is the ideal for a partial view without failures, and
-//! the minimum that a self-healing overlay must exceed after failures.
+//! A baseline overlay with fixed random neighbors. Without failures it is the ideal for a partial
+//! view. After failures it is the lower bound that a self-healing overlay must beat.
 //!
-//! The expected values follow from theory, so these experiments also test the measures themselves.
+//! The expected values follow from theory, so these experiments also validate the metrics.
 
 use partisan_proto::Duration;
 
@@ -16,9 +16,9 @@ use crate::run::sparse::DEGREE;
 /// How many floods are averaged after a failure.
 const FLOODS: usize = 200;
 
-/// The share of survivors in the largest component after `percent` % of the nodes of a random graph
-/// of degree 5 were killed. A neighbor is live with the probability q = 1 - f. A node is in the
-/// largest component unless all its branches end early.
+/// The expected fraction of survivors in the largest component, after `percent` % of the nodes of a
+/// random graph of degree 5 are killed. This is a branching process: each neighbor survives
+/// independently, and a node is in the largest component unless all its branches die out.
 #[must_use]
 pub fn largest_component(percent: usize) -> f64 {
     let live = 1.0 - percent as f64 / 100.0;
@@ -50,8 +50,9 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
 
 /// Draws the charts that combine several experiments.
 pub(super) fn draw(findings: &mut Findings) {
-    let points =
-        |name: &str| findings.kept(name).iter().flat_map(|one| one.points.clone()).collect();
+    let points = |name: &str| {
+        findings.stored_curves(name).iter().flat_map(|one| one.points.clone()).collect()
+    };
     let names = ["reached", "theory"];
     let curves = names.map(|name| Curve { name: name.into(), points: points(name) });
     let title = "Reliability without healing";
@@ -95,7 +96,7 @@ pub fn at_rest(seed: u64, nodes: usize, findings: &mut Findings) {
     findings.figure("pairs by distance; orange: a random regular graph", bars.picture());
 }
 
-/// Measures how many nodes floods reach after this percentage of the nodes died.
+/// Measures how many nodes floods reach after `percent` % of the nodes are killed.
 pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings) {
     let mut lab = Lab::fixed(seed, nodes, config::CYCLE);
     lab.world.run_for(Duration::from_secs(2));
@@ -104,12 +105,12 @@ pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings)
     let shape = lab.shape();
     let name = &format!("{percent} % of {nodes} killed at once");
     let expected = largest_component(percent);
-    // Near the threshold of 75 % the results of single clusters vary too much for a gate.
-    let steady = percent.abs_diff(75) > 10 || percent >= 80;
+    // Near the percolation threshold of 75 %, single clusters vary too much to enforce a range.
+    let is_stable = percent.abs_diff(75) > 10 || percent >= 80;
     // If there are few survivors, even a small component is a large share of them.
     let slack = 0.05 + 5.0 / shape.nodes.max(1) as f64;
     let near =
-        |value: f64| steady.then(|| Gate::Between(f64::max(value - slack, 0.0), value + slack));
+        |value: f64| is_stable.then(|| Gate::Between(f64::max(value - slack, 0.0), value + slack));
     let theory = format!("{expected:.3}");
     let measure = "largest component, share";
     findings.add(name, measure, &theory, near(expected), shape.largest);
@@ -121,7 +122,7 @@ pub fn failure(seed: u64, nodes: usize, percent: usize, findings: &mut Findings)
     findings.add(name, "named neighbours that live", "1", Some(Gate::AtLeast(1.0)), shape.accuracy);
     for (name, share) in [("reached", reached), ("theory", expected * expected)] {
         let points = vec![(percent as f64, share)];
-        findings.keep(name, Curve { name: percent.to_string(), points });
+        findings.store_curve(name, Curve { name: percent.to_string(), points });
     }
 }
 

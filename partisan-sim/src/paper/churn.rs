@@ -1,8 +1,8 @@
 //! Churn: broadcasts and views while nodes continuously die and are replaced.
 //!
-//! No paper has reference values. Two things are required. Almost every message must reach every
-//! node that was a member when it was sent and that stays alive. And the views must be correct soon
-//! after the churn ends.
+//! No paper has reference values for this. There are two requirements: almost every message must
+//! reach every node that was a member when it was sent and that stays alive, and the views must
+//! converge soon after the churn stops.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,15 +26,15 @@ pub const RATES: [u8; 2] = [1, 5];
 /// The number of cycles between the last join and the first death.
 const CYCLES: u32 = 5;
 /// The time between two broadcasts, each from a random node.
-const PAUSE: Duration = Duration::from_secs(5);
-/// How long after a broadcast a node must be alive to count as a receiver, and how long the message
-/// may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+const BROADCAST_INTERVAL: Duration = Duration::from_secs(5);
+/// The deadline for delivering a broadcast. Only nodes that are still alive then count as expected
+/// receivers.
+const DELIVERY_DEADLINE: Duration = Duration::from_secs(30);
 /// How long the last replaced nodes may take to become neighbors.
-const REPAIR: Duration = Duration::from_secs(20);
+const REPAIR_TIME: Duration = Duration::from_secs(20);
 
-/// A node in one of its incarnations.
-type Run = (usize, Incarnation);
+/// A node's number and incarnation.
+type NodeIncarnation = (usize, Incarnation);
 
 /// All experiments of this module.
 pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
@@ -51,7 +51,7 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
 
 /// Draws the charts that combine several experiments.
 pub(super) fn draw(findings: &mut Findings) {
-    let curves = findings.kept("dead");
+    let curves = findings.stored_curves("dead");
     let title = "Dead entries of passive views under churn";
     let chart = Chart { title, axis: "minutes", curves, range: (0.0, 0.1), marks: Vec::new() };
     findings.chart("share of all entries, by minutes since the first death", &chart);
@@ -61,9 +61,9 @@ pub(super) fn draw(findings: &mut Findings) {
 #[derive(Debug)]
 struct Message {
     sent: Instant,
-    sender: Run,
+    sender: NodeIncarnation,
     /// The members at the time of sending.
-    members: Vec<Run>,
+    members: Vec<NodeIncarnation>,
     /// The time of the delivery to each node.
     delivered: BTreeMap<usize, Instant>,
 }
@@ -96,12 +96,12 @@ struct Outcome {
 
 impl Outcome {
     /// Counts a message, unless its sender died.
-    fn add(&mut self, message: &Message, lives: impl Fn(&Run) -> bool) {
-        if !lives(&message.sender) {
+    fn add(&mut self, message: &Message, is_alive: impl Fn(&NodeIncarnation) -> bool) {
+        if !is_alive(&message.sender) {
             return;
         }
-        let others = message.members.iter().filter(|life| **life != message.sender);
-        for (node, _) in others.filter(|life| lives(life)) {
+        let others = message.members.iter().filter(|member| **member != message.sender);
+        for (node, _) in others.filter(|member| is_alive(member)) {
             self.expected += 1;
             if let Some(at) = message.delivered.get(node) {
                 self.delivered += 1;
@@ -129,7 +129,8 @@ impl TestBed {
         let latency = config::latency();
         let mut lab = Lab::new(seed, nodes, config::hyparview(), latency, config::CYCLE);
         let joins = JOIN_PAUSE * nodes as u32 + config::CYCLE * CYCLES;
-        lab = lab.watched(findings, joins + Duration::from_secs(60) * minutes + PATIENCE);
+        lab = lab
+            .with_progress(findings, joins + Duration::from_secs(60) * minutes + DELIVERY_DEADLINE);
         lab.world.check(hyparview::SoundViews::default());
         lab.join(Bootstrap::Contact, JOIN_PAUSE);
         lab.cycles(CYCLES);
@@ -139,17 +140,17 @@ impl TestBed {
     }
 
     /// The nodes that have a neighbor.
-    fn members(&self) -> Vec<Run> {
+    fn members(&self) -> Vec<NodeIncarnation> {
         let world = &self.lab.world;
-        let life = |number: usize| {
+        let member = |number: usize| {
             let node = world.hosts()[number].node()?;
             let alone = node.neighbors().iter().next().is_none();
             (!alone).then(|| (number, node.instance().incarnation))
         };
-        world.live().filter_map(life).collect()
+        world.live().filter_map(member).collect()
     }
 
-    /// Lets a member broadcast, and counts the completed messages.
+    /// Broadcasts from a random member, and counts the messages whose deadline has passed.
     fn round(&mut self) {
         let members = self.members();
         let sender = members[self.lab.stream().below(members.len())];
@@ -160,22 +161,22 @@ impl TestBed {
         let message = Message { sent, sender, members, delivered };
         self.messages.0.borrow_mut().insert(number, message);
         self.lab.world.broadcast(sender.0, number.to_be_bytes().to_vec());
-        self.lab.run_for(PAUSE);
-        self.judge();
+        self.lab.run_for(BROADCAST_INTERVAL);
+        self.count_completed();
     }
 
-    /// Counts the messages that have been in flight long enough.
-    fn judge(&mut self) {
+    /// Adds the messages whose delivery deadline has passed to the outcome.
+    fn count_completed(&mut self) {
         let world = &self.lab.world;
-        let lives = |(number, incarnation): &Run| {
+        let is_alive = |(number, incarnation): &NodeIncarnation| {
             let node = world.hosts()[*number].node();
             node.is_some_and(|node| node.instance().incarnation == *incarnation)
         };
-        let mut under_way = self.messages.0.borrow_mut();
-        while let Some(first) = under_way.first_entry()
-            && world.now().since(first.get().sent) >= PATIENCE
+        let mut in_flight = self.messages.0.borrow_mut();
+        while let Some(first) = in_flight.first_entry()
+            && world.now().since(first.get().sent) >= DELIVERY_DEADLINE
         {
-            self.outcome.add(&first.remove(), lives);
+            self.outcome.add(&first.remove(), is_alive);
         }
     }
 }
@@ -197,26 +198,26 @@ pub fn churn(seed: u64, nodes: usize, percent: u8, minutes: u32, findings: &mut 
         dead.push((minute, bed.lab.dead_passive_share()));
     }
     let name = &format!("{percent} % of {nodes} replaced a minute, {minutes} minutes");
-    let most = |value| Some(Gate::AtMost(value));
-    let least = |value| Some(Gate::AtLeast(value));
+    let at_most = |value| Some(Gate::AtMost(value));
+    let at_least = |value| Some(Gate::AtLeast(value));
     let share = dead[dead.len() / 2..].iter().map(|point| point.1).fold(0.0, f64::max);
-    findings.keep("dead", Curve { name: format!("{percent} %"), points: dead });
-    bed.lab.run_for(REPAIR);
+    findings.store_curve("dead", Curve { name: format!("{percent} %"), points: dead });
+    bed.lab.run_for(REPAIR_TIME);
     let shape = bed.lab.shape();
-    bed.lab.run_for(PATIENCE);
-    bed.judge();
+    bed.lab.run_for(DELIVERY_DEADLINE);
+    bed.count_completed();
     let outcome = bed.outcome;
     findings.add(name, "nodes replaced", "–", None, replaced);
     let measure = "delivered to members that lived on, share";
-    findings.add(name, measure, "–", least(0.9999), outcome.share(outcome.delivered));
+    findings.add(name, measure, "–", at_least(0.9999), outcome.share(outcome.delivered));
     let measure = "delivered within a second, share";
     findings.add(name, measure, "–", None, outcome.share(outcome.within_a_second));
-    findings.add(name, "dead entries of passive views, most", "–", most(0.05), share);
+    findings.add(name, "dead entries of passive views, most", "–", at_most(0.05), share);
     let measure = "links that lead back in the end, share";
-    findings.add(name, measure, "–", least(1.0), shape.symmetric);
-    findings.add(name, "components in the end", "–", most(1.0), shape.components as f64);
+    findings.add(name, measure, "–", at_least(1.0), shape.symmetric);
+    findings.add(name, "components in the end", "–", at_most(1.0), shape.components as f64);
     let full = shape.degrees.share_from(ACTIVE);
     findings.add(name, "share with 5 active peers in the end", "–", None, full);
     let found = bed.lab.world.violations().len() as f64;
-    findings.add(name, "violations", "–", most(0.0), found);
+    findings.add(name, "violations", "–", at_most(0.0), found);
 }

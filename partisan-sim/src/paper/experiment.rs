@@ -19,18 +19,18 @@ pub trait Watcher: Send + Sync {
 
 /// The observer of one experiment, if there is one.
 #[derive(Clone, Default)]
-pub(super) struct Watch(Option<(Arc<dyn Watcher>, usize)>);
+pub(super) struct ProgressReporter(Option<(Arc<dyn Watcher>, usize)>);
 
-impl Watch {
+impl ProgressReporter {
     /// Reports the progress of the experiment, from 0 to 1.
-    pub(super) fn tell(&self, share: f64) {
+    pub(super) fn report_progress(&self, share: f64) {
         if let Some((watcher, number)) = &self.0 {
             watcher.reaches(*number, share.clamp(0.0, 1.0));
         }
     }
 }
 
-impl fmt::Debug for Watch {
+impl fmt::Debug for ProgressReporter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Watch").field(&self.0.as_ref().map(|(_, number)| number)).finish()
     }
@@ -63,14 +63,14 @@ pub(super) fn run(all: Vec<Experiment>, jobs: usize, watcher: &Arc<dyn Watcher>)
             scope.spawn(|| {
                 loop {
                     let number = next.fetch_add(1, Relaxed);
-                    let Some(place) = waiting.get(number) else {
+                    let Some(slot) = waiting.get(number) else {
                         return;
                     };
-                    let Some(Experiment { name, work }) = lock(place).take() else {
+                    let Some(Experiment { name, work }) = lock(slot).take() else {
                         return;
                     };
                     watcher.begins(number, count, &name);
-                    let watch = Watch(Some((watcher.clone(), number)));
+                    let watch = ProgressReporter(Some((watcher.clone(), number)));
                     let mut findings = Findings { watch, ..Findings::default() };
                     work(&mut findings);
                     watcher.ends(number);
@@ -117,7 +117,7 @@ mod tests {
         let one = |number: usize| {
             let work = move |findings: &mut Findings| {
                 findings.add("all", "number", "–", None, number as f64);
-                findings.watch.tell(0.5);
+                findings.watch.report_progress(0.5);
             };
             Experiment::new(format!("the {number}th"), work)
         };

@@ -1,15 +1,16 @@
-//! The results of experiments, next to those of the papers and the required ones.
+//! Experiment results, alongside the published values and the acceptance thresholds.
 
 use std::fmt;
 use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use super::experiment::Watch;
+use super::experiment::ProgressReporter;
 use crate::picture::page::{card, escape, page};
 use crate::picture::{Chart, Curve, Picture, number};
 
-/// The required range of a result.
+/// An acceptance threshold: the range in which a result must lie.
+#[doc(alias = "threshold")]
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Gate {
@@ -26,9 +27,9 @@ impl Gate {
     #[must_use]
     pub fn admits(self, value: f64) -> bool {
         match self {
-            Self::AtMost(most) => value <= most + 1e-12,
-            Self::AtLeast(least) => value >= least - 1e-12,
-            Self::Between(least, most) => value >= least - 1e-12 && value <= most + 1e-12,
+            Self::AtMost(max) => value <= max + 1e-12,
+            Self::AtLeast(min) => value >= min - 1e-12,
+            Self::Between(min, max) => value >= min - 1e-12 && value <= max + 1e-12,
         }
     }
 }
@@ -36,19 +37,19 @@ impl Gate {
 impl fmt::Display for Gate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::AtMost(most) => write!(f, "≤ {}", number(*most)),
-            Self::AtLeast(least) => write!(f, "≥ {}", number(*least)),
-            Self::Between(least, most) => write!(f, "{} to {}", number(*least), number(*most)),
+            Self::AtMost(max) => write!(f, "≤ {}", number(*max)),
+            Self::AtLeast(min) => write!(f, "≥ {}", number(*min)),
+            Self::Between(min, max) => write!(f, "{} to {}", number(*min), number(*max)),
         }
     }
 }
 
-/// One measure of one experiment, for all seeds.
+/// One metric of one experiment, for all seeds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Row {
     /// The experiment.
     pub experiment: String,
-    /// The measure and its unit.
+    /// The metric and its unit.
     pub measure: String,
     /// The value in the paper; `–` if there is none.
     pub paper: String,
@@ -65,11 +66,11 @@ impl Row {
         self.ours.iter().sum::<f64>() / self.ours.len().max(1) as f64
     }
 
-    /// The smallest and the greatest value.
+    /// The minimum and the maximum value.
     #[must_use]
     pub fn range(&self) -> (f64, f64) {
         let start = (f64::INFINITY, f64::NEG_INFINITY);
-        self.ours.iter().fold(start, |(least, most), value| (least.min(*value), most.max(*value)))
+        self.ours.iter().fold(start, |(min, max), value| (min.min(*value), max.max(*value)))
     }
 
     /// Whether the mean is in the required range; `None` if there is none.
@@ -87,11 +88,11 @@ impl Row {
     }
 
     fn ours(&self) -> String {
-        let (least, most) = self.range();
-        if self.ours.len() < 2 || (most - least).abs() < 1e-12 {
+        let (min, max) = self.range();
+        if self.ours.len() < 2 || (max - min).abs() < 1e-12 {
             number(self.mean())
         } else {
-            format!("{} ({} to {})", number(self.mean()), number(least), number(most))
+            format!("{} ({} to {})", number(self.mean()), number(min), number(max))
         }
     }
 
@@ -122,7 +123,7 @@ pub struct Figure {
 /// All results of the experiments of a paper.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// The measures, in the order of the experiments.
+    /// The metrics, in the order of the experiments.
     pub rows: Vec<Row>,
     /// The pictures, for the first seed.
     pub figures: Vec<Figure>,
@@ -132,11 +133,11 @@ pub struct Findings {
     /// its chart.
     pub(super) curves: Vec<(&'static str, Curve)>,
     /// The observer of the experiment's progress.
-    pub(super) watch: Watch,
+    pub(super) watch: ProgressReporter,
 }
 
 impl Findings {
-    /// Adds the value of one seed to the row of this measure.
+    /// Adds the value of one seed to the row of this metric.
     pub fn add(
         &mut self,
         experiment: &str,
@@ -173,16 +174,16 @@ impl Findings {
         }
     }
 
-    /// Keeps a curve for a chart that combines several experiments, unless there is one with the
-    /// same name.
-    pub(super) fn keep(&mut self, chart: &'static str, curve: Curve) {
-        if !self.curves.iter().any(|(name, kept)| *name == chart && kept.name == curve.name) {
+    /// Stores a curve for a chart that combines several experiments, unless that chart already has
+    /// a curve with the same name.
+    pub(super) fn store_curve(&mut self, chart: &'static str, curve: Curve) {
+        if !self.curves.iter().any(|(name, stored)| *name == chart && stored.name == curve.name) {
             self.curves.push((chart, curve));
         }
     }
 
-    /// The curves kept for a chart.
-    pub(super) fn kept(&self, chart: &str) -> Vec<Curve> {
+    /// The curves that are stored for a chart.
+    pub(super) fn stored_curves(&self, chart: &str) -> Vec<Curve> {
         let curves = self.curves.iter().filter(|(name, _)| *name == chart);
         curves.map(|(_, curve)| curve.clone()).collect()
     }
@@ -196,7 +197,7 @@ impl Findings {
         }
         other.figures.into_iter().for_each(|Figure { note, picture }| self.figure(&note, picture));
         other.notes.iter().for_each(|note| self.note(note));
-        other.curves.into_iter().for_each(|(chart, curve)| self.keep(chart, curve));
+        other.curves.into_iter().for_each(|(chart, curve)| self.store_curve(chart, curve));
     }
 
     /// Adds a note on how something was measured, unless it is there already.
@@ -206,7 +207,7 @@ impl Findings {
         }
     }
 
-    /// Whether a gate was missed.
+    /// Whether any result is outside its required range.
     #[must_use]
     pub fn missed(&self) -> bool {
         self.rows.iter().any(|row| row.met() == Some(false))

@@ -1,9 +1,9 @@
 //! HyParView (Leitão, Pereira, Rodrigues: HyParView: a membership protocol for reliable
-//! gossip-based broadcast, DSN 2007): Table 1 and Figures 2 to 5. In addition flash crowds, which
-//! the paper does not examine.
+//! gossip-based broadcast, DSN 2007): reproduces Table 1 and Figures 2 to 5. It also measures flash
+//! crowds, which the paper does not examine.
 //!
 //! The experiments are those of the paper. They work with any manager that has neighbors (a
-//! [`Subject`]), but the gates are those of HyParView.
+//! [`Subject`]), but the acceptance thresholds ([`Gate`]s) are those for HyParView.
 //!
 //! As in the paper, active views hold 5 nodes, passive views hold 30, and random walks take 6 and 3
 //! hops. A cycle is one shuffle period.
@@ -25,7 +25,7 @@ pub const ACTIVE: usize = 5;
 /// The time between two joins.
 pub const JOIN_PAUSE: Duration = Duration::from_millis(10);
 /// The time between two messages after a failure. It is longer than a flood takes.
-const MESSAGE_PAUSE: Duration = Duration::from_millis(10);
+const MESSAGE_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of simulated messages after a failure.
 const MESSAGES: usize = 1_000;
 /// The number of real broadcasts after that.
@@ -33,7 +33,7 @@ const BROADCASTS: u32 = 10;
 /// The number of cycles after which healing counts as failed.
 const MAX_CYCLES: u32 = 20;
 
-/// The percentages of Figure 2, the reliability in the paper, and the required one.
+/// The cases of Figure 2: percentage killed, reliability in the paper, and required reliability.
 pub const FAILURES: [(usize, &str, f64); 10] = [
     (10, "≈ 1", 0.999),
     (20, "≈ 1", 0.999),
@@ -47,8 +47,8 @@ pub const FAILURES: [(usize, &str, f64); 10] = [
     (95, "≈ 0.91", 0.93),
 ];
 
-/// The percentages of Figure 4, the cycles until broadcasts reach all nodes again in the paper, and
-/// the limit.
+/// The cases of Figure 4: percentage killed, cycles until reliability recovers in the paper, and
+/// the maximum allowed here.
 pub const HEALINGS: [(usize, &str, f64); 3] = [(60, "1", 1.0), (80, "2", 2.0), (90, "4", 4.0)];
 
 /// The percentage killed before passive views are checked, the number of cycles until the check,
@@ -65,8 +65,8 @@ struct Gates {
 
 impl Gates {
     fn at(nodes: usize, seed: u64) -> Self {
-        // At 10,000 nodes a random regular graph has 6.359, 8.2 and 0.0005. Its clustering falls as
-        // 1/n.
+        // A random regular graph of 10,000 nodes has a mean path length of 6.359, a last hop of 8.2
+        // and a clustering coefficient of 0.0005. Its clustering falls as 1/n.
         if nodes == 10_000 {
             return Self { clustering: 0.001, path: 6.40, hops: 9.0 };
         }
@@ -102,8 +102,8 @@ pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
             };
         plan("one by one", |s, seed, nodes, cycles, _, f| stable(s, seed, nodes, cycles, f), 0);
         plan("flash crowd", |s, seed, nodes, _, _, f| flash_crowd(s, seed, nodes, f), 0);
-        // With only fifty survivors, one isolated node would use up the whole tolerance of the
-        // gate.
+        // Quick mode skips 95 %, because with only fifty survivors one isolated node would use up
+        // the whole tolerance.
         let quick = |percent| (80..95).contains(&percent);
         for (percent, ..) in FAILURES.iter().filter(|failure| !options.quick || quick(failure.0)) {
             plan(&format!("{percent} % killed"), failure, *percent);
@@ -127,7 +127,8 @@ fn hyparview() -> Subject {
 
 /// Draws the charts that combine several experiments.
 pub(super) fn draw(findings: &mut Findings) {
-    let (reliability, healing) = (findings.kept("reliability"), findings.kept("healing"));
+    let reliability = findings.stored_curves("reliability");
+    let healing = findings.stored_curves("healing");
     reliability_chart(reliability, findings);
     healing_chart(healing, findings);
 }
@@ -137,7 +138,7 @@ impl Subject {
     fn lab(&self, seed: u64, nodes: usize, cycles: u32, findings: &Findings) -> Lab {
         let planned = JOIN_PAUSE * nodes as u32 + self.cycle * cycles;
         let lab = Lab::new(seed, nodes, self.config.clone(), Latency::LAN, self.cycle);
-        lab.watched(findings, planned)
+        lab.with_progress(findings, planned)
     }
 }
 
@@ -149,20 +150,20 @@ pub fn stable(subject: &Subject, seed: u64, nodes: usize, cycles: u32, findings:
     let shape = lab.shape();
     let gates = Gates::at(nodes, seed);
     let name = &format!("{nodes} nodes join one by one, {cycles} cycles");
-    let most = |value| Some(Gate::AtMost(value));
-    let least = |value| Some(Gate::AtLeast(value));
-    let clustering = most(gates.clustering);
+    let at_most = |value| Some(Gate::AtMost(value));
+    let at_least = |value| Some(Gate::AtLeast(value));
+    let clustering = at_most(gates.clustering);
     findings.add(name, "clustering coefficient", "0.00092", clustering, shape.clustering);
-    findings.add(name, "average shortest path", "6.385", most(gates.path), shape.path);
-    findings.add(name, "hops of a flood, mean", "9.0", most(gates.hops), shape.last_hop);
+    findings.add(name, "average shortest path", "6.385", at_most(gates.path), shape.path);
+    findings.add(name, "hops of a flood, mean", "9.0", at_most(gates.hops), shape.last_hop);
     let full = shape.degrees.share_from(ACTIVE);
-    findings.add(name, "share with 5 active peers", "≈ 1", least(0.99), full);
-    findings.add(name, "fewest active peers", "–", least(4.0), shape.degrees.least() as f64);
-    findings.add(name, "most active peers", "5", most(5.0), shape.degrees.most() as f64);
-    findings.add(name, "links that lead back, share", "1", least(1.0), shape.symmetric);
-    findings.add(name, "reached by a flood, share", "1", least(1.0), shape.reach);
+    findings.add(name, "share with 5 active peers", "≈ 1", at_least(0.99), full);
+    findings.add(name, "fewest active peers", "–", at_least(4.0), shape.degrees.least() as f64);
+    findings.add(name, "most active peers", "5", at_most(5.0), shape.degrees.most() as f64);
+    findings.add(name, "links that lead back, share", "1", at_least(1.0), shape.symmetric);
+    findings.add(name, "reached by a flood, share", "1", at_least(1.0), shape.reach);
     let found = lab.world.violations().len() as f64;
-    findings.add(name, "violations", "–", most(0.0), found);
+    findings.add(name, "violations", "–", at_most(0.0), found);
     let bars = Bars {
         title: "Active views",
         axis: "neighbors",
@@ -201,15 +202,15 @@ pub fn flash_crowd(subject: &Subject, seed: u64, nodes: usize, findings: &mut Fi
         clustering.push((f64::from(cycle), last.clustering));
         paths.push((f64::from(cycle), last.path));
     }
-    let most = |value| Some(Gate::AtMost(value));
-    let crowd = most(30.0 / nodes as f64);
+    let at_most = |value| Some(Gate::AtMost(value));
+    let crowd = at_most(30.0 / nodes as f64);
     findings.add(name, "clustering after 10 cycles", "–", crowd, last.clustering);
-    findings.add(name, "average shortest path after 10 cycles", "–", most(path), last.path);
-    findings.add(name, "components after 10 cycles", "–", most(1.0), last.components as f64);
+    findings.add(name, "average shortest path after 10 cycles", "–", at_most(path), last.path);
+    findings.add(name, "components after 10 cycles", "–", at_most(1.0), last.components as f64);
     let full = last.degrees.share_from(ACTIVE);
     findings.add(name, "share with 5 active peers", "–", None, full);
     let found = lab.world.violations().len() as f64;
-    findings.add(name, "violations", "–", most(0.0), found);
+    findings.add(name, "violations", "–", at_most(0.0), found);
     let ideal = vec![(1.0, ideal.path), (10.0, ideal.path)];
     let curves = vec![
         Curve { name: "flash crowd".into(), points: paths },
@@ -235,7 +236,7 @@ pub fn failure(
     findings: &mut Findings,
 ) {
     let known = FAILURES.iter().find(|failure| failure.0 == percent);
-    let (_, paper, least) = known.copied().unwrap_or((percent, "–", 0.0));
+    let (_, paper, required) = known.copied().unwrap_or((percent, "–", 0.0));
     let mut lab = subject.lab(seed, nodes, cycles + 3, findings);
     lab.join(Bootstrap::Contact, JOIN_PAUSE);
     lab.cycles(cycles);
@@ -249,7 +250,7 @@ pub fn failure(
     let mut points = Vec::with_capacity(MESSAGES);
     for message in 0..MESSAGES {
         points.push((message as f64 + 1.0, lab.flood().reliability()));
-        lab.run_for(MESSAGE_PAUSE);
+        lab.run_for(MESSAGE_INTERVAL);
     }
     let name = &format!("{percent} % of {nodes} killed at once");
     let mean = |points: &[(f64, f64)]| {
@@ -260,18 +261,18 @@ pub fn failure(
         name,
         "reliability, mean of 1,000 messages",
         paper,
-        Some(Gate::AtLeast(least)),
+        Some(Gate::AtLeast(required)),
         all,
     );
     findings.add(name, "reliability of the first message", "–", None, points[0].1);
     findings.add(name, "reliability of the last 100", "–", None, mean(&points[MESSAGES - 100..]));
-    let good = points.iter().rposition(|point| point.1 < least).map_or(0, |place| place + 1);
+    let good = points.iter().rposition(|point| point.1 < required).map_or(0, |place| place + 1);
     let measure = "messages until it stays so high";
     findings.add(name, measure, "almost at once", None, good as f64);
     let broadcasts = lab.broadcasts(BROADCASTS);
     let measure = "reliability of 10 broadcasts by the nodes";
-    findings.add(name, measure, paper, Some(Gate::AtLeast(least)), broadcasts);
-    findings.keep("reliability", Curve { name: format!("{percent} %"), points });
+    findings.add(name, measure, paper, Some(Gate::AtLeast(required)), broadcasts);
+    findings.store_curve("reliability", Curve { name: format!("{percent} %"), points });
 }
 
 /// Draws the reliability of the first messages after several failures.
@@ -295,7 +296,7 @@ pub fn healing(
     findings: &mut Findings,
 ) {
     let known = HEALINGS.iter().find(|healing| healing.0 == percent);
-    let (_, paper, most) = known.copied().unwrap_or((percent, "–", 20.0));
+    let (_, paper, max_cycles) = known.copied().unwrap_or((percent, "–", 20.0));
     let mut lab = subject.lab(seed, nodes, cycles + 6, findings);
     lab.join(Bootstrap::Contact, JOIN_PAUSE);
     lab.cycles(cycles);
@@ -316,9 +317,9 @@ pub fn healing(
     }
     let name = &format!("healing from {percent} % of {nodes} killed");
     let value = needed.map_or(f64::INFINITY, f64::from);
-    let gate = Some(Gate::AtMost(most));
+    let gate = Some(Gate::AtMost(max_cycles));
     findings.add(name, "cycles until reliability is as before", paper, gate, value);
-    findings.keep("healing", Curve { name: format!("{percent} %"), points });
+    findings.store_curve("healing", Curve { name: format!("{percent} %"), points });
 }
 
 /// How long passive views hold dead nodes after the failure of [`HYGIENE`]. The paper does not

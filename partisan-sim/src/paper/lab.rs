@@ -5,7 +5,7 @@ use std::sync::Arc;
 use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Config, Duration, Instant};
 
-use super::experiment::Watch;
+use super::experiment::ProgressReporter;
 use super::findings::Findings;
 use crate::draw::{Label, Stream};
 use crate::measure::broadcast::Tally;
@@ -26,7 +26,7 @@ pub(super) struct Lab {
     /// The length of one cycle in the sense of the papers.
     pub(super) cycle: Duration,
     stream: Stream,
-    watch: Watch,
+    watch: ProgressReporter,
     /// The planned duration of the whole experiment, for reporting progress.
     planned: Duration,
 }
@@ -58,11 +58,18 @@ impl Lab {
 
     fn of(seed: u64, world: World, cycle: Duration) -> Self {
         let stream = Stream::new(seed, Label::Story, 1);
-        Self { world, seed, cycle, stream, watch: Watch::default(), planned: Duration::ZERO }
+        Self {
+            world,
+            seed,
+            cycle,
+            stream,
+            watch: ProgressReporter::default(),
+            planned: Duration::ZERO,
+        }
     }
 
-    /// Reports the progress of the experiment, which takes the time `planned`.
-    pub(super) fn watched(mut self, findings: &Findings, planned: Duration) -> Self {
+    /// Enables progress reports, for an experiment that lasts `planned` in virtual time.
+    pub(super) fn with_progress(mut self, findings: &Findings, planned: Duration) -> Self {
         self.watch = findings.watch.clone();
         self.planned = planned;
         self
@@ -75,14 +82,14 @@ impl Lab {
             let left = end.since(self.world.now());
             self.world.run_for(left.min(Duration::from_secs(1)));
             let passed = self.world.now().as_secs_f64();
-            self.watch.tell(passed / self.planned.as_secs_f64().max(passed));
+            self.watch.report_progress(passed / self.planned.as_secs_f64().max(passed));
         }
     }
 
-    /// Forms the cluster, with `pause` between the joins.
-    pub(super) fn join(&mut self, bootstrap: Bootstrap, pause: Duration) {
+    /// Forms the cluster, with `interval` between the joins.
+    pub(super) fn join(&mut self, bootstrap: Bootstrap, interval: Duration) {
         let nodes = self.world.hosts().len();
-        let plan = bootstrap.plan(self.seed, nodes, pause);
+        let plan = bootstrap.plan(self.seed, nodes, interval);
         let last = plan.last().map_or(Instant::ZERO, |(at, _)| *at);
         self.world.plan_work(plan);
         self.run_for(last.since(self.world.now()));
@@ -93,8 +100,8 @@ impl Lab {
         self.run_for(self.cycle * count);
     }
 
-    /// Kills this percentage of the nodes at once, drawn at random. The peers are told, since the
-    /// machines stay up.
+    /// Kills `percent` % of the live nodes at once, chosen at random. Their peers see the
+    /// connections close, because only the processes die and the machines stay up.
     pub(super) fn kill(&mut self, percent: usize) {
         let live: Vec<_> = self.world.live().collect();
         let mut order = live.clone();
@@ -108,8 +115,7 @@ impl Lab {
         }
     }
 
-    /// Drops all later messages of this kind. If these are the messages of a cyclic operation, it
-    /// has no effect any more.
+    /// Drops all future control messages that match `kind`, for example to disable shuffles.
     pub(super) fn drop_messages(&mut self, kind: fn(&ControlMessage) -> bool) {
         self.world.rule(move |sent| match sent.frame {
             Frame::Control(message) if kind(message) => Verdict::Drop,
@@ -155,7 +161,7 @@ impl Lab {
     }
 
     /// A random live node.
-    pub(super) fn draw_live(&mut self) -> usize {
+    pub(super) fn random_live_node(&mut self) -> usize {
         let live: Vec<_> = self.world.live().collect();
         live[self.stream.below(live.len())]
     }
@@ -170,20 +176,20 @@ impl Lab {
         let hosts = self.world.hosts();
         let nodes = hosts.iter().filter_map(|host| host.node());
         let entries = nodes.flat_map(|node| node.views().passive);
-        let lives = entries.map(|entry| {
+        let is_alive = entries.map(|entry| {
             let number = self.world.number(entry);
             number.is_some_and(|number| hosts[number].node().is_some())
         });
         let mut dead = 0;
         let mut all = 0;
-        lives.for_each(|lives| {
+        is_alive.for_each(|is_alive| {
             all += 1;
-            dead += usize::from(!lives);
+            dead += usize::from(!is_alive);
         });
         dead as f64 / f64::from(all.max(1))
     }
 
-    /// All measures of the overlay.
+    /// Computes all metrics of the overlay.
     pub(super) fn shape(&self) -> Shape {
         Shape::of(&Overlay::of(&self.world), self.seed)
     }

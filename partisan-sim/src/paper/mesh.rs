@@ -1,8 +1,8 @@
 //! The depth of broadcast trees in a busy full mesh, also after nodes were replaced.
 //!
-//! This is not from a paper. The nodes are close together, but each frame waits for its receiver to
-//! run, so its delay says nothing about that of the next. Several nodes broadcast all the time. A
-//! flood over the links that broadcasts use has the fewest possible hops, and is the baseline.
+//! This is not from a paper. Network latency is low, but each frame waits for its busy receiver to
+//! be scheduled, so the delays of consecutive frames are independent. Several nodes broadcast
+//! continuously. The baseline is a flood over the same links, which takes the fewest possible hops.
 
 use partisan_proto::{Config, Duration};
 
@@ -16,12 +16,12 @@ use crate::network::latency::Latency;
 use crate::run::workload::Bootstrap;
 
 /// Each frame takes 0.05 to 5 ms.
-const BUSY: Latency = Latency::Uniform(50_000, 5_000_000);
-/// The nodes with the lowest numbers send. They stay while others are replaced.
+const BUSY_LATENCY: Latency = Latency::Uniform(50_000, 5_000_000);
+/// The number of senders. They are the lowest-numbered nodes, and are never replaced.
 const SENDERS: usize = 5;
 /// The time between two messages of a sender.
-const PAUSE: Duration = Duration::from_millis(200);
-/// The time between two heartbeats, and a little more.
+const BROADCAST_INTERVAL: Duration = Duration::from_millis(200);
+/// The measurement period, which is slightly longer than the heartbeat interval.
 const PERIOD: Duration = Duration::from_secs(11);
 /// One node in this many is replaced.
 const REPLACED: usize = 5;
@@ -34,11 +34,11 @@ pub(super) fn experiments(seed: u64, options: &Options) -> impl Iterator<Item = 
     })
 }
 
-/// Measures the paths of broadcasts in a formed mesh, while a fifth of the nodes is replaced, and one
-/// heartbeat later.
+/// Measures the paths of broadcasts in three phases: in a stable mesh, while a fifth of the nodes
+/// is being replaced, and one heartbeat later.
 pub fn depth(seed: u64, nodes: usize, findings: &mut Findings) {
-    let mut lab =
-        Lab::new(seed, nodes, Config::default(), BUSY, PERIOD).watched(findings, PERIOD * 5);
+    let mut lab = Lab::new(seed, nodes, Config::default(), BUSY_LATENCY, PERIOD)
+        .with_progress(findings, PERIOD * 5);
     lab.join(Bootstrap::Contact, Duration::from_millis(10));
     lab.cycles(1);
     let tally = Tally::default();
@@ -57,20 +57,20 @@ pub fn depth(seed: u64, nodes: usize, findings: &mut Findings) {
     findings.add(&name, "violations", "–", Some(Gate::AtMost(0.0)), violations);
 }
 
-/// Lets the senders broadcast for `span`. Returns the deliveries of these messages.
+/// Broadcasts from the senders for `span`. Returns the deliveries of these messages.
 fn send(lab: &mut Lab, tally: &Tally, span: Duration) -> Vec<Spread> {
-    let sent = (span.as_millis() / PAUSE.as_millis()) as usize * SENDERS;
+    let sent = (span.as_millis() / BROADCAST_INTERVAL.as_millis()) as usize * SENDERS;
     let before = sum(&lab.world, |counters| counters.sent) / SENDERS as u64;
     for number in 0..sent {
         lab.world.broadcast(number % SENDERS, "a message to all");
-        lab.run_for(PAUSE / SENDERS as u32);
+        lab.run_for(BROADCAST_INTERVAL / SENDERS as u32);
     }
     lab.run_for(Duration::from_secs(2));
-    // Nodes that have joined get earlier messages too.
+    // Exclude earlier messages, which nodes that have just joined also receive.
     tally.take().into_iter().filter(|(id, _)| id.sequence > before).map(|(_, it)| it).collect()
 }
 
-/// Adds the rows of one period. The paths have gates if the trees had time to form.
+/// Measures one period. Path lengths have thresholds only if the trees had time to form.
 fn measure(lab: &mut Lab, tally: &Tally, name: &str, is_formed: bool, findings: &mut Findings) {
     let before = payloads(&lab.world);
     let spreads = send(lab, tally, PERIOD);
@@ -93,7 +93,7 @@ fn measure(lab: &mut Lab, tally: &Tally, name: &str, is_formed: bool, findings: 
     findings.add(name, "deliveries missed", "–", Some(Gate::AtMost(0.0)), cost.missed as f64);
 }
 
-/// The last hop of a flood over the links that broadcasts use, as the mean of the senders.
+/// The depth of a flood over the links that broadcasts use, averaged over the senders.
 fn fewest_hops(lab: &Lab) -> f64 {
     let world = &lab.world;
     let links = world.live().flat_map(|from| {

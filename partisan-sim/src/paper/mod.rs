@@ -1,8 +1,8 @@
-//! The experiments of the papers, with the published results and the results that this
-//! implementation must reach.
+//! Reproduces the experiments of the papers, and compares the results with the published ones and
+//! with this implementation's acceptance thresholds ([`Gate`]s).
 //!
 //! `partisan-sim paper hyparview` (or `plumtree`, `xbot`, `scamp`, `baseline`, `churn`) runs the
-//! experiments of one paper and prints a table. It fails if a result misses its gate. With
+//! experiments of one paper and prints a table. It fails if a result misses its threshold. With
 //! `--quick` the clusters are smaller. The experiments of HyParView and X-BOT ([`hyparview`],
 //! [`xbot`]) work with any manager that has neighbors.
 //!

@@ -14,8 +14,8 @@ use crate::picture::Bars;
 use crate::run::workload::Bootstrap;
 
 /// The time between two joins. A subscription has spread before the next one starts.
-const JOIN_PAUSE: Duration = Duration::from_millis(50);
-/// How far the mean view may be from the expected size, as a share of it.
+const JOIN_INTERVAL: Duration = Duration::from_millis(50);
+/// The allowed relative deviation of the mean view size from the expected size.
 const TOLERANCE: f64 = 0.1;
 /// How many clusters are averaged, without and with extra copies. The first few joins have a large
 /// effect on the result, above all without extra copies.
@@ -51,11 +51,11 @@ pub fn views(seed: u64, nodes: usize, version: u8, copies: usize, findings: &mut
     for cluster in 0..clusters {
         let config = config::scamp(version, copies);
         let mut lab = Lab::new(seed * 100 + cluster, nodes, config, Latency::LAN, config::CYCLE);
-        lab.join(Bootstrap::Random, JOIN_PAUSE);
+        lab.join(Bootstrap::Random, JOIN_INTERVAL);
         lab.cycles(1);
         let alive = lab.world.hosts().iter().filter_map(|host| host.node());
         all.merge(&alive.map(|node| node.views().active.len()).collect());
-        findings.watch.tell((cluster + 1) as f64 / clusters as f64);
+        findings.watch.report_progress((cluster + 1) as f64 / clusters as f64);
         components = components.max(lab.shape().components);
         violations += lab.world.violations().len();
     }

@@ -1,11 +1,11 @@
-//! Message storms: ten times as many messages as the nodes can cache, with and without a node that
-//! receives less than is sent.
+//! Message storms: ten times as many messages as the nodes can cache, with and without a slow node
+//! that cannot keep up.
 //!
 //! This is not from a paper. It repeats a scenario in which another implementation (iroh-gossip)
-//! stopped answering and delivered only 41,000 of 100,000 small messages to twenty nodes. Here
-//! every node caches a limited number of messages ([`CacheConfig`]), and no node waits for a slow
-//! one. The slow node is told how many messages it missed. If its handler stores messages, it gets
-//! them by exchanges instead.
+//! stopped responding and delivered only 41,000 of 100,000 small messages to twenty nodes. Here
+//! every node caches a bounded number of messages ([`CacheConfig`]), and a slow node causes no
+//! backpressure. The slow node is notified of how many messages it missed. If its handler stores
+//! messages, it recovers them by anti-entropy instead.
 
 use partisan_proto::config::{BroadcastConfig, CacheConfig};
 use partisan_proto::{BroadcastCounters, Config, Duration};
@@ -28,10 +28,10 @@ const SLOW: usize = NODES - 1;
 const SENDER: usize = 0;
 const BATCH: usize = 100;
 const PAYLOAD: usize = 64;
-const PAUSE: Duration = Duration::from_millis(10);
+const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// The bytes per second that the slow node receives from each neighbor. Five neighbors together
 /// deliver half of what is sent.
-const SPEED: u64 = 100_000;
+const SLOW_BYTES_PER_SECOND: u64 = 100_000;
 /// The times after the storm at which the fast nodes should have nearly all messages, and at which
 /// every missing message counts as lost.
 const SOON: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
     if kind != Storm::Even {
         bed.slow_down();
     }
-    let quick = bed.quick(kind);
+    let fast_nodes = bed.fast_nodes(kind);
     let before = payloads(&bed.lab.world);
     bed.send(kind, messages);
     bed.lab.run_for(SOON);
@@ -86,12 +86,12 @@ pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
     let none = Some(Gate::AtMost(0.0));
     let missed = |bed: &TestBed, node: usize| messages as f64 - bed.delivered(node) as f64;
     if kind != Storm::Stores {
-        let late = quick.clone().map(|node| missed(&bed, node)).sum();
+        let late = fast_nodes.clone().map(|node| missed(&bed, node)).sum();
         findings.add(name, "missing at quick nodes a second later", "–", None, late);
     }
     bed.lab.run_for(LATE);
     if kind != Storm::Stores {
-        let lost = quick.map(|node| missed(&bed, node)).sum();
+        let lost = fast_nodes.map(|node| missed(&bed, node)).sum();
         findings.add(name, "missed by quick nodes", "59 % by some", none, lost);
     }
     let copies = payloads(&bed.lab.world) - before;
@@ -113,27 +113,28 @@ pub fn storm(seed: u64, kind: Storm, messages: usize, findings: &mut Findings) {
             findings.add(name, "stores that differ in the end", "–", none, differing);
         }
     }
-    let asking = if kind == Storm::Stores { BroadcastConfig::default().max_questions } else { 0 };
-    let most = Some(Gate::AtMost((CacheConfig::default().messages + asking) as f64));
-    findings.add(name, "messages kept or judged by a node, most", "–", most, bed.most_kept as f64);
+    let pending_queries =
+        if kind == Storm::Stores { BroadcastConfig::default().max_questions } else { 0 };
+    let max = Some(Gate::AtMost((CacheConfig::default().messages + pending_queries) as f64));
+    findings.add(name, "messages kept or judged by a node, most", "–", max, bed.max_cached as f64);
     findings.add(name, "violations", "–", none, bed.lab.world.violations().len() as f64);
 }
 
 /// A formed cluster with a formed broadcast tree.
 struct TestBed {
     lab: Lab,
-    /// The number of messages that each node had got before the storm.
+    /// The number of messages that each node had delivered before the storm.
     before: Vec<u64>,
     /// The maximum number of messages that a node cached.
-    most_kept: u64,
+    max_cached: u64,
 }
 
 impl TestBed {
     fn new(seed: u64, config: Config, messages: usize, findings: &Findings) -> Self {
         let latency = config::latency();
         let mut lab = Lab::new(seed, NODES, config, latency, config::CYCLE);
-        let span = PAUSE * (messages / BATCH) as u32;
-        lab = lab.watched(findings, config::CYCLE * 4 + span + SOON + LATE);
+        let span = BATCH_INTERVAL * (messages / BATCH) as u32;
+        lab = lab.with_progress(findings, config::CYCLE * 4 + span + SOON + LATE);
         lab.world.calm_applications();
         lab.join(Bootstrap::Contact, JOIN_PAUSE);
         lab.cycles(2);
@@ -141,23 +142,23 @@ impl TestBed {
             lab.world.broadcast(SENDER, "a message to all");
             lab.cycles(1);
         }
-        let mut bed = Self { lab, before: Vec::new(), most_kept: 0 };
+        let mut bed = Self { lab, before: Vec::new(), max_cached: 0 };
         bed.before = (0..NODES).map(|node| bed.counters(node).delivered).collect();
         bed
     }
 
-    /// Limits what the slow node receives from now on.
+    /// Throttles all links to the slow node.
     fn slow_down(&mut self) {
         let now = self.lab.world.now();
         let span = LATE * 2;
         for from in (0..NODES).filter(|node| *node != SLOW) {
             let to = SLOW;
-            let bytes_per_second = SPEED;
+            let bytes_per_second = SLOW_BYTES_PER_SECOND;
             self.lab.world.plan_fault(now, Fault::Slow { from, to, bytes_per_second, span });
         }
     }
 
-    fn quick(&self, kind: Storm) -> impl Iterator<Item = usize> + Clone + use<> {
+    fn fast_nodes(&self, kind: Storm) -> impl Iterator<Item = usize> + Clone + use<> {
         (0..NODES).filter(move |node| kind == Storm::Even || *node != SLOW)
     }
 
@@ -173,19 +174,19 @@ impl TestBed {
                 }
             }
             if (number + 1) % BATCH == 0 {
-                self.lab.run_for(PAUSE);
-                self.look();
+                self.lab.run_for(BATCH_INTERVAL);
+                self.sample_cache_sizes();
             }
         }
     }
 
-    /// Updates `most_kept`. During the storm no message is old enough to expire, so only
-    /// crowded-out messages have left the caches.
-    fn look(&mut self) {
-        let kept =
+    /// Updates `max_cached`. During the storm no message is old enough to expire, so only messages
+    /// that were evicted for capacity have left the caches.
+    fn sample_cache_sizes(&mut self) {
+        let cached =
             |counters: BroadcastCounters| counters.sent + counters.received - counters.crowded_out;
-        let most = (0..NODES).map(|node| kept(self.counters(node))).max();
-        self.most_kept = self.most_kept.max(most.unwrap_or_default());
+        let max = (0..NODES).map(|node| cached(self.counters(node))).max();
+        self.max_cached = self.max_cached.max(max.unwrap_or_default());
     }
 
     fn counters(&self, node: usize) -> BroadcastCounters {
@@ -193,7 +194,7 @@ impl TestBed {
         node.map(|node| node.counters().broadcast).unwrap_or_default()
     }
 
-    /// How many messages a node got since the storm began.
+    /// How many messages a node has delivered since the storm began.
     fn delivered(&self, node: usize) -> u64 {
         self.counters(node).delivered - self.before[node]
     }

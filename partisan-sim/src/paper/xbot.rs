@@ -5,7 +5,7 @@
 
 use partisan_proto::{Config, Duration};
 
-use super::experiment::{Experiment, Watch};
+use super::experiment::{Experiment, ProgressReporter};
 use super::findings::{Findings, Gate};
 use super::hyparview::{ACTIVE, JOIN_PAUSE};
 use super::lab::Lab;
@@ -16,7 +16,7 @@ use crate::picture::{Chart, Coloring, Curve, Layout, overlay};
 use crate::run::workload::Bootstrap;
 
 /// How often the overlay is measured while it is being optimized.
-const LOOK: Duration = Duration::from_secs(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Two configurations that differ only in whether links are optimized.
 #[derive(Clone, Debug)]
@@ -29,14 +29,14 @@ pub struct Subjects {
 
 /// All experiments of this module, each with HyParView and with X-BOT.
 pub(super) fn experiments(options: &Options) -> Vec<Experiment> {
-    let (nodes, looks) = options.scale((1_000, 200), (300, 100));
+    let (nodes, samples) = options.scale((1_000, 200), (300, 100));
     let mut all = Vec::new();
     for seed in options.seeds() {
         let maps = [("on a plane", plane as fn(&_, _, _, _, &mut Findings)), ("in zones", zones)];
         for (map, experiment) in maps {
             let run = move |findings: &mut Findings| {
                 let subjects = Subjects { plain: config::hyparview(), optimized: config::xbot() };
-                experiment(&subjects, seed, nodes, looks, findings);
+                experiment(&subjects, seed, nodes, samples, findings);
             };
             all.push(Experiment::new(format!("seed {seed}: {map}"), run));
         }
@@ -56,11 +56,13 @@ impl Pair {
         subjects: &Subjects,
         seed: u64,
         nodes: usize,
-        looks: usize,
+        samples: usize,
         latency: &Latency,
-        watch: &Watch,
+        watch: &ProgressReporter,
     ) -> Self {
-        let lab = |config: &Config| Lab::new(seed, nodes, config.clone(), latency.clone(), LOOK);
+        let lab = |config: &Config| {
+            Lab::new(seed, nodes, config.clone(), latency.clone(), SAMPLE_INTERVAL)
+        };
         let mut pair = Self {
             plain: lab(&subjects.plain),
             optimized: lab(&subjects.optimized),
@@ -69,9 +71,9 @@ impl Pair {
         let labs = [&mut pair.plain, &mut pair.optimized].into_iter().zip(&mut pair.costs);
         for (place, (lab, costs)) in labs.enumerate() {
             lab.join(Bootstrap::Contact, JOIN_PAUSE * 5);
-            for look in 0..looks {
-                watch.tell((place * looks + look) as f64 / (2 * looks) as f64);
-                lab.world.run_for(LOOK);
+            for sample in 0..samples {
+                watch.report_progress((place * samples + sample) as f64 / (2 * samples) as f64);
+                lab.world.run_for(SAMPLE_INTERVAL);
                 let overlay = Overlay::of(&lab.world);
                 let cost = overlay.link_cost(|a, b| latency.least(seed, a, b).as_secs_f64());
                 costs.push((lab.world.now().as_secs_f64(), cost * 1e3));
@@ -80,45 +82,51 @@ impl Pair {
         pair
     }
 
-    /// Checks what must hold on every map: the numbers of neighbors stay the same, no node is cut
-    /// off, and paths grow at most by the factor `growth`.
-    fn judge(&self, name: &str, growth: f64, findings: &mut Findings) {
+    /// Checks what must hold for every latency model: node degrees stay the same, the overlay stays
+    /// connected, and paths grow at most by the factor `growth`.
+    fn check(&self, name: &str, growth: f64, findings: &mut Findings) {
         let plain = self.plain.shape();
         let optimized = self.optimized.shape();
-        let most = |value| Some(Gate::AtMost(value));
-        let least = |value| Some(Gate::AtLeast(value));
+        let at_most = |value| Some(Gate::AtMost(value));
+        let at_least = |value| Some(Gate::AtLeast(value));
         let ratio = optimized.path / plain.path;
-        findings.add(name, "shortest paths, of those without", "≈ 1.14", most(growth), ratio);
+        findings.add(name, "shortest paths, of those without", "≈ 1.14", at_most(growth), ratio);
         let components = optimized.components as f64;
-        findings.add(name, "components", "1", most(1.0), components);
+        findings.add(name, "components", "1", at_most(1.0), components);
         let full = optimized.degrees.share_from(ACTIVE);
-        findings.add(name, "share with 5 active peers", "as without", least(0.98), full);
+        findings.add(name, "share with 5 active peers", "as without", at_least(0.98), full);
         findings.add(name, "share with 5 without", "–", None, plain.degrees.share_from(ACTIVE));
         findings.add(name, "clustering", "≈ 0.08", None, optimized.clustering);
         findings.add(name, "clustering without", "–", None, plain.clustering);
         let found = self.optimized.world.violations().len() as f64;
-        findings.add(name, "violations", "–", most(0.0), found);
+        findings.add(name, "violations", "–", at_most(0.0), found);
     }
 }
 
-/// The share of the link cost that must be saved on a plane, and the factor by which paths may
-/// grow. In a smaller cluster fewer nodes are near, and those are more often neighbors of each
-/// other.
-const fn demanded(nodes: usize) -> (f64, f64) {
+/// Returns the fraction of the link cost that must be saved on a plane, and the factor by which
+/// paths may grow. Smaller clusters get looser thresholds, because a node has fewer nearby nodes,
+/// and those are more often neighbors of each other.
+const fn thresholds(nodes: usize) -> (f64, f64) {
     if nodes >= 1_000 { (0.7, 1.15) } else { (0.6, 1.2) }
 }
 
-/// Nodes at random positions on a plane: measures how much cheaper links become, and how much
-/// longer paths.
-pub fn plane(subjects: &Subjects, seed: u64, nodes: usize, looks: usize, findings: &mut Findings) {
-    let pair = Pair::run(subjects, seed, nodes, looks, &Latency::PLANE, &findings.watch);
+/// Places nodes at random on a plane, and measures how much link costs fall and paths grow.
+/// `samples` is the number of measurements, which are ten seconds apart.
+pub fn plane(
+    subjects: &Subjects,
+    seed: u64,
+    nodes: usize,
+    samples: usize,
+    findings: &mut Findings,
+) {
+    let pair = Pair::run(subjects, seed, nodes, samples, &Latency::PLANE, &findings.watch);
     let name = &format!("{nodes} nodes on a plane");
     let last = |costs: &[(f64, f64)]| costs.last().map_or(0.0, |point| point.1);
     let saved = 1.0 - last(&pair.costs[1]) / last(&pair.costs[0]);
-    let (least, growth) = demanded(nodes);
-    let gate = Some(Gate::AtLeast(least));
+    let (min_saving, growth) = thresholds(nodes);
+    let gate = Some(Gate::AtLeast(min_saving));
     findings.add(name, "link cost saved, share", "≈ 0.7", gate, saved);
-    pair.judge(name, growth, findings);
+    pair.check(name, growth, findings);
     let names = ["HyParView", "X-BOT"].map(str::to_owned);
     let curves =
         names.into_iter().zip(pair.costs.clone()).map(|(name, points)| Curve { name, points });
@@ -141,9 +149,15 @@ pub fn plane(subjects: &Subjects, seed: u64, nodes: usize, looks: usize, finding
 
 /// Nodes in three zones, with 1 ms inside a zone and 80 ms between zones: measures how many links
 /// stay inside.
-pub fn zones(subjects: &Subjects, seed: u64, nodes: usize, looks: usize, findings: &mut Findings) {
+pub fn zones(
+    subjects: &Subjects,
+    seed: u64,
+    nodes: usize,
+    samples: usize,
+    findings: &mut Findings,
+) {
     let latency = Latency::zones();
-    let pair = Pair::run(subjects, seed, nodes, looks, &latency, &findings.watch);
+    let pair = Pair::run(subjects, seed, nodes, samples, &latency, &findings.watch);
     let name = &format!("{nodes} nodes in three zones");
     let inside = |lab: &Lab| {
         let same = |a, b| f64::from(u8::from(latency.region(a) == latency.region(b)));
@@ -152,5 +166,5 @@ pub fn zones(subjects: &Subjects, seed: u64, nodes: usize, looks: usize, finding
     let gate = Some(Gate::AtLeast(0.5));
     findings.add(name, "links inside a zone, share", "–", gate, inside(&pair.optimized));
     findings.add(name, "links inside without, share", "–", None, inside(&pair.plain));
-    pair.judge(name, 1.3, findings);
+    pair.check(name, 1.3, findings);
 }

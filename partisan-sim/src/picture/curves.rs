@@ -2,16 +2,16 @@
 
 use svg::node::element::{Path, Rectangle};
 
-use super::{Picture, WIDTH, brief, hint, line, number, short, ticks};
+use super::{Picture, WIDTH, axis_label, line, number, rounded, ticks, tooltip};
 
 const HEIGHT: f64 = 220.0;
 const LEFT: f64 = 52.0;
 const RIGHT: f64 = 116.0;
 const TOP: f64 = 14.0;
 const BOTTOM: f64 = 40.0;
-/// About how wide a letter is, in a wide font.
-const LETTER: f64 = 7.5;
-/// The rows in which the labels of marks may stand.
+/// The approximate width of a character, in a wide font.
+const CHAR_WIDTH: f64 = 7.5;
+/// The number of rows that are available for the labels of marks.
 const MARK_ROWS: usize = 3;
 /// The maximum number of points of a curve that are drawn. If there are more, some are left out.
 const MAX_POINTS: usize = 600;
@@ -62,7 +62,7 @@ impl Chart<'_> {
         let mut picture = Picture::new(self.title, WIDTH, HEIGHT);
         let points = || self.curves.iter().flat_map(|curve| &curve.points);
         let bounds = |values: &mut dyn Iterator<Item = f64>, start: (f64, f64)| {
-            values.fold(start, |(least, most), value| (least.min(value), most.max(value)))
+            values.fold(start, |(min, max), value| (min.min(value), max.max(value)))
         };
         let x = bounds(&mut points().map(|point| point.0), (f64::MAX, f64::MIN));
         let x = if x.0 > x.1 { (0.0, 1.0) } else { x };
@@ -73,11 +73,11 @@ impl Chart<'_> {
         for level in levels {
             let (left, at) = frame.at((x.0, level));
             picture.line((left, at), (WIDTH - RIGHT, at), "rule");
-            picture.text((LEFT - 8.0, at + 4.0), "label end", &brief(level));
+            picture.text((LEFT - 8.0, at + 4.0), "label end", &axis_label(level));
         }
         for tick in ticks(x.0, x.1, 6).into_iter().filter(|tick| (x.0..=x.1).contains(tick)) {
             let (at, bottom) = frame.at((tick, y.0));
-            picture.text((at, bottom + 16.0), "label middle", &brief(tick));
+            picture.text((at, bottom + 16.0), "label middle", &axis_label(tick));
         }
         picture.text((WIDTH - RIGHT, HEIGHT - 6.0), "label end", self.axis);
         picture.line(frame.at((x.0, y.0)), frame.at((x.1, y.0)), "axis");
@@ -86,23 +86,23 @@ impl Chart<'_> {
             picture.add(path(curve, number, &frame));
         }
         self.name_curves(&mut picture, &frame);
-        self.add_hints(&mut picture, &frame);
+        self.add_tooltips(&mut picture, &frame);
         picture
     }
 
-    /// Draws a line for each mark. Its label takes the highest row in which it overlaps no other. If there
-    /// is none, only the tooltip names the mark.
+    /// Draws a line for each mark. Its label goes in the highest row where it overlaps no other
+    /// label. If no row has space, only the tooltip names the mark.
     fn draw_marks(&self, picture: &mut Picture, frame: &Frame) {
         let mut free_from = [f64::MIN; MARK_ROWS];
         for (at, what) in &self.marks {
             let (at, top) = frame.at((*at, frame.y.1));
-            picture.add(line((at, top), (at, HEIGHT - BOTTOM), "mark").add(hint(what.as_str())));
-            let width = what.chars().count() as f64 * LETTER;
-            // To the right of the chart stand the names of the curves.
+            picture.add(line((at, top), (at, HEIGHT - BOTTOM), "mark").add(tooltip(what.as_str())));
+            let width = what.chars().count() as f64 * CHAR_WIDTH;
+            // Keep the label inside the plot, because the curve names are to the right of it.
             let left = (at + 4.0).min(WIDTH - RIGHT - width);
             if let Some(row) = free_from.iter().position(|free| *free <= left) {
                 picture.text((left, top + 10.0 + 13.0 * row as f64), "label", what);
-                free_from[row] = left + width + LETTER;
+                free_from[row] = left + width + CHAR_WIDTH;
             }
         }
     }
@@ -133,7 +133,7 @@ impl Chart<'_> {
     }
 
     /// Adds invisible columns whose tooltips show the values of all curves.
-    fn add_hints(&self, picture: &mut Picture, frame: &Frame) {
+    fn add_tooltips(&self, picture: &mut Picture, frame: &Frame) {
         let Some(longest) = self.curves.iter().max_by_key(|curve| curve.points.len()) else {
             return;
         };
@@ -142,19 +142,19 @@ impl Chart<'_> {
         for (x, _) in longest.points.iter().step_by(stride) {
             let mut text = format!("{} {}", self.axis, number(*x));
             for curve in &self.curves {
-                let place = curve.points.partition_point(|point| point.0 < *x - 1e-9);
-                if let Some((_, y)) = curve.points.get(place) {
+                let index = curve.points.partition_point(|point| point.0 < *x - 1e-9);
+                if let Some((_, y)) = curve.points.get(index) {
                     text += &format!("\n{}: {}", curve.name, number(*y));
                 }
             }
             let (at, top) = frame.at((*x, frame.y.1));
             let column = Rectangle::new()
-                .set("x", short(at - width / 2.0))
-                .set("y", short(top))
-                .set("width", short(width))
-                .set("height", short(HEIGHT - BOTTOM - TOP))
+                .set("x", rounded(at - width / 2.0))
+                .set("y", rounded(top))
+                .set("width", rounded(width))
+                .set("height", rounded(HEIGHT - BOTTOM - TOP))
                 .set("class", "hit");
-            picture.add(column.add(hint(text)));
+            picture.add(column.add(tooltip(text)));
         }
     }
 }
@@ -163,11 +163,11 @@ fn path(curve: &Curve, number: usize, frame: &Frame) -> Path {
     let stride = curve.points.len().div_ceil(MAX_POINTS).max(1);
     let last = curve.points.len().saturating_sub(1);
     let mut data = String::new();
-    for (place, point) in curve.points.iter().enumerate() {
-        if place.is_multiple_of(stride) || place == last {
+    for (index, point) in curve.points.iter().enumerate() {
+        if index.is_multiple_of(stride) || index == last {
             let (x, y) = frame.at(*point);
-            let letter = if place == 0 { 'M' } else { 'L' };
-            data += &format!("{letter}{} {}", short(x), short(y));
+            let character = if index == 0 { 'M' } else { 'L' };
+            data += &format!("{character}{} {}", rounded(x), rounded(y));
         }
     }
     Path::new().set("d", data).set("class", format!("curve s{}", number % 8))
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn curves_have_names_marks_and_hints() {
+    fn curves_have_names_marks_and_tooltips() {
         let points = (0..2_000).map(|x| (f64::from(x), f64::from(x % 7))).collect();
         let curves = vec![
             Curve { name: "up".into(), points },

@@ -2,7 +2,7 @@
 
 use svg::node::element::Rectangle;
 
-use super::{Picture, WIDTH, hint, number, short};
+use super::{Picture, WIDTH, number, rounded, tooltip};
 use crate::measure::Overlay;
 
 const CELLS: usize = 48;
@@ -20,7 +20,7 @@ pub fn heat_map(overlay: &Overlay) -> Picture {
     for (from, to) in overlay.links() {
         counts[block(from) * cells + block(to)] += 1;
     }
-    let most = counts.iter().copied().max().unwrap_or(0).max(1) as f64;
+    let max = counts.iter().copied().max().unwrap_or(0).max(1) as f64;
     let side = (WIDTH - 24.0) / cells as f64;
     for (cell, count) in counts.iter().enumerate() {
         let row = cell / cells;
@@ -34,13 +34,13 @@ pub fn heat_map(overlay: &Overlay) -> Picture {
             place(column + 1).saturating_sub(1)
         );
         let rectangle = Rectangle::new()
-            .set("x", short(12.0 + column as f64 * side))
-            .set("y", short(12.0 + row as f64 * side))
-            .set("width", short(side))
-            .set("height", short(side))
-            .set("fill-opacity", (*count as f64 / most * 100.0).round() / 100.0)
+            .set("x", rounded(12.0 + column as f64 * side))
+            .set("y", rounded(12.0 + row as f64 * side))
+            .set("width", rounded(side))
+            .set("height", rounded(side))
+            .set("fill-opacity", (*count as f64 / max * 100.0).round() / 100.0)
             .set("class", "f0");
-        picture.add(rectangle.add(hint(text)));
+        picture.add(rectangle.add(tooltip(text)));
     }
     picture
 }

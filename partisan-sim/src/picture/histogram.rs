@@ -2,14 +2,14 @@
 
 use svg::node::element::Rectangle;
 
-use super::{Picture, WIDTH, brief, hint, number, short, ticks};
+use super::{Picture, WIDTH, axis_label, number, rounded, ticks, tooltip};
 use crate::measure::Histogram;
 
 const HEIGHT: f64 = 220.0;
 const LEFT: f64 = 52.0;
 const TOP: f64 = 12.0;
 const BOTTOM: f64 = 40.0;
-const WIDEST: f64 = 90.0;
+const MAX_BAR_WIDTH: f64 = 90.0;
 
 /// The content of a bar chart.
 #[derive(Clone, Debug)]
@@ -55,9 +55,9 @@ impl Bars<'_> {
         let y = |count: f64| HEIGHT - BOTTOM - count / top * (HEIGHT - BOTTOM - TOP);
         for tick in &ticks {
             picture.line((LEFT, y(*tick)), (WIDTH - 8.0, y(*tick)), "rule");
-            picture.text((LEFT - 8.0, y(*tick) + 4.0), "label end", &brief(*tick));
+            picture.text((LEFT - 8.0, y(*tick) + 4.0), "label end", &axis_label(*tick));
         }
-        let width = ((WIDTH - 8.0 - LEFT) / bars as f64).min(WIDEST);
+        let width = ((WIDTH - 8.0 - LEFT) / bars as f64).min(MAX_BAR_WIDTH);
         for bar in 0..bars {
             let least = first + bar * group;
             let count = sum(self.histogram, bar);
@@ -69,14 +69,14 @@ impl Bars<'_> {
             let left = LEFT + bar as f64 * width;
             if count > 0 {
                 let rectangle = Rectangle::new()
-                    .set("x", short(left + width * 0.1))
-                    .set("y", short(y(count as f64)))
-                    .set("width", short(width * 0.8))
-                    .set("height", short(HEIGHT - BOTTOM - y(count as f64)))
+                    .set("x", rounded(left + width * 0.1))
+                    .set("y", rounded(y(count as f64)))
+                    .set("width", rounded(width * 0.8))
+                    .set("height", rounded(HEIGHT - BOTTOM - y(count as f64)))
                     .set("rx", 2)
                     .set("class", "bar f0");
                 let text = format!("{} {name}: {} {}", self.axis, number(count as f64), self.what);
-                picture.add(rectangle.add(hint(text)));
+                picture.add(rectangle.add(tooltip(text)));
             }
             if let Some(other) = self.compare {
                 let at = y(scale(other, bar));

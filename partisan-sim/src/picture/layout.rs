@@ -10,8 +10,9 @@ use crate::measure::Overlay;
 
 /// How strongly the center attracts nodes, relative to their distance.
 const GRAVITY: f64 = 0.02;
-/// How strongly it attracts each component as a whole. No link resists the repulsion between components, so
-/// one isolated node would drift far away, and all others would shrink to fit.
+/// How strongly the center attracts each component as a whole. No link counters the repulsion
+/// between components, so without this an isolated node would drift far away, and the rest of the
+/// picture would shrink to fit.
 const COMPONENT_GRAVITY: f64 = 1.0;
 
 /// The position of every node of a world, dead ones included, by node number.
@@ -23,7 +24,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Random positions, drawn from the seed.
+    /// Random positions, determined by the seed.
     #[must_use]
     pub fn scattered(seed: u64, nodes: usize) -> Self {
         let mut stream = Stream::new(seed, Label::Place, u64::MAX);
@@ -54,7 +55,7 @@ impl Layout {
             return;
         }
         let mut points: Vec<_> =
-            (0..overlay.len()).map(|place| self.points[overlay.node(place)]).collect();
+            (0..overlay.len()).map(|index| self.points[overlay.node(index)]).collect();
         let ideal = 2.0 / (overlay.len() as f64).sqrt();
         let components = overlay.component_of_each();
         for round in 0..rounds {
@@ -64,9 +65,9 @@ impl Layout {
                 let dx = points[to].0 - points[from].0;
                 let dy = points[to].1 - points[from].1;
                 let pull = (dx * dx + dy * dy).sqrt() / ideal / 2.0;
-                for (place, sign) in [(from, 1.0), (to, -1.0)] {
-                    forces[place].0 += sign * dx * pull;
-                    forces[place].1 += sign * dy * pull;
+                for (index, sign) in [(from, 1.0), (to, -1.0)] {
+                    forces[index].0 += sign * dx * pull;
+                    forces[index].1 += sign * dy * pull;
                 }
             }
             for (force, center) in forces.iter_mut().zip(centers(&points, &components)) {
@@ -81,8 +82,8 @@ impl Layout {
                 *point = (point.0 + x / size * step, point.1 + y / size * step);
             }
         }
-        for (place, point) in points.into_iter().enumerate() {
-            self.points[overlay.node(place)] = point;
+        for (index, point) in points.into_iter().enumerate() {
+            self.points[overlay.node(index)] = point;
         }
     }
 
@@ -93,10 +94,10 @@ impl Layout {
         if self.fits {
             return self.points.clone();
         }
-        let points = (0..overlay.len()).map(|place| self.points[overlay.node(place)]);
-        let (least, most) = bounds(points);
-        let size = (most.0 - least.0).max(most.1 - least.1).max(1e-9);
-        let middle = ((least.0 + most.0) / 2.0, (least.1 + most.1) / 2.0);
+        let points = (0..overlay.len()).map(|index| self.points[overlay.node(index)]);
+        let (min, max) = bounds(points);
+        let size = (max.0 - min.0).max(max.1 - min.1).max(1e-9);
+        let middle = ((min.0 + max.0) / 2.0, (min.1 + max.1) / 2.0);
         let fit = |at: f64, middle: f64| (0.5 + (at - middle) / size).clamp(0.0, 1.0);
         self.points.iter().map(|(x, y)| (fit(*x, middle.0), fit(*y, middle.1))).collect()
     }
@@ -121,8 +122,8 @@ fn centers(points: &[(f64, f64)], components: &[u32]) -> Vec<(f64, f64)> {
 /// The corners of the bounding box of some points.
 fn bounds(points: impl Iterator<Item = (f64, f64)>) -> ((f64, f64), (f64, f64)) {
     let start = ((f64::MAX, f64::MAX), (f64::MIN, f64::MIN));
-    points.fold(start, |(least, most), point| {
-        ((point.0.min(least.0), point.1.min(least.1)), (point.0.max(most.0), point.1.max(most.1)))
+    points.fold(start, |(min, max), point| {
+        ((point.0.min(min.0), point.1.min(min.1)), (point.0.max(max.0), point.1.max(max.1)))
     })
 }
 
@@ -137,7 +138,7 @@ fn repulsion(points: &[(f64, f64)], ideal: f64) -> Vec<(f64, f64)> {
         (dx * force, dy * force)
     };
     let mut forces = Vec::with_capacity(points.len());
-    for (place, point) in points.iter().enumerate() {
+    for (index, point) in points.iter().enumerate() {
         let (column, row) = grid.cell(*point);
         let mut force = (0.0, 0.0);
         for (number, cell) in grid.cells.iter().enumerate() {
@@ -147,7 +148,7 @@ fn repulsion(points: &[(f64, f64)], ideal: f64) -> Vec<(f64, f64)> {
                 let (x, y) = push(*point, grid.centers[number], cell.len() as f64);
                 force = (force.0 + x, force.1 + y);
             }
-            for other in cell.iter().filter(|other| near && **other as usize != place) {
+            for other in cell.iter().filter(|other| near && **other as usize != index) {
                 let (x, y) = push(*point, points[*other as usize], 1.0);
                 force = (force.0 + x, force.1 + y);
             }
@@ -168,15 +169,15 @@ struct Grid {
 impl Grid {
     fn new(points: &[(f64, f64)]) -> Self {
         let side = ((points.len() as f64).sqrt() / 2.0).ceil().max(1.0) as usize;
-        let (least, most) = bounds(points.iter().copied());
-        let size = (most.0 - least.0).max(most.1 - least.1).max(1e-9) / side as f64;
+        let (min, max) = bounds(points.iter().copied());
+        let size = (max.0 - min.0).max(max.1 - min.1).max(1e-9) / side as f64;
         let cells = vec![Vec::new(); side * side];
         let centers = vec![(0.0, 0.0); side * side];
-        let mut grid = Self { side, corner: least, size, cells, centers };
-        for (place, point) in points.iter().enumerate() {
+        let mut grid = Self { side, corner: min, size, cells, centers };
+        for (index, point) in points.iter().enumerate() {
             let (column, row) = grid.cell(*point);
             let number = row * side + column;
-            grid.cells[number].push(place as u32);
+            grid.cells[number].push(index as u32);
             let center = &mut grid.centers[number];
             let count = grid.cells[number].len() as f64;
             *center =
@@ -186,8 +187,8 @@ impl Grid {
     }
 
     fn cell(&self, point: (f64, f64)) -> (usize, usize) {
-        let place = |at: f64, from: f64| (((at - from) / self.size) as usize).min(self.side - 1);
-        (place(point.0, self.corner.0), place(point.1, self.corner.1))
+        let index = |at: f64, from: f64| (((at - from) / self.size) as usize).min(self.side - 1);
+        (index(point.0, self.corner.0), index(point.1, self.corner.1))
     }
 }
 
@@ -200,12 +201,12 @@ mod tests {
         let overlay = Overlay::random(1, 60, 3);
         let layout = Layout::of(&overlay, 60, 1);
         let points = layout.fitted(&overlay);
-        let way = |a: usize, b: usize| {
+        let distance = |a: usize, b: usize| {
             ((points[a].0 - points[b].0).powi(2) + (points[a].1 - points[b].1).powi(2)).sqrt()
         };
-        let near = overlay.link_cost(way);
+        let near = overlay.link_cost(distance);
         let all = (0..60).flat_map(|a| (0..60).map(move |b| (a, b)));
-        let far = all.map(|(a, b)| way(a, b)).sum::<f64>() / 3_600.0;
+        let far = all.map(|(a, b)| distance(a, b)).sum::<f64>() / 3_600.0;
         assert!(near < 0.6 * far, "{near} and {far}");
         assert!(points.iter().all(|(x, y)| (0.0..=1.0).contains(x) && (0.0..=1.0).contains(y)));
         assert_eq!(points, Layout::of(&overlay, 60, 1).fitted(&overlay));
@@ -218,8 +219,8 @@ mod tests {
             let links = cluster.links().map(|(from, to)| (from as u32, to as u32));
             let overlay = Overlay::from_links(nodes + 4, links);
             let points = Layout::of(&overlay, nodes + 4, seed).fitted(&overlay);
-            let (least, most) = bounds(points[..nodes].iter().copied());
-            assert!((most.0 - least.0).max(most.1 - least.1) > 0.5, "{nodes}: {least:?} {most:?}");
+            let (min, max) = bounds(points[..nodes].iter().copied());
+            assert!((max.0 - min.0).max(max.1 - min.1) > 0.5, "{nodes}: {min:?} {max:?}");
         }
     }
 

@@ -1,9 +1,9 @@
 //! Pictures of overlays and runs as SVG, and the report that contains them.
 //!
 //! A [`Picture`] uses style classes instead of colors. [`Picture::standalone`] includes the style
-//! sheet, in a form that converters and editors understand, and follows a browser's light or dark mode.
-//! [`Picture::inline`] is for a page that has
-//! the style sheet already. Equal overlays give identical pictures, byte for byte.
+//! sheet, in a form that converters and editors understand, and follows a browser's light or dark
+//! mode. [`Picture::inline`] is for a page that already has the style sheet. Equal overlays give
+//! identical pictures, byte for byte.
 
 mod curves;
 mod heat;
@@ -52,11 +52,11 @@ impl Picture {
     fn new(title: impl Into<String>, width: f64, height: f64) -> Self {
         let title = title.into();
         let document = Document::new()
-            .set("viewBox", format!("0 0 {} {}", short(width), short(height)))
+            .set("viewBox", format!("0 0 {} {}", rounded(width), rounded(height)))
             .set("class", "picture")
             .set("role", "img")
             .set("aria-label", title.clone());
-        Self { document, size: (short(width), short(height)), title }
+        Self { document, size: (rounded(width), rounded(height)), title }
     }
 
     fn add(&mut self, node: impl Into<Box<dyn svg::Node>>) {
@@ -64,7 +64,8 @@ impl Picture {
     }
 
     fn text(&mut self, at: (f64, f64), class: &str, text: &str) {
-        let label = Text::new(text).set("x", short(at.0)).set("y", short(at.1)).set("class", class);
+        let label =
+            Text::new(text).set("x", rounded(at.0)).set("y", rounded(at.1)).set("class", class);
         self.add(label);
     }
 
@@ -92,7 +93,7 @@ impl Picture {
     }
 }
 
-/// [`STYLE`] with each color in place of its variable, because only browsers know CSS variables.
+/// Returns [`STYLE`] with its CSS variables substituted, because only browsers support them.
 fn plain_style() -> String {
     let (colors, rules) = STYLE.split_at(STYLE.find(".picture").unwrap_or_default());
     let (light, dark) = colors.split_once("@media").unwrap_or_default();
@@ -107,20 +108,20 @@ fn plain_style() -> String {
 
 fn line(from: (f64, f64), to: (f64, f64), class: &str) -> Line {
     Line::new()
-        .set("x1", short(from.0))
-        .set("y1", short(from.1))
-        .set("x2", short(to.0))
-        .set("y2", short(to.1))
+        .set("x1", rounded(from.0))
+        .set("y1", rounded(from.1))
+        .set("x2", rounded(to.0))
+        .set("y2", rounded(to.1))
         .set("class", class)
 }
 
 /// The tooltip of an element.
-fn hint(text: impl Into<String>) -> Title {
+fn tooltip(text: impl Into<String>) -> Title {
     Title::new(text)
 }
 
 /// Rounds a coordinate to one decimal, which keeps the files small.
-fn short(number: f64) -> f64 {
+fn rounded(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
@@ -140,8 +141,8 @@ pub fn number(value: f64) -> String {
     let text = format!("{size:.digits$}");
     let (whole, rest) = text.split_at(text.find('.').unwrap_or(text.len()));
     let mut out = String::from(if value < 0.0 { "-" } else { "" });
-    for (place, digit) in whole.chars().enumerate() {
-        if place > 0 && (whole.len() - place).is_multiple_of(3) && whole.len() > 4 {
+    for (index, digit) in whole.chars().enumerate() {
+        if index > 0 && (whole.len() - index).is_multiple_of(3) && whole.len() > 4 {
             out.push(',');
         }
         out.push(digit);
@@ -150,7 +151,7 @@ pub fn number(value: f64) -> String {
 }
 
 /// Formats a number for an axis, where there is little space.
-fn brief(value: f64) -> String {
+fn axis_label(value: f64) -> String {
     match value.abs() {
         size if size >= 1e6 => number(value / 1e6) + " M",
         size if size >= 1e4 => number(value / 1e3) + " k",
@@ -162,15 +163,15 @@ fn brief(value: f64) -> String {
     }
 }
 
-/// Returns about `count` round numbers that cover the range from `least` to `most`.
-fn ticks(least: f64, most: f64, count: usize) -> Vec<f64> {
-    let span = if most > least { most - least } else { 1.0 };
+/// Returns about `count` round numbers that cover the range from `min` to `max`.
+fn ticks(min: f64, max: f64, count: usize) -> Vec<f64> {
+    let span = if max > min { max - min } else { 1.0 };
     let rough = span / count as f64;
     let power = 10_f64.powf(rough.log10().floor());
     let step = [1.0, 2.0, 2.5, 5.0, 10.0].map(|factor| factor * power);
     let step = step.into_iter().find(|step| *step >= rough).unwrap_or(power * 10.0);
-    let first = (least / step).floor() as i64;
-    let last = ((most / step - 1e-9).ceil() as i64).max(first + 1);
+    let first = (min / step).floor() as i64;
+    let last = ((max / step - 1e-9).ceil() as i64).max(first + 1);
     (first..=last).map(|tick| tick as f64 * step).collect()
 }
 
@@ -197,7 +198,7 @@ mod tests {
     #[test]
     fn axis_numbers_have_short_units() {
         let values = [0.0, 7_500.0, 20_000.0, 60_000_000.0, -1_500_000.0];
-        assert_eq!(values.map(brief), ["0", "7500", "20 k", "60 M", "-1.50 M"]);
+        assert_eq!(values.map(axis_label), ["0", "7500", "20 k", "60 M", "-1.50 M"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use svg::node::Node as _;
 use svg::node::element::{Circle, Group};
 
-use super::{Layout, Picture, WIDTH, hint, line, short};
+use super::{Layout, Picture, WIDTH, line, rounded, tooltip};
 use crate::measure::Overlay;
 
 /// The maximum number of nodes that are drawn individually. Larger overlays are shown as a heat
@@ -51,7 +51,7 @@ pub fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Pictu
         .into_iter()
         .map(|(x, y)| (12.0 + x * (WIDTH - 24.0), 12.0 + y * (WIDTH - 24.0)))
         .collect();
-    let point = |place: usize| points[overlay.node(place)];
+    let point = |index: usize| points[overlay.node(index)];
     let mut links = Group::new();
     let mut broken = Group::new();
     for (from, to) in overlay.links() {
@@ -63,16 +63,16 @@ pub fn overlay(overlay: &Overlay, layout: &Layout, coloring: &Coloring) -> Pictu
     }
     picture.add(links);
     picture.add(broken);
-    for place in 0..overlay.len() {
-        let node = overlay.node(place);
-        let degree = overlay.neighbors(place).len();
-        let (x, y) = point(place);
+    for index in 0..overlay.len() {
+        let node = overlay.node(index);
+        let degree = overlay.neighbors(index).len();
+        let (x, y) = point(index);
         let circle = Circle::new()
-            .set("cx", short(x))
-            .set("cy", short(y))
-            .set("r", short(radius))
+            .set("cx", rounded(x))
+            .set("cy", rounded(y))
+            .set("r", rounded(radius))
             .set("class", format!("node {}", coloring.class(node, degree)))
-            .add(hint(format!("node {node}: {degree} neighbors")));
+            .add(tooltip(format!("node {node}: {degree} neighbors")));
         picture.add(circle);
     }
     picture
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_run_from_nothing_to_all() {
+    fn levels_range_from_no_neighbors_to_a_full_view() {
         assert_eq!([0, 1, 3, 5, 9].map(|degree| level(degree, 5)), [0, 1, 3, 5, 5]);
         assert_eq!(level(1, 100), 1, "one neighbor differs from none");
     }

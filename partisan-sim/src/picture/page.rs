@@ -58,13 +58,13 @@ pub(super) fn stack(cards: &[String]) -> String {
 /// Escapes text for HTML.
 pub(crate) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '&' => out += "&amp;",
             '<' => out += "&lt;",
             '>' => out += "&gt;",
             '"' => out += "&quot;",
-            letter => out.push(letter),
+            character => out.push(character),
         }
     }
     out

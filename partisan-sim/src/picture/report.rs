@@ -38,7 +38,7 @@ const MAX_LANES: usize = 16;
 /// The maximum number of messages in a space-time diagram.
 const MAX_MESSAGES: usize = 150;
 
-/// A run and everything that was recorded of it.
+/// A run, and all the measurements that were recorded during it.
 #[derive(Debug)]
 pub struct Recording {
     scenario: Scenario,
@@ -96,7 +96,7 @@ impl Recording {
         &self.violations
     }
 
-    /// All measures of the overlay at the end.
+    /// All metrics of the overlay at the end of the run.
     #[must_use]
     pub const fn shape(&self) -> &Shape {
         &self.shape
@@ -481,11 +481,11 @@ impl Recording {
 }
 
 /// The time between two broadcasts of a probe.
-const PROBE_PAUSE: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// The number of broadcasts of a probe. The last one is drawn; the others shape the tree.
 const PROBES: usize = 4;
 
-/// A broadcast by the first live node after the run.
+/// A test broadcast that the first live node sends after the run, to show the broadcast tree.
 #[derive(Debug)]
 struct Probe {
     tree: Tree,
@@ -504,7 +504,7 @@ impl Probe {
             world.check(trail.clone());
             let before = payloads(world);
             world.broadcast(root, "a message to all");
-            world.run_for(PROBE_PAUSE);
+            world.run_for(PROBE_INTERVAL);
             // Other nodes may broadcast too.
             let mine = |stops: &Vec<Stop>| stops.first().is_some_and(|stop| stop.node == root);
             stops = trail.take().into_values().find(mine).unwrap_or_default();
@@ -542,9 +542,9 @@ mod tests {
 
     fn recorded() -> Recording {
         let scenario = Scenario { seed: 3, nodes: 12, ..Scenario::default() };
-        let mut told = 0;
-        let recording = Recording::of(&scenario, &mut |_| told += 1);
-        assert_eq!(told, 60);
+        let mut progress_calls = 0;
+        let recording = Recording::of(&scenario, &mut |_| progress_calls += 1);
+        assert_eq!(progress_calls, 60);
         recording
     }
 

@@ -1,32 +1,32 @@
 //! A sequence diagram: a vertical line for each node, and a row for each event.
 //!
-//! The text of an event stands to the right of all lines, in a row of its own. So no texts overlap,
-//! however dense the run is. The price: distances show the order of events, not their times.
+//! Each event has its own row, with its text to the right of all lines, so texts never overlap. The
+//! drawback is that vertical distance shows only the order of events, not elapsed time.
 
 use svg::node::element::{Circle, Group, Rectangle, Text};
 
 use super::space_time::head;
-use super::{Picture, hint, line, short};
+use super::{Picture, line, rounded, tooltip};
 
 const MARGIN: f64 = 16.0;
 const ROW: f64 = 22.0;
-/// The width of a letter. The font is monospaced.
-const LETTER: f64 = 7.3;
+/// The width of a character in the monospaced font.
+const CHAR_WIDTH: f64 = 7.3;
 /// The width of the column of times.
 const TIMES: f64 = 72.0;
-const COLUMN_MIN: f64 = 72.0;
-const WIDTH_MIN: f64 = 800.0;
-/// The most letters of a text. Its tooltip has all.
+const MIN_COLUMN_WIDTH: f64 = 72.0;
+const MIN_WIDTH: f64 = 800.0;
+/// The maximum number of characters in an event's text. The tooltip has the full text.
 const MAX_TEXT: usize = 110;
-/// The most letters of the name of a node.
+/// The maximum number of characters in a node name.
 const MAX_NAME: usize = 24;
-/// The most lines above the diagram.
+/// The maximum number of lines in the heading.
 const MAX_HEADING: usize = 8;
 
-/// The end of a failed run. No text in it may contain a control character.
+/// The last events of a failed run. Its texts must not contain control characters.
 #[derive(Debug)]
 pub(crate) struct Sequence {
-    /// What has failed, and then what else the reader must know.
+    /// The failure, followed by further details such as the faults.
     pub(crate) heading: Vec<String>,
     pub(crate) nodes: Vec<String>,
     pub(crate) rows: Vec<Row>,
@@ -46,14 +46,14 @@ pub(crate) struct Row {
 /// How an event is drawn. Nodes are indexes of [`Sequence::nodes`].
 #[derive(Debug)]
 pub(crate) enum Shape {
-    /// A message. Each receiver has the row of its arrival, with a fraction, or `None` if its copy
-    /// has not arrived. The sender may be among them.
+    /// A message. Each receiver comes with the fractional row of the arrival, or `None` if its copy
+    /// has not arrived. The sender may be one of the receivers.
     Arrows { from: usize, to: Vec<(usize, Option<f64>)> },
     /// An event at these nodes.
     Dots(Vec<usize>),
 }
 
-/// The color of an event.
+/// The category of an event, which determines its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
     Call,
@@ -61,7 +61,7 @@ pub(crate) enum Tone {
     Message,
     Library,
     Note,
-    /// The start of a node or of a server, an orderly end, or the end of a fault.
+    /// A node or a server starts or stops gracefully, or a fault heals.
     Change,
     /// A call fails, or a process crashes.
     Error,
@@ -69,22 +69,22 @@ pub(crate) enum Tone {
     Failure,
 }
 
-/// How a node is doing, from the best to the worst.
+/// The health of a node, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Condition {
-    Well,
+    Healthy,
     /// A link from it or to it is cut or slow.
     BadLink,
     Paused,
     Down,
 }
 
-/// Where the parts of a diagram are.
+/// The layout of a diagram.
 struct Grid {
     column: f64,
     /// The upper edge of the first row.
     top: f64,
-    /// Where the texts begin.
+    /// The left edge of the event texts.
     texts: f64,
     width: f64,
 }
@@ -103,13 +103,13 @@ impl Grid {
 impl Sequence {
     pub(crate) fn picture(&self) -> Picture {
         let widest = |texts: &mut dyn Iterator<Item = &String>, max| {
-            texts.map(|text| width_of(&cut(text, max))).fold(0.0, f64::max)
+            texts.map(|text| width_of(&truncate(text, max))).fold(0.0, f64::max)
         };
-        let column = COLUMN_MIN.max(widest(&mut self.nodes.iter(), MAX_NAME) + MARGIN);
+        let column = MIN_COLUMN_WIDTH.max(widest(&mut self.nodes.iter(), MAX_NAME) + MARGIN);
         let texts = MARGIN + TIMES + column * self.nodes.len() as f64 + MARGIN / 2.0;
         let longest = widest(&mut self.rows.iter().map(|row| &row.text), MAX_TEXT);
-        let width = WIDTH_MIN.max(texts + longest + MARGIN);
-        let heading = self.wrapped_heading(((width - 2.0 * MARGIN) / LETTER) as usize);
+        let width = MIN_WIDTH.max(texts + longest + MARGIN);
+        let heading = self.wrapped_heading(((width - 2.0 * MARGIN) / CHAR_WIDTH) as usize);
         let top = MARGIN + (heading.len() as f64 + 1.5) * ROW;
         let grid = Grid { column, top, texts, width };
         let bottom = top + self.rows.len() as f64 * ROW;
@@ -120,9 +120,13 @@ impl Sequence {
         }
         picture.text((MARGIN + TIMES - 8.0, top - 8.0), "code label end", "seconds");
         for (node, name) in self.nodes.iter().enumerate() {
-            picture.text((grid.x(node), top - 8.0), "code strong middle", &cut(name, MAX_NAME));
+            picture.text(
+                (grid.x(node), top - 8.0),
+                "code strong middle",
+                &truncate(name, MAX_NAME),
+            );
         }
-        // In two passes, since an arrow crosses later rows.
+        // Draw all backgrounds first, because they would cover arrows that cross later rows.
         for (number, row) in self.rows.iter().enumerate() {
             self.draw_background(&mut picture, &grid, number, row);
         }
@@ -134,15 +138,15 @@ impl Sequence {
     }
 
     /// The lines of the heading, each with its classes.
-    fn wrapped_heading(&self, letters: usize) -> Vec<(&'static str, String)> {
+    fn wrapped_heading(&self, max_chars: usize) -> Vec<(&'static str, String)> {
         let mut lines: Vec<(&str, String)> = Vec::new();
         for (number, text) in self.heading.iter().enumerate() {
             let class = if number == 0 { "code strong bad" } else { "code" };
             lines.push((class, String::new()));
-            for word in text.split_inclusive(' ').map(|word| cut(word, letters)) {
+            for word in text.split_inclusive(' ').map(|word| truncate(word, max_chars)) {
                 match lines.last_mut() {
                     Some((_, line))
-                        if width_of(line) + width_of(&word) <= letters as f64 * LETTER =>
+                        if width_of(line) + width_of(&word) <= max_chars as f64 * CHAR_WIDTH =>
                     {
                         *line += &word;
                     }
@@ -180,10 +184,10 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
     let y = grid.y(number);
     let (stroke, fill) = row.tone.classes();
     let dot = |node, radius: f64| {
-        let dot = Circle::new().set("cx", short(grid.x(node))).set("cy", short(y));
+        let dot = Circle::new().set("cx", rounded(grid.x(node))).set("cy", rounded(y));
         dot.set("r", radius).set("class", fill)
     };
-    let mut group = Group::new().add(hint(row.text.as_str()));
+    let mut group = Group::new().add(tooltip(row.text.as_str()));
     match row.shape {
         Shape::Arrows { from, ref to } => {
             let start = (grid.x(from), y);
@@ -209,15 +213,16 @@ fn draw_event(picture: &mut Picture, grid: &Grid, number: f64, row: &Row) {
         }
     }
     let weight = if row.tone == Tone::Failure { " strong" } else { "" };
-    let text = Text::new(cut(&row.text, MAX_TEXT)).set("class", format!("code {fill}{weight}"));
-    picture.add(group.add(text.set("x", short(grid.texts)).set("y", short(y + 4.0))));
+    let text =
+        Text::new(truncate(&row.text, MAX_TEXT)).set("class", format!("code {fill}{weight}"));
+    picture.add(group.add(text.set("x", rounded(grid.texts)).set("y", rounded(y + 4.0))));
     picture.text((MARGIN + TIMES - 8.0, y + 4.0), "code label end", &row.time);
 }
 
 fn draw_legend(picture: &mut Picture, y: f64) {
     let mut x = MARGIN;
     for (class, text) in [
-        (Condition::Well.class(), "runs"),
+        (Condition::Healthy.class(), "runs"),
         (Condition::BadLink.class(), "has a cut or slow link"),
         (Condition::Paused.class(), "is paused"),
         (Condition::Down.class(), "is down"),
@@ -247,7 +252,7 @@ impl Tone {
 impl Condition {
     const fn class(self) -> &'static str {
         match self {
-            Self::Well => "axis",
+            Self::Healthy => "axis",
             Self::BadLink => "bad-link",
             Self::Paused => "paused",
             Self::Down => "down",
@@ -256,17 +261,19 @@ impl Condition {
 }
 
 fn rectangle((x, y): (f64, f64), (width, height): (f64, f64), class: &str) -> Rectangle {
-    let placed = Rectangle::new().set("x", short(x)).set("y", short(y));
-    placed.set("width", short(width)).set("height", short(height)).set("class", class)
+    let placed = Rectangle::new().set("x", rounded(x)).set("y", rounded(y));
+    placed.set("width", rounded(width)).set("height", rounded(height)).set("class", class)
 }
 
-/// About how wide a text is. From U+1100 on, many letters are twice as wide.
+/// Estimates the width of a text. From U+1100 on, many characters are double width.
 fn width_of(text: &str) -> f64 {
-    text.chars().map(|letter| if letter < '\u{1100}' { LETTER } else { 2.0 * LETTER }).sum()
+    text.chars()
+        .map(|character| if character < '\u{1100}' { CHAR_WIDTH } else { 2.0 * CHAR_WIDTH })
+        .sum()
 }
 
-/// Cuts a text to this many letters.
-pub(crate) fn cut(text: &str, max: usize) -> String {
+/// Truncates a text to `max` characters, with an ellipsis if it was longer.
+pub(crate) fn truncate(text: &str, max: usize) -> String {
     match text.chars().nth(max) {
         Some(_) => text.chars().take(max - 1).chain(['…']).collect(),
         None => text.to_owned(),

@@ -9,14 +9,14 @@ use partisan_proto::wire::{ControlMessage, Frame};
 use partisan_proto::{Action, ConnectionId, Instant};
 use svg::node::element::{Circle, Group, Polygon};
 
-use super::{Picture, hint, line, number, short};
+use super::{Picture, line, number, rounded, tooltip};
 use crate::check::{Checker, Violation};
 use crate::world::{Happened, Step, World};
 
 const WIDTH: f64 = 1_280.0;
 const LEFT: f64 = 48.0;
-/// About how wide a letter is.
-const LETTER: f64 = 7.0;
+/// The approximate width of a character.
+const CHAR_WIDTH: f64 = 7.0;
 const LANE: f64 = 34.0;
 const TOP: f64 = 24.0;
 const BOTTOM: f64 = 40.0;
@@ -48,22 +48,22 @@ pub struct Seen {
 /// Records the first messages of a world. It is a checker that reports no violations.
 #[derive(Debug)]
 pub struct SpaceTime {
-    most: usize,
+    max_messages: usize,
     seen: Rc<RefCell<Seen>>,
     /// The messages in flight, by sender and connection.
-    under_way: OrderedMap<(usize, ConnectionId), VecDeque<usize>>,
+    in_flight: OrderedMap<(usize, ConnectionId), VecDeque<usize>>,
     now: Instant,
 }
 
 impl SpaceTime {
-    /// Creates a recorder for the first `most` messages. The second value is the record that it
-    /// fills.
+    /// Creates a recorder for the first `max_messages` messages. The second value is the record
+    /// that it fills.
     #[must_use]
-    pub fn new(most: usize) -> (Self, Rc<RefCell<Seen>>) {
+    pub fn new(max_messages: usize) -> (Self, Rc<RefCell<Seen>>) {
         let seen = Rc::new(RefCell::new(Seen::default()));
-        let under_way = OrderedMap::new();
+        let in_flight = OrderedMap::new();
         let now = Instant::ZERO;
-        (Self { most, seen: seen.clone(), under_way, now }, seen)
+        (Self { max_messages, seen: seen.clone(), in_flight, now }, seen)
     }
 }
 
@@ -72,15 +72,15 @@ impl Checker for SpaceTime {
         let mut seen = self.seen.borrow_mut();
         self.now = step.now;
         match step.happened {
-            Happened::Start if seen.messages.len() < self.most => {
+            Happened::Start if seen.messages.len() < self.max_messages => {
                 seen.lives.push((step.node, step.now, false));
             }
-            Happened::Received(connection) if !self.under_way.is_empty() => {
+            Happened::Received(connection) if !self.in_flight.is_empty() => {
                 let mut links = world.network().links(step.node);
                 let link = links.find(|link| link.id == connection);
                 let key = link.and_then(|link| Some((link.peer, link.peer_id?)));
                 let message =
-                    key.and_then(|key| self.under_way.get_mut(&key)).and_then(VecDeque::pop_front);
+                    key.and_then(|key| self.in_flight.get_mut(&key)).and_then(VecDeque::pop_front);
                 if let Some(message) = message {
                     seen.messages[message].arrived = Some((step.node, step.now));
                 }
@@ -91,12 +91,12 @@ impl Checker for SpaceTime {
             let Action::Send { connection, frame } = action else {
                 continue;
             };
-            if seen.messages.len() < self.most {
+            if seen.messages.len() < self.max_messages {
                 let from = step.node;
                 let sent = step.now;
                 let name = name(frame);
                 let key = (from, *connection);
-                self.under_way.entry(key).or_default().push_back(seen.messages.len());
+                self.in_flight.entry(key).or_default().push_back(seen.messages.len());
                 seen.messages.push(Message { from, sent, arrived: None, name });
             }
         }
@@ -104,11 +104,11 @@ impl Checker for SpaceTime {
 
     fn on_crash(&mut self, _: &World, node: usize) {
         let mut seen = self.seen.borrow_mut();
-        if seen.messages.len() < self.most {
+        if seen.messages.len() < self.max_messages {
             seen.lives.push((node, self.now, true));
         }
         // After a restart the node numbers its connections from 0 again.
-        self.under_way.retain(|(from, _), _| *from != node);
+        self.in_flight.retain(|(from, _), _| *from != node);
     }
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn name(frame: &Frame) -> String {
         }
         Frame::Control(message) => {
             let text = format!("{message:?}");
-            let words = text.split(|letter: char| !letter.is_alphanumeric());
+            let words = text.split(|character: char| !character.is_alphanumeric());
             let words: Vec<_> = words.filter(|word| !word.is_empty()).take(2).collect();
             let inner = words.get(1).filter(|word| word.starts_with(char::is_uppercase));
             match (words.first(), inner) {
@@ -174,7 +174,7 @@ impl Seen {
     fn draw(&self, names: &[String], unit: &str) -> Picture {
         let nodes = names.len();
         let longest = names.iter().map(|name| name.chars().count()).max().unwrap_or_default();
-        let left = LEFT.max(longest as f64 * LETTER + 12.0);
+        let left = LEFT.max(longest as f64 * CHAR_WIDTH + 12.0);
         let height = TOP + BOTTOM + LANE * nodes.saturating_sub(1) as f64;
         let mut picture = Picture::new("Messages between nodes", WIDTH, height);
         let axis = Axis::of(self);
@@ -208,7 +208,7 @@ impl Seen {
                 }
             };
             let stroke = line(from, to, &class);
-            let mut group = Group::new().add(hint(text)).add(stroke);
+            let mut group = Group::new().add(tooltip(text)).add(stroke);
             if message.arrived.is_some() {
                 let fill = format!("f{}", color(&message.name));
                 group = group.add(head(from, to, 6.0).set("class", fill));
@@ -217,9 +217,9 @@ impl Seen {
         }
         for (node, at, crash) in self.lives.iter().filter(|(node, ..)| *node < nodes) {
             let (class, what) = if *crash { ("v0", "crashes") } else { ("root", "starts") };
-            let dot = Circle::new().set("cx", short(x(milliseconds(*at)))).set("cy", y(*node));
+            let dot = Circle::new().set("cx", rounded(x(milliseconds(*at)))).set("cy", y(*node));
             let text = format!("{} {what} at {at}", names[*node]);
-            picture.add(dot.set("r", 4).set("class", class).add(hint(text)));
+            picture.add(dot.set("r", 4).set("class", class).add(tooltip(text)));
         }
         picture
     }
@@ -290,7 +290,7 @@ pub(super) fn head(from: (f64, f64), to: (f64, f64), size: f64) -> Polygon {
     let base_y = to.1 - dy;
     let corners =
         [to, (base_x - dy / 2.5, base_y + dx / 2.5), (base_x + dy / 2.5, base_y - dx / 2.5)];
-    let points = corners.map(|(x, y)| format!("{},{}", short(x), short(y)));
+    let points = corners.map(|(x, y)| format!("{},{}", rounded(x), rounded(y)));
     Polygon::new().set("points", points.join(" "))
 }
 

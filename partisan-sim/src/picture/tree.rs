@@ -8,7 +8,7 @@ use svg::node::element::{Circle, Group};
 
 use partisan_proto::Duration;
 
-use super::{Picture, WIDTH, hint, line, number, short};
+use super::{Picture, WIDTH, line, number, rounded, tooltip};
 use crate::measure::{Flood, Overlay, Stop};
 
 /// The role of a link in a broadcast.
@@ -20,15 +20,15 @@ pub enum Edge {
     Lazy,
 }
 
-/// The path of a broadcast.
+/// The path of a broadcast. Its vectors are indexed by a node's position in the [`Overlay`].
 #[derive(Clone, Debug)]
 pub struct Tree {
-    /// The node from which each place got the message; `None` for the source and for places that it
-    /// did not reach.
+    /// The node from which each node received the message. `None` for the source and for nodes that
+    /// the message did not reach.
     pub parents: Vec<Option<u32>>,
-    /// The number of hops to each place; `None` if the message did not reach it.
+    /// The number of hops to each node, or `None` if the message did not reach it.
     pub hops: Vec<Option<u32>>,
-    /// The time that the message took to each place, if it is known.
+    /// The latency of the message to each node, if it is known.
     pub spans: Vec<Option<Duration>>,
 }
 
@@ -54,14 +54,14 @@ impl Tree {
             return tree;
         };
         for stop in stops {
-            let Some(place) = overlay.place(stop.node) else { continue };
+            let Some(index) = overlay.place(stop.node) else { continue };
             let parent = stop.from.and_then(|from| overlay.place(from));
-            // A message from a store has lost its number of hops. A node is always one hop further
-            // than the node that sent it the message.
+            // Derive the hop count from the parent, because a message that was fetched from a store
+            // has lost its own count.
             let above = parent.and_then(|parent| tree.hops[parent]).map_or(0, |hops| hops + 1);
-            tree.parents[place] = parent.map(|parent| parent as u32);
-            tree.hops[place] = Some(above.max(u32::from(stop.from.is_some())));
-            tree.spans[place] = Some(stop.at.since(first.at));
+            tree.parents[index] = parent.map(|parent| parent as u32);
+            tree.hops[index] = Some(above.max(u32::from(stop.from.is_some())));
+            tree.spans[index] = Some(stop.at.since(first.at));
         }
         tree
     }
@@ -94,7 +94,7 @@ impl Tree {
             .collect();
         for hop in 1..=deepest {
             let ring = Circle::new().set("cx", center).set("cy", center);
-            picture.add(ring.set("r", short(radius(hop))).set("class", "ring"));
+            picture.add(ring.set("r", rounded(radius(hop))).set("class", "ring"));
         }
         self.draw_links(&mut picture, overlay, &points);
         self.draw_nodes(&mut picture, overlay, &points);
@@ -132,52 +132,52 @@ impl Tree {
     fn draw_nodes(&self, picture: &mut Picture, overlay: &Overlay, points: &[Option<(f64, f64)>]) {
         let size = (60.0 / (overlay.len() as f64).sqrt()).clamp(1.6, 6.0);
         let branches = self.branches();
-        for place in 0..overlay.len() {
-            let (Some((x, y)), Some(hop)) = (points[place], self.hops[place]) else {
+        for index in 0..overlay.len() {
+            let (Some((x, y)), Some(hop)) = (points[index], self.hops[index]) else {
                 continue;
             };
-            let class = match self.parents[place] {
+            let class = match self.parents[index] {
                 None if hop == 0 => "node root".to_owned(),
-                _ => format!("node f{}", branches[place]),
+                _ => format!("node f{}", branches[index]),
             };
-            let circle = Circle::new().set("cx", short(x)).set("cy", short(y));
+            let circle = Circle::new().set("cx", rounded(x)).set("cy", rounded(y));
             let size = if hop == 0 { size * 1.5 } else { size };
-            let circle = circle.set("r", short(size)).set("class", class);
-            picture.add(circle.add(hint(self.hint(overlay, place))));
+            let circle = circle.set("r", rounded(size)).set("class", class);
+            picture.add(circle.add(tooltip(self.tooltip(overlay, index))));
         }
     }
 
-    fn hint(&self, overlay: &Overlay, place: usize) -> String {
-        let mut text = format!("node {}", overlay.node(place));
-        if let Some(hop) = self.hops[place] {
+    fn tooltip(&self, overlay: &Overlay, index: usize) -> String {
+        let mut text = format!("node {}", overlay.node(index));
+        if let Some(hop) = self.hops[index] {
             text += &format!(": hop {hop}");
         }
-        if let Some(parent) = self.parents[place] {
+        if let Some(parent) = self.parents[index] {
             text += &format!(", from node {}", overlay.node(parent as usize));
         }
-        if let Some(span) = self.spans[place] {
+        if let Some(span) = self.spans[index] {
             text += &format!(", after {} ms", number((span.as_secs_f64() * 1e5).round() / 100.0));
         }
         text
     }
 
-    /// The places in an order in which each parent comes before its children.
+    /// The reached nodes, ordered so that each parent comes before its children.
     fn order(&self) -> Vec<usize> {
-        let reached = (0..self.hops.len()).filter(|place| self.hops[*place].is_some());
+        let reached = (0..self.hops.len()).filter(|index| self.hops[*index].is_some());
         let mut order: Vec<usize> = reached.collect();
-        order.sort_by_key(|place| (self.hops[*place], self.parents[*place], *place));
+        order.sort_by_key(|index| (self.hops[*index], self.parents[*index], *index));
         order
     }
 
-    /// The color of each place, given by the neighbor of the source through which the message came.
+    /// The color of each node, given by the neighbor of the source through which the message came.
     fn branches(&self) -> Vec<usize> {
         let mut branches = vec![0; self.hops.len()];
         let mut count = 0;
-        for place in self.order() {
-            branches[place] = match self.parents[place].map(|parent| parent as usize) {
+        for index in self.order() {
+            branches[index] = match self.parents[index].map(|parent| parent as usize) {
                 Some(parent) if self.hops[parent] != Some(0) => branches[parent],
                 _ => {
-                    count += usize::from(self.hops[place] != Some(0));
+                    count += usize::from(self.hops[index] != Some(0));
                     (count + COLORS - 1) % COLORS
                 }
             };
@@ -193,30 +193,30 @@ impl Tree {
         if of_tree { Edge::Eager } else { Edge::Lazy }
     }
 
-    /// The direction of each place from the center. The sector of a subtree is proportional to its
+    /// The angle of each node around the center. The sector of a subtree is proportional to its
     /// number of leaves.
     fn angles(&self) -> Vec<f64> {
         let order = self.order();
         let mut leaves = vec![0_u32; self.hops.len()];
-        for place in order.iter().rev() {
-            leaves[*place] = leaves[*place].max(1);
-            if let Some(parent) = self.parents[*place] {
-                leaves[parent as usize] += leaves[*place];
+        for index in order.iter().rev() {
+            leaves[*index] = leaves[*index].max(1);
+            if let Some(parent) = self.parents[*index] {
+                leaves[parent as usize] += leaves[*index];
             }
         }
         let mut angles = vec![0.0; self.hops.len()];
-        // For each place: the start of its sector, the width, and the part that its children
+        // For each node: the start of its sector, the width, and the part that its children
         // already use.
         let mut sectors = vec![(0.0, TAU, 0.0); self.hops.len()];
-        for place in order {
-            if let Some(parent) = self.parents[place] {
+        for index in order {
+            if let Some(parent) = self.parents[index] {
                 let (start, width, used) = &mut sectors[parent as usize];
-                let share = f64::from(leaves[place]) / f64::from(leaves[parent as usize].max(1));
+                let share = f64::from(leaves[index]) / f64::from(leaves[parent as usize].max(1));
                 let mine = (*start + *used, *width * share);
                 *used += mine.1;
-                sectors[place] = (mine.0, mine.1, 0.0);
+                sectors[index] = (mine.0, mine.1, 0.0);
             }
-            angles[place] = sectors[place].0 + sectors[place].1 / 2.0;
+            angles[index] = sectors[index].0 + sectors[index].1 / 2.0;
         }
         angles
     }

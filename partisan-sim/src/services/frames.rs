@@ -6,35 +6,35 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_tokio::{NetworkEvent, SimulatedNetwork};
 
-/// Counts the frames of this network from its beginning.
+/// Returns a counter of all frames that are sent on `network` from now on.
 pub(super) fn count_frames(network: &SimulatedNetwork) -> Arc<AtomicU64> {
     let frames = Arc::<AtomicU64>::default();
-    // Only the directions whose last write has ended within a frame.
+    // `unfinished` holds only the connection directions whose last write stopped mid-frame.
     let counted = frames.clone();
-    let mut unfinished = OrderedMap::<u64, Place>::new();
+    let mut unfinished = OrderedMap::<u64, Position>::new();
     network.observe(move |_, event| {
         if let NetworkEvent::Sent { direction, data, .. } = event {
-            let mut place = unfinished.remove(&direction).unwrap_or_default();
-            counted.fetch_add(place.advance(data), Relaxed);
-            if place != Place::default() {
-                unfinished.insert(direction, place);
+            let mut position = unfinished.remove(&direction).unwrap_or_default();
+            counted.fetch_add(position.advance(data), Relaxed);
+            if position != Position::default() {
+                unfinished.insert(direction, position);
             }
         }
     });
     frames
 }
 
-/// A place in a stream of frames, each of which begins with its length in four bytes.
+/// The parser's position in a stream of frames, each of which has a four-byte length prefix.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Place {
-    /// The bytes of a length so far.
+struct Position {
+    /// The bytes of the length prefix that have been read so far.
     length: Vec<u8>,
-    /// How many bytes of a frame are still to come.
+    /// How many bytes of the current frame's body remain.
     rest: usize,
 }
 
-impl Place {
-    /// Returns how many frames begin in these bytes.
+impl Position {
+    /// Consumes `data`, and returns how many length prefixes it completes.
     fn advance(&mut self, mut data: &[u8]) -> u64 {
         let mut frames = 0;
         loop {
@@ -57,12 +57,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_counted_however_the_bytes_are_cut() {
+    fn frame_count_is_independent_of_chunk_boundaries() {
         let bytes = [0, 0, 0, 2, 0, 0, 0, 0, 0, 1, 9, 0, 0, 0, 3, 0, 0, 1];
         for length in 1..=bytes.len() {
-            let mut place = Place::default();
-            assert_eq!(bytes.chunks(length).map(|it| place.advance(it)).sum::<u64>(), 3);
-            assert_eq!(place, Place::default());
+            let mut position = Position::default();
+            assert_eq!(bytes.chunks(length).map(|it| position.advance(it)).sum::<u64>(), 3);
+            assert_eq!(position, Position::default());
         }
     }
 }

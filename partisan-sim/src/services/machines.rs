@@ -1,4 +1,4 @@
-//! Machines that run a program, crash and start again.
+//! Simulated machines, each of which runs one program and can crash and restart.
 
 use std::fmt;
 use std::pin::Pin;
@@ -12,14 +12,14 @@ use tokio::time::{Instant, sleep};
 
 use super::{FailureKind, Simulation};
 
-/// The port at which the nodes of programs listen.
+/// The port that each program's node listens on.
 const PORT: u16 = 9_000;
-/// How long a program may run after the orderly stop of its node.
-const LAST_STEPS: Duration = Duration::from_secs(1);
+/// How long a program may keep running after its node has shut down gracefully.
+const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a rolling restart waits for a node to be ready.
-const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How often a rolling restart asks whether a node is ready.
-const PROBE: Duration = Duration::from_millis(250);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often a rolling restart polls a node for readiness.
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
@@ -27,9 +27,9 @@ type Running = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 struct Machine {
     settings: Settings,
     program: Box<dyn Fn(Settings) -> Running + Send>,
-    /// Ends the program. `None` while the machine is down.
+    /// Aborts the program. `None` while the machine is down.
     running: Option<AbortHandle>,
-    /// Its node is in an orderly stop.
+    /// Whether a graceful shutdown of its node is in progress.
     is_stopping: bool,
 }
 
@@ -46,7 +46,7 @@ impl fmt::Debug for Machines {
 }
 
 impl Machines {
-    /// No machines yet. How programs fail is told to `failed`.
+    /// Creates an empty set of machines. Errors and panics of their programs are sent to `failed`.
     pub(super) fn new(failed: mpsc::UnboundedSender<(FailureKind, String)>) -> Self {
         Self { all: Mutex::default(), failed }
     }
@@ -59,7 +59,7 @@ impl Machines {
         self.all().iter_mut().find(|machine| machine.settings.name.id() == node).map(act)
     }
 
-    /// Marks a machine that is up as stopping. Returns its program.
+    /// Marks a running machine as shutting down, and returns the handle of its program.
     fn begin_stop(&self, node: NodeId) -> Option<AbortHandle> {
         self.with(node, |machine| {
             machine.is_stopping = machine.running.is_some();
@@ -67,22 +67,22 @@ impl Machines {
         })?
     }
 
-    /// The nodes of the machines.
+    /// Returns the node name of each machine.
     pub(super) fn nodes(&self) -> Vec<NodeName> {
         self.all().iter().map(|machine| machine.settings.name.clone()).collect()
     }
 }
 
 impl Simulation {
-    /// Runs a program on a machine of its own, now and again after each crash. The program gets the
-    /// settings for its node: this name, the simulated network and disk, and a directory for its
-    /// state.
+    /// Runs a program on a new simulated machine, now and again after each restart. The program
+    /// receives the settings for its node: `name`, the simulated network and disk, and a state
+    /// directory.
     ///
-    /// The node of `keeper@one` listens at port 9000, so other programs reach it at `one:9000`. If
-    /// the program returns an error or panics, the run fails.
+    /// Every node listens on port 9000, so other programs reach `keeper@one` at `one:9000`. If the
+    /// program returns an error or panics, the run fails.
     ///
     /// # Panics
-    /// If this is not a [`NodeName`].
+    /// If `name` is not a valid [`NodeName`].
     pub fn start<P, T, E>(&self, name: &str, program: P)
     where
         P: Fn(Settings) -> T + Send + 'static,
@@ -108,43 +108,44 @@ impl Simulation {
         self.restart(id);
     }
 
-    /// Ends the program of a machine as a loss of power does. Its peers are not told, and its disk
-    /// keeps what was synced.
+    /// Crashes a machine, as a power failure does. Its peers are not notified, and its disk keeps
+    /// the data that was synced.
     pub fn crash(&self, node: NodeId) {
         self.0.network.crash(node);
-        self.end_program(node);
+        self.abort_program(node);
     }
 
-    /// Ends the program of a machine as a signal does. Its connections break at once, and its files
-    /// stay as they are.
+    /// Kills the program of a machine, as `SIGKILL` does. Its connections break immediately, and
+    /// its files stay as they are.
     pub fn kill(&self, node: NodeId) {
         self.0.network.kill(node);
-        self.end_program(node);
+        self.abort_program(node);
     }
 
-    /// Stops the node of a machine in order, and a `Service` as SIGTERM does. The
-    /// program then has a second to return, and is killed after that.
+    /// Shuts down the node of a machine gracefully; a `Service` reacts as it does to `SIGTERM`.
+    /// The program then has one second to return, and is killed after that.
     pub async fn stop(&self, node: NodeId) {
         let Some(program) = self.0.machines.begin_stop(node) else { return };
         self.0.network.terminate(node).await;
-        let deadline = Instant::now() + LAST_STEPS;
+        let deadline = Instant::now() + EXIT_GRACE_PERIOD;
         while !program.is_finished() && Instant::now() < deadline {
-            sleep(LAST_STEPS / 100).await;
+            sleep(EXIT_GRACE_PERIOD / 100).await;
         }
-        // The machine may have crashed and started again meanwhile.
+        // Do not kill a new program: the machine may have crashed and restarted during the wait.
         if self.0.machines.with(node, |machine| machine.is_stopping) == Some(true) {
             self.kill(node);
         }
     }
 
-    /// Stops a machine in order, starts it again, and waits until its node is
-    /// [ready](partisan_tokio::Node::ready), but for at most a minute.
+    /// Shuts a machine down gracefully, restarts it, and waits up to one minute for its node to be
+    /// [ready](partisan_tokio::Node::ready).
+    #[doc(alias = "graceful restart")]
     pub async fn restart_in_order(&self, node: NodeId) {
         self.stop(node).await;
         self.restart(node);
-        let deadline = Instant::now() + READY_WITHIN;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while Instant::now() < deadline {
-            sleep(PROBE).await;
+            sleep(READY_POLL_INTERVAL).await;
             if let Some(node) = self.0.network.node(node)
                 && node.ready().await.is_ok()
             {
@@ -153,7 +154,9 @@ impl Simulation {
         }
     }
 
-    /// Calls [`Simulation::restart_in_order`] for all machines that run, one at a time.
+    /// Performs a rolling restart: calls [`Simulation::restart_in_order`] for each running
+    /// machine, one at a time.
+    #[doc(alias = "rolling restart")]
     pub async fn restart_in_turn(&self) {
         for name in self.0.machines.nodes() {
             if self.is_running(name.id()) {
@@ -162,14 +165,14 @@ impl Simulation {
         }
     }
 
-    /// Whether a machine of [`Simulation::start`] is up, and not in an orderly stop.
+    /// Whether a machine created by [`Simulation::start`] is up and not shutting down.
     #[must_use]
     pub fn is_running(&self, node: NodeId) -> bool {
         let runs = |machine: &mut Machine| machine.running.is_some() && !machine.is_stopping;
         self.0.machines.with(node, runs) == Some(true)
     }
 
-    fn end_program(&self, node: NodeId) {
+    fn abort_program(&self, node: NodeId) {
         let end = |machine: &mut Machine| {
             machine.is_stopping = false;
             machine.running.take()
@@ -187,7 +190,8 @@ impl Simulation {
         };
         let Some(machine) = machines.iter_mut().find(is_down) else { return };
         let running = (machine.program)(machine.settings.clone());
-        // Wrapped in its task: machines get their addresses in the order of their first mention.
+        // `pausable` is called inside the task, because the network assigns addresses to machines
+        // in the order in which it first sees them.
         let network = self.0.network.clone();
         let running = tokio::spawn(async move { network.pausable(node, running).await });
         machine.running = Some(running.abort_handle());
@@ -199,7 +203,7 @@ impl Simulation {
                 Err(error) if error.is_panic() => (FailureKind::Panic, name.to_string()),
                 _ => return,
             };
-            // This fails when the run is over.
+            // Sending fails only if the run has already finished.
             let _ = failed.send(failure);
         });
     }

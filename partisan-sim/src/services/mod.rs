@@ -1,8 +1,8 @@
-//! The service simulator: tests of async services that use [`partisan_tokio::Node`], in virtual time
-//! and from one seed.
+//! The service simulator: deterministic tests of async services that use
+//! [`partisan_tokio::Node`], in virtual time and reproducible from a seed.
 //!
-//! A [`Sweep`] runs a test with many seeds. The test is an async function of a [`Simulation`],
-//! whose network its nodes use:
+//! A [`Sweep`] runs a test with many seeds. The test is an async function that takes a
+//! [`Simulation`] and starts its nodes on the simulation's network:
 //!
 //! ```
 //! use std::error::Error;
@@ -28,10 +28,10 @@
 //!
 //! [`TestServer`] runs a single server in a unit test, without a node.
 //!
-//! All machines share one tokio runtime, whose paused clock jumps from timer to timer. Several
-//! runtimes would have to go through every millisecond together, since none tells when its next
-//! timer is due. The price: tasks that a program spawned outlive its crash. They are cut off from
-//! the network and the disk.
+//! All machines share one tokio runtime, whose paused clock jumps from timer to timer. Separate
+//! runtimes would have to step through every millisecond in lockstep, because a runtime does not
+//! expose when its next timer is due. The drawback is that tasks spawned by a program outlive its
+//! crash, although they are cut off from the network and the disk.
 
 mod frames;
 mod machines;
@@ -65,7 +65,7 @@ use self::recording::Recorder;
 use self::rush::Rushes;
 use self::trouble::Faults;
 
-/// One run of a test: its seed, and the network that follows from it.
+/// One run of a test: its seed, and the simulated network that the seed determines.
 #[derive(Clone, Debug)]
 #[doc(alias("dst", "deterministic simulation"))]
 pub struct Simulation(Arc<Inner>);
@@ -83,8 +83,8 @@ struct Inner {
 }
 
 impl Simulation {
-    /// Begins a run within its runtime. Of the planned faults, `only` these strike. How programs
-    /// fail is told to `failed`.
+    /// Starts a run. Must be called inside the run's runtime. Errors and panics of programs are
+    /// sent to `failed`.
     fn new(
         seed: u64,
         faults: Faults,
@@ -122,13 +122,13 @@ impl Simulation {
         self.0.frames.load(Relaxed)
     }
 
-    /// The network of the run. A test can cut and heal it.
+    /// The simulated network of the run. A test can partition and heal it.
     #[must_use]
     pub fn network(&self) -> &SimulatedNetwork {
         &self.0.network
     }
 
-    /// The default limits of the driver, for nodes in this network.
+    /// Returns the default driver configuration, set up to use the simulated network.
     #[must_use]
     pub fn driver(&self) -> DriverConfig {
         DriverConfig { network: Some(self.0.network.clone()), ..DriverConfig::default() }

@@ -1,4 +1,4 @@
-//! What a test adds to the report of a failed run: notes, and the types of its messages.
+//! Lets a test enrich the report of a failed run with notes and with its message types.
 
 use std::fmt;
 
@@ -8,33 +8,35 @@ use serde::de::DeserializeOwned;
 
 use super::Simulation;
 use super::report::MAX_TEXT;
-use crate::picture::sequence::{Tone, cut};
+use crate::picture::sequence::{Tone, truncate};
 
 impl Simulation {
-    /// Adds a note to the report, at the current time. The text is formatted only when a failed seed
-    /// is repeated, so `format_args!` costs other runs nothing.
+    /// Adds a note to the report, at the current time. The text is formatted only when a failed
+    /// seed is replayed, so `format_args!` costs nothing in other runs.
     pub fn note(&self, text: impl fmt::Display) {
         self.add_note(None, &text);
     }
 
-    /// As [`Simulation::note`], for what happens at a node.
+    /// Like [`Simulation::note`], but attributes the note to a node.
     pub fn note_at(&self, node: NodeId, text: impl fmt::Display) {
         self.add_note(Some(node), &text);
     }
 
-    /// Lets the report decode values as `T`: the messages, publications and broadcasts for each
-    /// mailbox, process, group, topic and handler whose name begins with `prefix`, and the errors of
-    /// such functions. The name of a node's inbox is `inbox`, and the empty prefix means all.
+    /// Registers `T` as a payload type, so that the report can show decoded values.
     ///
-    /// Of several types, the report takes the first that reads the whole value. The format does not
-    /// name its types, so a value of another type may be read too. Behaviors need none of this,
-    /// since their protocols are known.
+    /// It applies to the messages, publications and broadcasts of every mailbox, process, group,
+    /// topic and handler whose name starts with `prefix`, and to the errors of functions with such
+    /// a name. A node's inbox is named `inbox`, and the empty prefix matches everything.
+    ///
+    /// If several types apply, the report uses the first that consumes the whole payload. The
+    /// encoding is not self-describing, so a value of another type may decode too. Behaviors need
+    /// no registration, because their protocols are known.
     pub fn decode<T: DeserializeOwned + fmt::Debug>(&self, prefix: &str) {
         self.add_type(MessageKind::Message, prefix, Decoder::of::<T>());
     }
 
-    /// As [`Simulation::decode`], for the requests `Q` and the replies `R` of functions, and of
-    /// processes that are no behaviors.
+    /// Like [`Simulation::decode`], for the request type `Q` and the reply type `R` of functions,
+    /// and of processes that are not behaviors.
     pub fn decode_calls<Q, R>(&self, prefix: &str)
     where
         Q: DeserializeOwned + fmt::Debug,
@@ -46,8 +48,8 @@ impl Simulation {
 
     fn add_note(&self, node: Option<NodeId>, text: &dyn fmt::Display) {
         if self.0.recorder.with(|_| ()).is_some() {
-            // Without the lock, since this runs code of the test.
-            let text = cut(&format!("note: {text}"), MAX_TEXT);
+            // Format without holding the lock, because `Display` runs the test's code.
+            let text = truncate(&format!("note: {text}"), MAX_TEXT);
             self.0.recorder.with(|it| it.add_text(self.elapsed(), node, Tone::Note, text));
         }
     }

@@ -1,4 +1,4 @@
-//! The texts of panics in simulated runs. They are reported with the run and not printed.
+//! Captures panic messages in simulated runs, so that they are reported instead of printed.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
@@ -12,7 +12,8 @@ thread_local! {
     static LISTENER: RefCell<Option<Arc<Listener>>> = const { RefCell::new(None) };
 }
 
-/// The listeners of all simulations, for the other threads of their runtimes, which run blocking work.
+/// The listeners of all simulations. Threads of a runtime's blocking pool have no thread-local
+/// listener, so they look theirs up here.
 static LISTENERS: Mutex<Vec<Arc<Listener>>> = Mutex::new(Vec::new());
 
 struct Listener {
@@ -21,11 +22,11 @@ struct Listener {
     on_panic: Box<dyn Fn() + Send + Sync>,
 }
 
-/// The panics in the runs of a sweep that have passed: by seed, their number and the first text.
+/// The panics in runs that passed anyway: for each seed, the count and the first message.
 #[derive(Default)]
-pub(super) struct Survived(Mutex<OrderedMap<u64, (usize, String)>>);
+pub(super) struct ToleratedPanics(Mutex<OrderedMap<u64, (usize, String)>>);
 
-impl Survived {
+impl ToleratedPanics {
     pub(super) fn add(&self, seed: u64, panics: &[String]) {
         if let Some(first) = panics.first() {
             let mut seeds = lock(&self.0);
@@ -33,7 +34,7 @@ impl Survived {
         }
     }
 
-    /// `None` if nothing has panicked.
+    /// Returns the warning to print, or `None` if nothing has panicked.
     pub(super) fn summary(&self) -> Option<String> {
         let seeds = lock(&self.0);
         let (seed, (_, first)) = seeds.first_key_value()?;
@@ -46,7 +47,8 @@ impl Survived {
     }
 }
 
-/// Calls `run`. Returns its result and the texts of all panics meanwhile, on this thread and in `runtime`.
+/// Calls `run`. Returns its result, and the messages of all panics that occurred during the call on
+/// this thread or in `runtime`.
 pub(super) fn listen<T>(
     runtime: Option<runtime::Id>,
     on_panic: impl Fn() + Send + Sync + 'static,

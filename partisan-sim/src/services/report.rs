@@ -1,42 +1,44 @@
 //! The report of a failed run, as text and as a picture.
 //!
-//! All texts of the application pass [`printable`] here, so none can move the cursor of a terminal,
-//! begin a line of its own, or make an SVG file invalid.
+//! All text from the application goes through [`printable`], so it cannot move a terminal's cursor,
+//! start a new line, or make an SVG file invalid.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
 
 use partisan_proto::NodeId;
 
-use super::recording::{Arrival, Event, LinkChange, Links, Recording, SentFrame, What};
+use super::recording::{Arrival, Event, EventKind, LinkChange, Links, Recording, SentFrame};
 use crate::picture::Picture;
-use crate::picture::sequence::{Condition, Row, Sequence, Shape, Tone, cut};
+use crate::picture::sequence::{Condition, Row, Sequence, Shape, Tone, truncate};
 use crate::world::filter::{self, Filter, Kind};
 use crate::world::naming::NodeNames;
 
-/// The most letters of the text of an event.
+/// The maximum number of characters in the text of an event.
 pub(super) const MAX_TEXT: usize = 300;
-/// How many events [`Failure::conversation`] has at least.
-const MIN_CONVERSATION: usize = 60;
+/// The minimum limit on the number of events in [`Failure::conversation`].
+const MIN_TRACE_EVENTS: usize = 60;
 /// The last row of a report and of its picture.
-const FAILS: &str = "the test fails";
+const FAILURE_LINE: &str = "the test fails";
 
 /// A run that failed. Its `Display` form is the report.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Failure {
-    /// The seed that repeats the run.
+    /// The seed that reproduces the run.
     pub seed: u64,
     /// How the run failed.
     pub kind: FailureKind,
-    /// When it failed, from the beginning of the run.
+    /// When it failed, measured from the start of the run.
     pub at: Duration,
-    /// What is wrong: the returned error, or the text of the panic.
+    /// The returned error, or the panic message.
     pub explanation: String,
-    /// The faults without which the run does not fail in the same way, with their times.
+    /// The faults that remain after shrinking, with their times. The failure needs each of them.
     pub faults: Vec<String>,
-    /// The last events, one a line, with their times in seconds: the messages of the application,
-    /// notes and faults. It has up to 60 of them, or as many as [`Sweep::lines`](super::Sweep::lines).
+    /// A trace of the last events, one per line, with their times in seconds: application messages,
+    /// notes and faults. It has up to 60 events, or [`Sweep::lines`](super::Sweep::lines) if that
+    /// is more.
+    #[doc(alias = "trace")]
     pub conversation: String,
     /// The events of the report as a sequence diagram.
     pub picture: Picture,
@@ -49,11 +51,12 @@ pub struct Failure {
 pub enum FailureKind {
     /// The test or a program returned an error.
     Error,
-    /// The test or a program panicked, or with [`Sweep::fail_on_panics`](super::Sweep::fail_on_panics) any task.
+    /// The test or a program panicked. With
+    /// [`Sweep::fail_on_panics`](super::Sweep::fail_on_panics), a panic in any task counts.
     Panic,
-    /// The test did not end in time.
+    /// The test did not finish before its deadline.
     Deadline,
-    /// Two runs with one seed were not the same.
+    /// Two runs with the same seed diverged, so the test is not deterministic.
     Difference,
 }
 
@@ -65,18 +68,18 @@ pub(super) struct Verdict {
     pub(super) explanation: String,
 }
 
-/// Puts a recording into words.
-pub(super) struct Narrator<'a> {
+/// Formats a recording as a report.
+pub(super) struct ReportBuilder<'a> {
     recording: &'a Recording,
     names: NodeNames,
 }
 
-/// An event in words.
+/// One formatted event.
 struct Line<'a> {
     event: &'a Event,
     /// The number of the event in the run.
     number: usize,
-    /// How many events are left out before it.
+    /// How many events are omitted before it.
     gap: usize,
     /// The node, or the sender and the receiver.
     place: String,
@@ -92,13 +95,13 @@ impl fmt::Display for Failure {
     }
 }
 
-impl<'a> Narrator<'a> {
+impl<'a> ReportBuilder<'a> {
     pub(super) fn new(recording: &'a Recording) -> Self {
         let names = recording.nodes.iter().map(|name| (name.id(), name.to_string()));
         Self { recording, names: NodeNames::new(names) }
     }
 
-    /// The failure, with the events that the filter selects in its report and its picture.
+    /// Builds the [`Failure`]. Its report and picture show the events that `filter` selects.
     pub(super) fn failure(
         &self,
         seed: u64,
@@ -122,11 +125,11 @@ impl<'a> Narrator<'a> {
             _ = writeln!(report, "the last {} of {all} events:", shown.len());
         }
         report += &table(&shown);
-        // Runs that differ go on after their difference.
+        // A run continues after it has diverged from another, so events may be later than `at`.
         let end = events.back().map_or(at, |event| event.at.max(at));
-        report += &format!("{:>9}  {FAILS}\n", seconds(end));
+        report += &format!("{:>9}  {FAILURE_LINE}\n", seconds(end));
         let picture = self.sequence(heading, &shown, end).picture();
-        let first = events.len().saturating_sub(count.max(MIN_CONVERSATION));
+        let first = events.len().saturating_sub(count.max(MIN_TRACE_EVENTS));
         let lines: Vec<_> = (first..events.len()).map(|index| self.line(index)).collect();
         Failure {
             seed,
@@ -140,7 +143,7 @@ impl<'a> Narrator<'a> {
         }
     }
 
-    /// When two runs first send different frames, and these frames in two lines.
+    /// Returns when two runs first send different frames, and one line for each of these frames.
     pub(super) fn difference(&self, other: &Recording) -> Option<(Duration, String)> {
         let frames = self.recording.first_difference(other);
         let at = frames.iter().flatten().map(|frame| frame.at).min()?;
@@ -185,7 +188,7 @@ impl<'a> Narrator<'a> {
     fn line(&self, index: usize) -> Line<'a> {
         let event = &self.recording.events[index];
         let (place, text, tone) = match &event.what {
-            What::Sent { from, content, copies } => {
+            EventKind::Sent { from, content, copies } => {
                 let place = match copies[..] {
                     [(to, _)] if to == *from => from.to_string(),
                     [(to, _)] => format!("{from} -> {to}"),
@@ -193,10 +196,10 @@ impl<'a> Narrator<'a> {
                 };
                 (place, content.text(&self.recording.types), content.tone)
             }
-            What::Happened { node, tone, text } => {
+            EventKind::Happened { node, tone, text } => {
                 (node.map(|node| node.to_string()).unwrap_or_default(), text.clone(), *tone)
             }
-            What::Links(change, links) => {
+            EventKind::Links(change, links) => {
                 let (words, tone) = match change {
                     LinkChange::Cut => ("links are cut", Tone::Fault),
                     LinkChange::Healed => ("links are healed", Tone::Change),
@@ -208,20 +211,20 @@ impl<'a> Narrator<'a> {
             }
         };
         let [place, text, arrival] =
-            [place, text, arrival_of(event)].map(|it| cut(&self.clean(&it), MAX_TEXT));
+            [place, text, arrival_of(event)].map(|it| truncate(&self.clean(&it), MAX_TEXT));
         Line { event, number: self.recording.dropped + index, gap: 0, place, text, arrival, tone }
     }
 
     fn sequence(&self, heading: Vec<String>, lines: &[Line<'_>], end: Duration) -> Sequence {
         let is_shown = |node: NodeId| {
-            let has_trouble = |line: &Line<'_>| line.event.conditions.contains_key(&node);
-            lines.iter().any(|line| nodes_of(line.event).contains(&node) || has_trouble(line))
+            let has_fault = |line: &Line<'_>| line.event.conditions.contains_key(&node);
+            lines.iter().any(|line| nodes_of(line.event).contains(&node) || has_fault(line))
         };
         let nodes: Vec<_> = self.recording.nodes.iter().filter(|it| is_shown(it.id())).collect();
         let column = |node| nodes.iter().position(|name| name.id() == node);
         let row = |Line { event, text, tone, .. }: &Line<'_>| {
             let shape = match &event.what {
-                What::Sent { from, copies, .. } => {
+                EventKind::Sent { from, copies, .. } => {
                     let arrow = |(to, arrival): &(NodeId, Option<Arrival>)| {
                         Some((column(*to)?, arrival.map(|it| row_of(it, lines))))
                     };
@@ -230,13 +233,14 @@ impl<'a> Narrator<'a> {
                 }
                 _ => Shape::Dots(nodes_of(event).into_iter().filter_map(column).collect()),
             };
-            let condition = |node| event.conditions.get(&node).copied().unwrap_or(Condition::Well);
+            let condition =
+                |node| event.conditions.get(&node).copied().unwrap_or(Condition::Healthy);
             let conditions = nodes.iter().map(|name| condition(name.id())).collect();
             Row { time: seconds(event.at), text: text.clone(), shape, tone: *tone, conditions }
         };
         let failure = Row {
             time: seconds(end),
-            text: FAILS.into(),
+            text: FAILURE_LINE.into(),
             shape: Shape::Dots(Vec::new()),
             tone: Tone::Failure,
             conditions: Vec::new(),
@@ -263,7 +267,7 @@ impl<'a> Narrator<'a> {
     }
 }
 
-/// One line for each event, in columns.
+/// Formats the events as a table with one line each.
 fn table(lines: &[Line<'_>]) -> String {
     let width = lines.iter().map(|line| line.place.chars().count()).max().unwrap_or_default();
     let mut table = String::new();
@@ -277,9 +281,9 @@ fn table(lines: &[Line<'_>]) -> String {
     table
 }
 
-/// When the copies of a message arrive, in parentheses.
+/// Formats the arrival times of a message's copies, in parentheses.
 fn arrival_of(event: &Event) -> String {
-    let What::Sent { from, copies, .. } = &event.what else { return String::new() };
+    let EventKind::Sent { from, copies, .. } = &event.what else { return String::new() };
     let copy = |(to, arrival): &(NodeId, Option<Arrival>)| match arrival {
         Some(arrival) => format!("{to} at {}", seconds(arrival.at)),
         None if to == from => format!("{to} at once"),
@@ -293,7 +297,7 @@ fn arrival_of(event: &Event) -> String {
     }
 }
 
-/// The row of an arrival: below the event before it, and below earlier arrivals.
+/// Returns the fractional row of an arrival: below the preceding event and earlier arrivals.
 fn row_of(Arrival { after, rank, .. }: Arrival, lines: &[Line<'_>]) -> f64 {
     let before = &lines[..lines.partition_point(|line| line.number <= after)];
     let rows = before.len() + before.iter().filter(|line| line.gap > 0).count();
@@ -302,33 +306,33 @@ fn row_of(Arrival { after, rank, .. }: Arrival, lines: &[Line<'_>]) -> f64 {
 
 fn kind_of(event: &Event) -> Kind {
     match &event.what {
-        What::Sent { content, .. } => match content.tone {
+        EventKind::Sent { content, .. } => match content.tone {
             Tone::Call => Kind::Call,
             Tone::Reply | Tone::Error => Kind::Reply,
             Tone::Library if content.is_ping() => Kind::Ping,
             Tone::Library => Kind::Library,
             _ => Kind::Message,
         },
-        What::Happened { tone: Tone::Note, .. } => Kind::Note,
-        What::Happened { tone: Tone::Fault, .. } => Kind::Fault,
-        What::Happened { .. } | What::Links(LinkChange::Healed | LinkChange::Fast, _) => {
+        EventKind::Happened { tone: Tone::Note, .. } => Kind::Note,
+        EventKind::Happened { tone: Tone::Fault, .. } => Kind::Fault,
+        EventKind::Happened { .. } | EventKind::Links(LinkChange::Healed | LinkChange::Fast, _) => {
             Kind::Change
         }
-        What::Links(..) => Kind::Fault,
+        EventKind::Links(..) => Kind::Fault,
     }
 }
 
 fn nodes_of(event: &Event) -> Vec<NodeId> {
     match &event.what {
-        What::Sent { from, copies, .. } => {
+        EventKind::Sent { from, copies, .. } => {
             copies.iter().map(|(to, _)| *to).chain([*from]).collect()
         }
-        What::Happened { node, .. } => node.iter().copied().collect(),
-        What::Links(_, links) => links.iter().flat_map(|(from, to)| [*from, *to]).collect(),
+        EventKind::Happened { node, .. } => node.iter().copied().collect(),
+        EventKind::Links(_, links) => links.iter().flat_map(|(from, to)| [*from, *to]).collect(),
     }
 }
 
-/// Lists links. Both directions between two nodes are one entry.
+/// Formats a list of links. The two directions between a pair of nodes merge into one entry.
 fn list(links: &Links, change: LinkChange) -> String {
     let entry = |(place, (from, to)): (usize, &(NodeId, NodeId))| match links
         .iter()
@@ -345,10 +349,10 @@ fn seconds(at: Duration) -> String {
     format!("{:.3}", at.as_secs_f64())
 }
 
-/// Escapes control characters, and others that are not seen or that change the direction of writing.
+/// Escapes control characters, invisible characters, and those that change the text direction.
 fn printable(text: &str) -> String {
     // `escape_debug` would escape these too, although they are printable.
-    let is_quoted = |letter| matches!(letter, '"' | '\'' | '\\');
+    let is_quoted = |character| matches!(character, '"' | '\'' | '\\');
     let mut printable = String::with_capacity(text.len());
     for piece in text.split_inclusive(is_quoted) {
         let plain = piece.trim_end_matches(is_quoted);

@@ -1,4 +1,4 @@
-//! A rush: for a while, callers ask a service for several times what it can do.
+//! Load spikes: for a while, callers send requests at several times a service's capacity.
 
 use std::fmt;
 use std::pin::Pin;
@@ -12,18 +12,18 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::Simulation;
 use crate::picture::sequence::Tone;
 
-/// How often a caller tries, while the rush lasts.
-const ATTEMPTS: u32 = 3;
-/// How long a caller waits before it repeats its request.
-const BEFORE_REPEAT: Duration = Duration::from_millis(100);
-/// A service has recovered when it has answered this many requests in a row.
-const STREAK: usize = 10;
+/// The maximum number of attempts of each caller during the spike.
+const MAX_ATTEMPTS: u32 = 3;
+/// How long a caller waits before it retries.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A service counts as recovered after this many consecutive successful requests.
+const RECOVERY_STREAK: usize = 10;
 /// How long a service may take to recover.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Request = dyn Fn() -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + Sync;
 
-/// One kind of request to a service, for [`Simulation::rush`] and
+/// A load spike with one kind of request, for [`Simulation::rush`] and
 /// [`ServiceFault::Rush`](super::ServiceFault::Rush).
 ///
 /// ```
@@ -75,8 +75,8 @@ pub struct Rush {
 }
 
 impl Rush {
-    /// Describes a request, of which the service can answer `capacity` in a second. The future of
-    /// `request` makes one, and must end by a timeout of its own. Reports show the name.
+    /// Defines a request that the service can serve `capacity` times per second. Each future that
+    /// `request` returns must make one request and enforce its own timeout. Reports show `name`.
     pub fn new<R, F, T, E>(name: &str, capacity: u32, request: R) -> Self
     where
         R: Fn() -> F + Send + Sync + 'static,
@@ -89,13 +89,14 @@ impl Rush {
         Self { name: name.into(), capacity: capacity.max(1), request }
     }
 
-    /// Says what a rush of this size does.
+    /// Describes a spike of `times` the capacity, for reports.
     pub(super) fn describe(&self, times: u32) -> String {
         format!("callers of {} ask {times} times its capacity of {}/s", self.name, self.capacity)
     }
 
-    /// Lets new callers arrive evenly until `end`. Returns them, since some still wait.
-    pub(super) async fn arrive(&self, times: u32, end: Instant) -> JoinSet<Caller> {
+    /// Spawns callers at a constant rate until `end`. Returns their tasks, because some may still
+    /// be waiting for a reply.
+    pub(super) async fn spawn_callers(&self, times: u32, end: Instant) -> JoinSet<Caller> {
         let interval = Duration::from_secs(1) / self.capacity.saturating_mul(times.max(1));
         let mut callers = JoinSet::new();
         let mut next = Instant::now();
@@ -110,19 +111,20 @@ impl Rush {
 
     async fn call(self, end: Instant) -> Caller {
         let mut caller = Caller::default();
-        while caller.requests < ATTEMPTS && (caller.requests == 0 || Instant::now() < end) {
+        while caller.requests < MAX_ATTEMPTS && (caller.requests == 0 || Instant::now() < end) {
             caller.requests += 1;
             let began = Instant::now();
             if (self.request)().await {
                 caller.answer = Some((began.elapsed(), Instant::now()));
                 break;
             }
-            sleep(BEFORE_REPEAT).await;
+            sleep(RETRY_DELAY).await;
         }
         caller
     }
 
-    /// Asks for half of the capacity. Returns after which time all requests were answered again.
+    /// Probes the service at half its capacity. Returns how long it took until all probes
+    /// succeeded again, or `None` if the service did not recover in time.
     async fn recover(&self, mut is_rush_over: impl FnMut() -> bool) -> Option<Duration> {
         let began = Instant::now();
         let interval = Duration::from_secs(2) / self.capacity;
@@ -130,18 +132,18 @@ impl Rush {
         let mut probes = JoinSet::new();
         let mut answered = Vec::new();
         let mut recovered = began;
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < RECOVERY_TIMEOUT {
             while let Some(probe) = probes.try_join_next() {
-                match resumed(probe) {
-                    (asked, true) => answered.push(asked),
-                    (asked, false) => recovered = recovered.max(asked + interval),
+                match propagate_panic(probe) {
+                    (sent_at, true) => answered.push(sent_at),
+                    (sent_at, false) => recovered = recovered.max(sent_at + interval),
                 }
             }
-            answered.retain(|asked| *asked >= recovered);
-            if !is_rush_over() || answered.len() < STREAK {
-                let asked = Instant::now();
+            answered.retain(|sent_at| *sent_at >= recovered);
+            if !is_rush_over() || answered.len() < RECOVERY_STREAK {
+                let sent_at = Instant::now();
                 let answer = (self.request)();
-                probes.spawn(async move { (asked, answer.await) });
+                probes.spawn(async move { (sent_at, answer.await) });
             } else if probes.is_empty() {
                 return Some(recovered - began);
             }
@@ -158,35 +160,36 @@ impl fmt::Debug for Rush {
     }
 }
 
-/// What one caller has done.
+/// The outcome of one caller.
 #[derive(Debug, Default)]
 pub(super) struct Caller {
     requests: u32,
-    /// How long the answered request took, and when it ended.
+    /// The latency of the successful request, and when it completed.
     answer: Option<(Duration, Instant)>,
 }
 
-/// The result of a task. Its panic becomes one of the test.
-fn resumed<T>(ended: Result<T, tokio::task::JoinError>) -> T {
+/// Returns the result of a task, or propagates its panic to the test.
+fn propagate_panic<T>(ended: Result<T, tokio::task::JoinError>) -> T {
     ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-/// How a service fared in a [rush](Simulation::rush).
+/// How a service performed during a [load spike](Simulation::rush).
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct RushReport {
-    /// The requests of the rush, repeated ones included.
+    /// The number of requests during the spike, including retries.
     pub requests: u64,
-    /// The requests that were answered while the rush lasted.
+    /// The number of requests that succeeded before the spike ended.
     pub answered: u64,
-    /// These answers as a share of what the service can do in that time.
+    /// The goodput: `answered` as a fraction of the service's capacity over the spike.
+    #[doc(alias = "goodput")]
     pub useful: f64,
-    /// The longest wait for an answer.
+    /// The maximum latency of a successful request.
     pub longest_wait: Duration,
-    /// How long after the rush all requests were answered again, at half of the capacity. `None`:
-    /// not within two minutes.
+    /// How long after the spike it took until all requests succeeded again, at half the capacity.
+    /// `None` if that did not happen within two minutes.
     pub recovery: Option<Duration>,
-    /// The frames that all nodes sent while the rush lasted.
+    /// The number of frames that all nodes sent during the spike.
     pub frames: u64,
 }
 
@@ -197,12 +200,12 @@ impl fmt::Display for RushReport {
         write!(f, "longest wait {longest_wait:.1?}, {frames} frames, ")?;
         match recovery {
             Some(span) => write!(f, "recovered after {span:.1?}"),
-            None => write!(f, "not recovered after {PATIENCE:?}"),
+            None => write!(f, "not recovered after {RECOVERY_TIMEOUT:?}"),
         }
     }
 }
 
-/// The requests of which the fault makes a rush, by their names.
+/// The requests that the load spike fault can choose from, by name.
 #[derive(Debug, Default)]
 pub(super) struct Rushes(Mutex<OrderedMap<Arc<str>, Rush>>);
 
@@ -213,25 +216,26 @@ impl Rushes {
 }
 
 impl Simulation {
-    /// Lets [`ServiceFault::Rush`](super::ServiceFault::Rush) choose this request. It replaces one
-    /// with the same name, so a program can add it at each of its starts.
+    /// Registers a request for the spikes of [`ServiceFault::Rush`](super::ServiceFault::Rush).
+    /// It replaces one with the same name, so a program can register it on every start.
     pub fn add_rush(&self, rush: Rush) {
         self.0.rushes.all().insert(rush.name.clone(), rush);
     }
 
-    /// Lets callers arrive for this time, `times` as many as the service can answer. A caller whose
-    /// request fails repeats it twice, unless the rush is over. Then waits until the service has
-    /// recovered, for at most two minutes.
+    /// Runs a load spike: for `span`, callers arrive at `times` the service's capacity. A caller
+    /// retries a failed request up to twice, but not after the spike has ended. Then waits up to
+    /// two minutes for the service to recover.
+    #[doc(alias = "load spike")]
     pub async fn rush(&self, rush: &Rush, times: u32, span: Duration) -> RushReport {
         let text = rush.describe(times);
         self.0.recorder.with(|it| it.add_text(self.elapsed(), None, Tone::Fault, text));
         let end = Instant::now() + span;
         let frames = self.frames();
-        let mut callers = rush.arrive(times, end).await;
+        let mut callers = rush.spawn_callers(times, end).await;
         let mut report = RushReport { frames: self.frames() - frames, ..RushReport::default() };
         let is_over = || {
             while let Some(caller) = callers.try_join_next() {
-                report.add(&resumed(caller), end);
+                report.add(&propagate_panic(caller), end);
             }
             callers.is_empty()
         };

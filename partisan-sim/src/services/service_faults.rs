@@ -1,4 +1,4 @@
-//! Faults of running services: pauses, orderly stops, clocks that jump, and load.
+//! Service-level faults: pauses, graceful shutdowns, clock jumps and overload.
 
 use std::time::Duration;
 
@@ -9,19 +9,19 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Simulation;
-use super::trouble::for_how_long;
+use super::trouble::duration_suffix;
 use crate::draw::{Label, Stream};
 use crate::picture::sequence::Tone;
 
 /// Separates the random streams of these classes from those of `FaultClass`.
 const FIRST_STREAM: u64 = 1 << 32;
-/// An absence lasts at least this much longer than the caches of broadcasts.
+/// The minimum time by which an absence exceeds the maximum age of cached broadcasts.
 const MIN_ABSENCE_MARGIN: Duration = Duration::from_secs(30);
-/// The most links that one fault fills.
+/// The maximum number of links that one bulk fault saturates.
 const MAX_LINKS: usize = 4;
-/// The length of one message of bulk data.
+/// The size of one bulk message, in bytes.
 const BULK_MESSAGE: usize = 16 << 10;
-/// The mailbox that takes bulk data and drops it.
+/// The mailbox that receives bulk data and discards it.
 pub(super) const BULK_SINK: &str = "simulation.bulk";
 
 /// A class of faults for [`Simulation::trouble_with`].
@@ -31,32 +31,35 @@ pub(super) const BULK_SINK: &str = "simulation.bulk";
 pub enum ServiceFault {
     /// A node and its program do not run for a while, as after `SIGSTOP`.
     Pause,
-    /// A machine stops in order, and starts again later: see [`Simulation::stop`].
+    /// A machine shuts down gracefully and restarts later. See [`Simulation::stop`].
     Stop,
-    /// All machines stop and start in turn: see [`Simulation::restart_in_turn`].
+    /// All machines restart, one at a time. See [`Simulation::restart_in_turn`].
     RollingRestart,
     /// The wall clock of a machine jumps by up to a day, forward or back.
     ClockJump,
-    /// Bulk data fills the default channel from one node to some others: see [`Simulation::flood`].
+    /// Bulk data saturates the default channel from one node to some others. See
+    /// [`Simulation::flood`].
     Bulk,
-    /// The program of a machine and its named processes do not run, so their mailboxes fill.
+    /// A machine's program and its named processes pause, so their mailboxes fill up.
     Receiver,
-    /// Callers ask for 2 to 16 times what a service can do, and repeat the requests that fail. It
-    /// strikes only after [`Simulation::add_rush`].
+    /// A load spike: callers send 2 to 16 times a service's capacity, and retry failed requests.
+    /// It has no effect unless the test has called [`Simulation::add_rush`].
+    #[doc(alias = "load spike")]
     Rush,
-    /// A machine is suspended for a while: see [`suspend`](partisan_tokio::testing::SimulatedNetwork::suspend).
-    /// It is not in [`ServiceFault::ALL`], so name it in addition.
+    /// A machine is suspended for a while. See
+    /// [`suspend`](partisan_tokio::testing::SimulatedNetwork::suspend). It is not in
+    /// [`ServiceFault::ALL`], so list it explicitly.
     Suspend,
-    /// A node is cut off from all others for 30 to 60 s longer than they cache broadcasts
-    /// ([`CacheConfig::age`](partisan_proto::config::CacheConfig::age)). Only the application's own anti-entropy
-    /// can repair what it misses. Unlike other classes, it strikes in every run. It is not in
-    /// [`ServiceFault::ALL`], so name it in addition.
+    /// A node is partitioned from all others for 30 to 60 s longer than they cache broadcasts
+    /// ([`CacheConfig::age`](partisan_proto::config::CacheConfig::age)). Only the application's own
+    /// anti-entropy can recover what it misses. Unlike the other classes, it occurs in every run.
+    /// It is not in [`ServiceFault::ALL`], so list it explicitly.
     Absence,
 }
 
 impl ServiceFault {
-    /// All classes but [`Suspend`](Self::Suspend) and [`Absence`](Self::Absence). A later release may add some, which changes the runs of tests
-    /// that use this.
+    /// All classes except [`Suspend`](Self::Suspend) and [`Absence`](Self::Absence). A later
+    /// release may add classes, which changes the runs of tests that use this constant.
     pub const ALL: &'static [Self] = &[
         Self::Pause,
         Self::Stop,
@@ -68,17 +71,17 @@ impl ServiceFault {
     ];
 }
 
-/// One fault of a run.
+/// A service fault that is scheduled for a run.
 pub(super) struct Planned {
     class: ServiceFault,
     node: usize,
-    lasts: Duration,
-    /// Draws the details.
+    span: Duration,
+    /// The random stream for the fault's parameters.
     random: Stream,
 }
 
-/// Draws faults and their times, as [`draw_faults`](crate::run::fault::draw_faults) does.
-pub(super) fn draw_service_faults(
+/// Chooses faults and their times at random, like [`draw_faults`](crate::run::fault::draw_faults).
+pub(super) fn plan_service_faults(
     seed: u64,
     nodes: usize,
     span: Duration,
@@ -90,61 +93,60 @@ pub(super) fn draw_service_faults(
         if nodes == 0 || (class != ServiceFault::Absence && stream.one_in(2)) {
             continue;
         }
-        let strikes = match class {
+        let count = match class {
             ServiceFault::RollingRestart | ServiceFault::Absence => 1,
             _ => 1 + stream.below(1 + (span.as_secs() / 15) as usize),
         };
-        for _ in 0..strikes {
+        for _ in 0..count {
             let at = stream.span(Duration::ZERO, span);
             let node = stream.below(nodes);
-            let lasts = stream.span(Duration::from_millis(10), Duration::from_secs(20));
+            let duration = stream.span(Duration::from_millis(10), Duration::from_secs(20));
             let random = Stream::new(stream.next_u64(), Label::Faults, 0);
-            plan.push((at, Planned { class, node, lasts: lasts.min(span - at), random }));
+            plan.push((at, Planned { class, node, span: duration.min(span - at), random }));
         }
     }
     plan
 }
 
 impl Planned {
-    /// Lets the fault strike, and heals it. The machines are the first of `nodes`.
+    /// Injects the fault, and later heals it. `nodes` lists the machines first.
     pub(super) async fn run(mut self, simulation: Simulation, nodes: Vec<NodeName>) {
         let name = &nodes[self.node];
-        let lasts = self.lasts;
+        let span = self.span;
         let network = simulation.network();
         let id = name.id();
         let class = self.class;
-        let note = |what: &str| {
-            simulation.note_fault(class, &format!("{name} {what}{}", for_how_long(lasts)))
-        };
+        let suffix = duration_suffix(span);
+        let note = |what: &str| simulation.note_fault(class, &format!("{name} {what}{suffix}"));
         match class {
             ServiceFault::Pause => {
                 note("pauses");
                 network.pause(id);
-                sleep(lasts).await;
+                sleep(span).await;
                 network.resume(id);
             }
             ServiceFault::Suspend => {
                 note("is suspended");
                 network.suspend(id);
-                sleep(lasts).await;
+                sleep(span).await;
                 network.resume(id);
             }
             ServiceFault::Receiver => {
                 note("does not read its mailboxes");
                 network.pause_receivers(id);
-                sleep(lasts).await;
+                sleep(span).await;
                 network.resume_receivers(id);
             }
             ServiceFault::Stop if simulation.is_running(id) => {
                 note("stops in order");
                 simulation.stop(id).await;
-                sleep(lasts).await;
+                sleep(span).await;
                 simulation.restart(id);
             }
             ServiceFault::Stop => {}
             ServiceFault::Absence => {
                 let margin = self.random.span(MIN_ABSENCE_MARGIN, 2 * MIN_ABSENCE_MARGIN);
-                simulation.outlast_caches(name, &nodes, margin).await;
+                simulation.isolate_past_cache_expiry(name, &nodes, margin).await;
             }
             ServiceFault::RollingRestart => {
                 simulation.note_fault(class, "all machines restart in turn");
@@ -165,22 +167,22 @@ impl Planned {
                 let rushes: Vec<_> = simulation.0.rushes.all().values().cloned().collect();
                 let Some(rush) = rushes.get(self.random.below(rushes.len())) else { return };
                 let times = 2 << self.random.below(4);
-                simulation.note_fault(class, &(rush.describe(times) + &for_how_long(lasts)));
-                rush.arrive(times, Instant::now() + lasts).await.detach_all();
+                simulation.note_fault(class, &(rush.describe(times) + &duration_suffix(span)));
+                rush.spawn_callers(times, Instant::now() + span).await.detach_all();
             }
             ServiceFault::Bulk => {
-                let others = self.draw_links(&nodes);
+                let others = self.choose_targets(&nodes);
                 let speed = 64_000 << self.random.below(3);
                 let names: Vec<_> = others.iter().map(|other| other.as_str()).collect();
                 note(&format!("fills links of {speed} bytes/s to {}", names.join(", ")));
                 let others: Vec<_> = others.iter().map(|other| other.id()).collect();
-                simulation.flood(id, &others, speed, lasts).await;
+                simulation.flood(id, &others, speed, span).await;
             }
         }
     }
 
-    /// Draws the nodes to which the node of this fault sends bulk data.
-    fn draw_links<'a>(&mut self, nodes: &'a [NodeName]) -> Vec<&'a NodeName> {
+    /// Chooses the random nodes to which the faulty node sends bulk data.
+    fn choose_targets<'a>(&mut self, nodes: &'a [NodeName]) -> Vec<&'a NodeName> {
         let mut others: Vec<_> = nodes.iter().filter(|other| **other != nodes[self.node]).collect();
         let count = 1 + self.random.below(MAX_LINKS);
         while others.len() > count {
@@ -191,8 +193,8 @@ impl Planned {
 }
 
 impl Simulation {
-    /// Limits the links from a node to some others to this speed, and keeps the queues of their
-    /// default channels full of bulk data for this time. The receivers drop the data.
+    /// Throttles the links from `from` to each node in `to`, and saturates their default channels
+    /// with bulk data for `span`. The receivers discard the data.
     pub async fn flood(&self, from: NodeId, to: &[NodeId], bytes_per_second: u64, span: Duration) {
         let text = "fills links with bulk data, so other senders wait for room";
         self.0
@@ -207,35 +209,41 @@ impl Simulation {
         to.iter().for_each(|to| self.network().slow(from, *to, None));
     }
 
-    /// Cuts a node off from the others for `margin` longer than any of them caches broadcasts.
-    async fn outlast_caches(&self, name: &NodeName, nodes: &[NodeName], margin: Duration) {
+    /// Partitions a node from the others for `margin` longer than any node caches broadcasts.
+    async fn isolate_past_cache_expiry(
+        &self,
+        name: &NodeName,
+        nodes: &[NodeName],
+        margin: Duration,
+    ) {
         let network = self.network();
         let running = nodes.iter().filter_map(|node| network.node(node.id()));
         let age = running.map(|node| node.config().broadcast.cache.age).max();
-        let lasts = age.unwrap_or_else(|| CacheConfig::default().age).saturating_add(margin);
+        let span = age.unwrap_or_else(|| CacheConfig::default().age).saturating_add(margin);
         self.note_fault(
             ServiceFault::Absence,
-            &format!("{name} is cut off{}", for_how_long(lasts)),
+            &format!("{name} is cut off{}", duration_suffix(span)),
         );
         let others = nodes.iter().filter(|other| *other != name).map(NodeName::id);
         others.clone().for_each(|other| network.cut(name.id(), other));
-        sleep(lasts).await;
+        sleep(span).await;
         for other in others {
             network.heal_one_way(name.id(), other);
             network.heal_one_way(other, name.id());
         }
     }
 
-    /// Sends bulk data until it is canceled. It goes on after restarts of both nodes.
+    /// Sends bulk data until the task is canceled. It continues across restarts of either node.
     async fn send_bulk(self, from: NodeId, to: NodeId) {
         let Ok(options) = SendOptions::default().destination(BULK_SINK) else { return };
         let data = Bytes::from(vec![0; BULK_MESSAGE]);
         loop {
-            // This fails if the node has the mailbox already.
+            // Registration fails harmlessly if the node already has the mailbox.
             if let Some(Ok(mut sink)) = self.network().node(to).map(|to| to.register(BULK_SINK)) {
                 tokio::spawn(async move { while sink.recv().await.is_some() {} });
             }
-            // Twice the queue of a connection. Another fault may have ended the limit of the link.
+            // Send twice the capacity of a connection's queue. The amount is bounded because
+            // another fault may have removed the link's bandwidth limit.
             if let Some(node) = self.network().node(from) {
                 for _ in 0..(2 << 20) / BULK_MESSAGE {
                     if node.send_bytes(to, data.clone(), &options).await.is_err() {

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::recording::{Recording, Scope};
-use super::report::{Narrator, Verdict};
+use super::report::{ReportBuilder, Verdict};
 use super::tally::Tally;
 use super::trouble::Faults;
 use super::{Failure, FailureKind, Simulation, panics};
@@ -23,33 +23,34 @@ use crate::run::{number_in, selected};
 use crate::tier;
 use crate::world::Filter;
 
-/// The variable with the name of the file for a picture of the failed run.
-const PICTURE: &str = "PARTISAN_SIM_PICTURE";
-/// The variable with the number of events in a report.
-const LINES: &str = "PARTISAN_SIM_LINES";
-/// The variable that adds the messages of the library to a report.
-const LIBRARY: &str = "PARTISAN_SIM_LIBRARY";
-/// The variable with the [`Filter`] of a report.
-const FILTER: &str = "PARTISAN_SIM_FILTER";
-/// How many events a report shows at most.
-const EVENTS_MAX: usize = 10_000;
-/// How often a run is repeated for its report, if its seed does not always give the same run.
-const ATTEMPTS: usize = 8;
-/// What a report says about two runs that differ.
+/// The environment variable that names the file for a picture of the failed run.
+const PICTURE_VAR: &str = "PARTISAN_SIM_PICTURE";
+/// The environment variable that sets the number of events in a report.
+const LINES_VAR: &str = "PARTISAN_SIM_LINES";
+/// The environment variable that adds the library's own messages to a report.
+const LIBRARY_VAR: &str = "PARTISAN_SIM_LIBRARY";
+/// The environment variable that sets the [`Filter`] of a report.
+const FILTER_VAR: &str = "PARTISAN_SIM_FILTER";
+/// The maximum number of events in a report.
+const MAX_EVENTS: usize = 10_000;
+/// The maximum number of replays to reproduce a failure of a nondeterministic seed.
+const MAX_REPLAYS: usize = 8;
+/// The explanation in the report when two runs with the same seed diverge.
 const DIFFERENCE: &str = "two runs with this seed differ: some code takes time, randomness or an order \
                           from outside the simulation (see \"What makes runs differ\" in \
                           docs/testing-services.md)";
 
 /// Runs an async test with many seeds, on all cores, in virtual time.
 ///
-/// Each seed runs twice. If the two runs differ, the test or the service takes time, randomness or
-/// an order from elsewhere than the simulation. The sweep then shows the first message that
-/// differs. It reports any other failure first, of whichever run and seed.
+/// Each seed runs twice, to check for determinism. If the two runs diverge, the test or the
+/// service gets time, randomness or an ordering from outside the simulation, and the sweep shows
+/// the first message that differs. Any other failure, in any run and for any seed, takes priority.
 ///
-/// A panic of a handler or a task ends only that process, as in production, so the test may still pass. The sweep
-/// then prints a warning, or [fails](Sweep::fail_on_panics).
+/// As in production, a panic in a handler or a task terminates only that process, so the test may
+/// still pass. The sweep then prints a warning, or [fails](Sweep::fail_on_panics).
 ///
-/// If the test [injects faults](Simulation::trouble) and passes, the sweep prints how many of each class struck.
+/// If the test [injects faults](Simulation::trouble) and passes, the sweep prints how many faults
+/// of each class were injected.
 #[derive(Clone, Debug)]
 #[doc(alias = "seeds")]
 pub struct Sweep {
@@ -63,52 +64,52 @@ pub struct Sweep {
     scales_faults: bool,
 }
 
-/// What is wrong with a seed.
+/// The failure of one seed, before it is shrunk and explained.
 struct Finding {
     seed: u64,
     verdict: Verdict,
-    /// Whether its two runs differed.
+    /// Whether the seed's two runs diverged.
     differs: bool,
 }
 
 impl Finding {
-    /// A sweep reports the finding with the lowest rank.
+    /// The sweep reports the finding with the lowest rank. Divergences rank last.
     fn rank(&self) -> (bool, u64) {
         (self.verdict.kind == FailureKind::Difference, self.seed)
     }
 }
 
-/// A run that is over.
+/// A completed run.
 struct Run {
     simulation: Simulation,
-    /// `None` if it was a success.
+    /// `None` if the run passed.
     verdict: Option<Verdict>,
     /// Empty if the run was not recorded.
     recording: Recording,
-    /// The panics of a run that was a success.
+    /// The panic messages of a run that passed anyway.
     panics: Vec<String>,
 }
 
-/// Which faults of a run strike, and whether its messages are recorded.
+/// Selects which faults a run injects, and whether it records its messages.
 #[derive(Clone, Default)]
 struct Mode {
-    /// The numbers of the planned faults that strike. `None`: all.
+    /// The indexes of the planned faults to inject, or `None` for all.
     only: Option<Vec<usize>>,
     records: bool,
     /// Whether every frame is recorded, to compare two runs.
     compares: bool,
 }
 
-/// A test, and all that it is run with except the seed.
+/// A test, and the state that all its runs share.
 struct Runner<'a, F> {
     test: &'a F,
     sweep: &'a Sweep,
-    survived: panics::Survived,
+    tolerated_panics: panics::ToleratedPanics,
     tally: Mutex<Tally>,
 }
 
 impl Sweep {
-    /// A sweep through these seeds. A run may take ten minutes of virtual time.
+    /// Creates a sweep over these seeds. Each run has a deadline of ten minutes of virtual time.
     #[must_use]
     pub const fn new(seeds: Range<u64>) -> Self {
         Self {
@@ -123,7 +124,7 @@ impl Sweep {
         }
     }
 
-    /// Runs each seed once. This halves the time of a long sweep, which then finds no
+    /// Runs each seed only once. This halves the time of a long sweep, but disables the check for
     /// [`FailureKind::Difference`].
     #[must_use]
     pub const fn once(mut self) -> Self {
@@ -131,17 +132,17 @@ impl Sweep {
         self
     }
 
-    /// Fails a run with [`FailureKind::Panic`] as soon as any handler or task panics. Use it unless your servers
-    /// panic on purpose.
+    /// Fails a run with [`FailureKind::Panic`] as soon as any handler or task panics. Use it unless
+    /// your servers panic on purpose.
     #[must_use]
     pub const fn fail_on_panics(mut self) -> Self {
         self.fails_on_panics = true;
         self
     }
 
-    /// Lets the number of faults follow the size of the cluster: [`Simulation::trouble`] draws its faults once for
-    /// each three nodes. Otherwise 30 nodes get as few faults as 3. Rolling restarts and load spikes concern the
-    /// whole cluster, so their number stays.
+    /// Scales the number of faults with the cluster size: [`Simulation::trouble`] generates one set
+    /// of faults for every three nodes. Otherwise 30 nodes get as few faults as 3. Rolling restarts
+    /// and load spikes affect the whole cluster, so their number does not scale.
     #[must_use]
     pub const fn scale_faults(mut self) -> Self {
         self.scales_faults = true;
@@ -155,22 +156,22 @@ impl Sweep {
         self
     }
 
-    /// Sets how many of the last events the report and the picture of a failure show: 20 by default,
-    /// and at most 10,000. They also show the events around each fault that the failure needs.
+    /// Sets how many of the last events a failure's report and picture show: 20 by default, and at
+    /// most 10,000. They also show the events around each fault that remains after shrinking.
     #[must_use]
     pub const fn lines(mut self, lines: usize) -> Self {
-        self.lines = if lines < EVENTS_MAX { lines } else { EVENTS_MAX };
+        self.lines = if lines < MAX_EVENTS { lines } else { MAX_EVENTS };
         self
     }
 
-    /// Lets the report and the picture show only some events, by their node, time, kind and text.
+    /// Filters the events in the report and the picture by node, time, kind and text.
     #[must_use]
     pub fn filter(self, filter: Filter) -> Self {
         Self { filter, ..self }
     }
 
-    /// Lets the report and the picture show the messages of the library too: membership, votes for
-    /// leases, and so on.
+    /// Includes the library's own messages, such as membership traffic and lease votes, in the
+    /// report and the picture.
     #[must_use]
     pub const fn with_library_messages(mut self) -> Self {
         self.has_library = true;
@@ -180,11 +181,14 @@ impl Sweep {
     /// Runs the test with each seed.
     ///
     /// # Panics
-    /// If a run fails. The message says why, and how to repeat that run: with its seed in the
-    /// environment variable `PARTISAN_SIM_SEED`, which replaces the seeds of all sweeps. If
-    /// `PARTISAN_SIM_PICTURE` is the name of a file, the run is drawn there as SVG.
-    /// `PARTISAN_SIM_LINES` is [`Sweep::lines`], `PARTISAN_SIM_FILTER` is [`Sweep::filter`], and `PARTISAN_SIM_LIBRARY=1` is
-    /// [`Sweep::with_library_messages`].
+    /// If a run fails. The message explains why, and how to reproduce the run. These environment
+    /// variables help to debug it:
+    ///
+    /// - `PARTISAN_SIM_SEED` replaces the seeds of all sweeps with one seed.
+    /// - `PARTISAN_SIM_PICTURE` names a file to which the run is drawn as SVG.
+    /// - `PARTISAN_SIM_LINES` sets [`Sweep::lines`].
+    /// - `PARTISAN_SIM_FILTER` sets [`Sweep::filter`].
+    /// - `PARTISAN_SIM_LIBRARY=1` enables [`Sweep::with_library_messages`].
     #[track_caller]
     pub fn run<F, T, E>(&self, test: F)
     where
@@ -193,20 +197,20 @@ impl Sweep {
         E: fmt::Display,
     {
         let mut sweep = Self { seeds: selected(self.seeds.clone()), ..self.clone() };
-        if let Some(lines) = number_in(LINES) {
+        if let Some(lines) = number_in(LINES_VAR) {
             sweep = sweep.lines(lines);
         }
-        if let Some(filter) = std::env::var(FILTER).ok().filter(|it| !it.is_empty()) {
-            sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER}: {error}"));
+        if let Some(filter) = std::env::var(FILTER_VAR).ok().filter(|it| !it.is_empty()) {
+            sweep.filter = filter.parse().unwrap_or_else(|error| panic!("{FILTER_VAR}: {error}"));
         }
-        sweep.has_library |= number_in::<u8>(LIBRARY).is_some_and(|flag| flag > 0);
+        sweep.has_library |= number_in::<u8>(LIBRARY_VAR).is_some_and(|flag| flag > 0);
         if let Some(failure) = sweep.first_failure(test) {
-            if let Some(file) = std::env::var_os(PICTURE) {
+            if let Some(file) = std::env::var_os(PICTURE_VAR) {
                 let written = std::fs::write(&file, failure.picture.standalone());
                 written.unwrap_or_else(|error| panic!("{}: {error}", file.display()));
             }
             let more = format!(
-                "for more, add: {PICTURE}=run.svg {LINES}=200 {LIBRARY}=1 {FILTER}='from=2s kind=call'"
+                "for more, add: {PICTURE_VAR}=run.svg {LINES_VAR}=200 {LIBRARY_VAR}=1 {FILTER_VAR}='from=2s kind=call'"
             );
             panic!("{failure}again: {}\n{more}", tier::command_to_repeat(failure.seed));
         }
@@ -223,7 +227,7 @@ impl Sweep {
         let runner = Runner {
             test: &test,
             sweep: self,
-            survived: panics::Survived::default(),
+            tolerated_panics: panics::ToleratedPanics::default(),
             tally: Mutex::default(),
         };
         let next = AtomicU64::new(self.seeds.start);
@@ -239,7 +243,7 @@ impl Sweep {
                 if !is_wanted(seed) {
                     return;
                 }
-                if let Some(finding) = runner.examine(seed, self.compares) {
+                if let Some(finding) = runner.check_seed(seed, self.compares) {
                     let mut first = first();
                     if first.as_ref().is_none_or(|first| finding.rank() < first.rank()) {
                         *first = Some(finding);
@@ -252,8 +256,8 @@ impl Sweep {
                 scope.spawn(work);
             }
         });
-        if let Some(summary) = runner.survived.summary() {
-            // The test harness would hide the output of `eprintln!` if the test passes.
+        if let Some(summary) = runner.tolerated_panics.summary() {
+            // Write to stderr directly, because the harness hides `eprintln!` if the test passes.
             _ = writeln!(
                 io::stderr(),
                 "warning: {}: {summary}",
@@ -261,8 +265,8 @@ impl Sweep {
             );
         }
         let finding = first().take();
-        let struck = runner.tally.lock().unwrap_or_else(|lock| lock.into_inner()).summary();
-        if let Some(summary) = struck.filter(|_| finding.is_none()) {
+        let injected = runner.tally.lock().unwrap_or_else(|lock| lock.into_inner()).summary();
+        if let Some(summary) = injected.filter(|_| finding.is_none()) {
             _ = writeln!(
                 io::stderr(),
                 "{}: {summary}",
@@ -279,10 +283,10 @@ where
     T: Future<Output = Result<(), E>>,
     E: fmt::Display,
 {
-    /// Runs a seed, and with `compares` a second time.
-    fn examine(&self, seed: u64, compares: bool) -> Option<Finding> {
+    /// Runs a seed. If `compares` is set, runs it a second time and checks for divergence.
+    fn check_seed(&self, seed: u64, compares: bool) -> Option<Finding> {
         let one = self.run_once(seed, Mode::default());
-        self.survived.add(seed, &one.panics);
+        self.tolerated_panics.add(seed, &one.panics);
         if let Some(classes) = one.simulation.0.faults.classes() {
             self.tally.lock().unwrap_or_else(|lock| lock.into_inner()).add(classes);
         }
@@ -304,9 +308,9 @@ where
             true => self.compare(seed, &mut verdict),
             false => self.shrink(seed, &mut verdict),
         };
-        let narrator = Narrator::new(&run.recording);
-        let faults = run.simulation.0.faults.struck();
-        // Decoding runs code of the application, whose panics are not printed.
+        let narrator = ReportBuilder::new(&run.recording);
+        let faults = run.simulation.0.faults.injected();
+        // Decoding runs application code, so capture its panics instead of printing them.
         panics::listen(
             None,
             || (),
@@ -315,7 +319,7 @@ where
         .0
     }
 
-    /// Finds the few faults that matter, and repeats the run with them alone.
+    /// Shrinks the faults to a minimal set that still fails, and records a run with only those.
     fn shrink(&self, seed: u64, verdict: &mut Verdict) -> Run {
         let recorded = |only| self.run_once(seed, Mode { only, records: true, compares: false });
         let whole = recorded(None);
@@ -330,18 +334,18 @@ where
         last
     }
 
-    /// Repeats a seed whose runs differ, and adds the first frame that differs to the verdict.
-    /// Returns a run that failed as the verdict says, if one of the repetitions does.
+    /// Replays a nondeterministic seed, and adds the first diverging frame to the verdict. Returns
+    /// a replay that reproduces the verdict's failure, if any does.
     fn compare(&self, seed: u64, verdict: &mut Verdict) -> Run {
         let recorded = || self.run_once(seed, Mode { only: None, records: true, compares: true });
         let is_failure = verdict.kind != FailureKind::Difference;
         let repeats = |run: &Run| run.verdict.as_ref().is_some_and(|own| own.kind == verdict.kind);
         let mut kept = recorded();
         let mut difference = None;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_REPLAYS {
             let other = recorded();
-            difference =
-                difference.or_else(|| Narrator::new(&kept.recording).difference(&other.recording));
+            difference = difference
+                .or_else(|| ReportBuilder::new(&kept.recording).difference(&other.recording));
             if !repeats(&kept) && repeats(&other) {
                 kept = other;
             }
@@ -364,16 +368,17 @@ where
     }
 
     fn run_once(&self, seed: u64, mode: Mode) -> Run {
-        // Without I/O, since real sockets would make runs differ.
+        // The runtime has no I/O driver, because real sockets would make runs nondeterministic.
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.expect("a runtime without I/O needs nothing that can fail");
-        let (tell, failed) = mpsc::unbounded_channel();
+        let (failure_tx, failed) = mpsc::unbounded_channel();
         let task_panicked = || (FailureKind::Panic, String::from("a handler or task"));
-        // The run ends at the panic, so that the last events of its report lead there.
-        let strict = self.sweep.fails_on_panics.then(|| tell.clone());
-        let on_panic = move || strict.iter().for_each(|tell| _ = tell.send(task_panicked()));
+        // Stop the run at the panic, so that the report's last events are those that led to it.
+        let strict = self.sweep.fails_on_panics.then(|| failure_tx.clone());
+        let on_panic =
+            move || strict.iter().for_each(|failure_tx| _ = failure_tx.send(task_panicked()));
         let faults = Faults::new(mode.only, self.sweep.scales_faults);
-        let simulation = runtime.block_on(async { Simulation::new(seed, faults, tell) });
+        let simulation = runtime.block_on(async { Simulation::new(seed, faults, failure_tx) });
         let has_library = self.sweep.has_library || self.sweep.filter.asks_for_library();
         let scope = Scope { has_library, compares: mode.compares };
         if mode.records {
@@ -385,13 +390,13 @@ where
             let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(run)));
             let recording = simulation.0.recorder.end();
             let at = runtime.block_on(async { simulation.elapsed() });
-            // A request may hold the simulation, which would then never be dropped.
+            // Break a reference cycle: a load spike's request closure may own the simulation.
             runtime.block_on(async { simulation.0.rushes.all().clear() });
             drop(runtime);
             let panicked = |_| Some((FailureKind::Panic, "the test".into()));
             (outcome.unwrap_or_else(panicked), at, recording)
         });
-        // The test may have ended before it heard of a panic.
+        // The test may have finished before the panic notification was received.
         let has_fatal_panic = self.sweep.fails_on_panics && !panics.is_empty();
         let outcome = outcome.or_else(|| has_fatal_panic.then(task_panicked));
         let verdict = outcome.map(|(kind, mut explanation)| {
@@ -407,7 +412,7 @@ where
         Run { simulation, verdict, recording, panics }
     }
 
-    /// How the test fails, or a program that it started. `None` if the test succeeds.
+    /// Runs the test. Returns how it, or a program that it started, failed, or `None` if it passed.
     async fn outcome(
         &self,
         simulation: Simulation,

@@ -1,34 +1,36 @@
-//! Counts the faults that struck in the runs of a sweep, so that a sweep that passes shows what it has tested.
+//! Counts the faults that a sweep injected, so that a passing sweep shows what it has tested.
 
 use partisan_proto::types::ordered::OrderedMap;
 
-/// The faults of some runs.
+/// Fault counts, summed over runs.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     runs: u64,
-    /// The runs that asked for faults, and in which none struck.
-    calm_runs: u64,
-    /// How often each class struck, by its name.
+    /// The number of runs that requested faults but got none.
+    fault_free_runs: u64,
+    /// The number of injected faults, by class name.
     classes: OrderedMap<String, u64>,
 }
 
 impl Tally {
-    /// Adds a run that asked for faults, with the class of each fault that struck.
+    /// Adds a run that requested faults, given the class of each injected fault.
     pub(super) fn add(&mut self, classes: Vec<String>) {
         self.runs += 1;
-        self.calm_runs += u64::from(classes.is_empty());
+        self.fault_free_runs += u64::from(classes.is_empty());
         classes.into_iter().for_each(|class| *self.classes.entry(class).or_default() += 1);
     }
 
-    /// One line about all runs. `None` if none asked for faults.
+    /// Returns a one-line summary, or `None` if no run requested faults.
     pub(super) fn summary(&self) -> Option<String> {
-        let Self { runs, calm_runs, classes } = self;
+        let Self { runs, fault_free_runs, classes } = self;
         let total: u64 = classes.values().sum();
         let each: String =
             classes.iter().map(|(class, count)| format!(", {count} {class}")).collect();
         let each = each.replacen(',', ":", 1);
         (*runs > 0).then(|| {
-            format!("{runs} seed(s) passed, {calm_runs} without a fault; {total} fault(s){each}")
+            format!(
+                "{runs} seed(s) passed, {fault_free_runs} without a fault; {total} fault(s){each}"
+            )
         })
     }
 }

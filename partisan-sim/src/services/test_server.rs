@@ -15,12 +15,12 @@ use partisan_proto::types::{CallError, ExitReason, Failure};
 use partisan_tokio::ServerStartError;
 use tokio::time::{Instant, sleep_until};
 
-/// The time of day at which a simulated network begins too.
-const BEGIN: Duration = Duration::from_secs(1_700_000_000);
-/// How much virtual time the handlers may take before a method gives up.
-const PATIENCE: Duration = Duration::from_secs(3_600);
+/// The initial wall-clock time since the Unix epoch, the same as in a simulated network.
+const START_TIME: Duration = Duration::from_secs(1_700_000_000);
+/// How much virtual time the handlers may take before a method panics.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// Runs one [`AsyncServer`] in a unit test: without a node, with typed messages, and in virtual time.
+/// Runs one [`AsyncServer`] in a unit test: without a node, with typed messages, in virtual time.
 ///
 /// ```
 /// use std::time::Duration;
@@ -61,44 +61,47 @@ const PATIENCE: Duration = Duration::from_secs(3_600);
 /// }
 /// ```
 ///
-/// Give a keyed server [`Activation::new`](partisan_tokio::Activation::new), and
-/// [`Keyed::fake`](partisan_tokio::Keyed::fake) for each kind that it calls. One that publishes or joins a group
-/// gets [`PubSub::fake`](partisan_tokio::PubSub::fake). There is no other process: a call
-/// by [`AsyncContext::call`](partisan_tokio::behaviour::AsyncContext::call) fails with `NoProcess`, and a
-/// message is dropped.
+/// To test a keyed server, pass it [`Activation::new`](partisan_tokio::Activation::new), and a
+/// [`Keyed::fake`](partisan_tokio::Keyed::fake) for each kind of keyed server that it calls. If the
+/// server publishes or joins a group, pass it [`PubSub::fake`](partisan_tokio::PubSub::fake). No
+/// other process exists, so [`AsyncContext::call`](partisan_tokio::behaviour::AsyncContext::call)
+/// fails with `NoProcess`, and outgoing messages are dropped.
 ///
-/// The server runs only within these methods. Each returns when no handler runs any more, and tokio's clock
-/// moves as far as the handlers need. Messages are serialized as in a cluster.
+/// The server runs only inside the methods of this type. Each returns once no handler is running,
+/// and advances tokio's clock as far as the handlers need. Messages are serialized as in a cluster.
 ///
 /// # Panics
-/// Each method panics if a handler does, or if the handlers have not finished after an hour of virtual time.
-/// That hour passes at once while a handler awaits a socket or another thread: use a fake, or `spawn_blocking` of
-/// the prelude. Timers that leave the server no pause never let it finish either.
+/// Each method panics if a handler panics, or if the handlers have not finished after an hour of
+/// virtual time. That hour elapses instantly while a handler awaits a socket or another thread, so
+/// use a fake, or the prelude's `spawn_blocking`. The timeout also expires if timers fire so often
+/// that the server is never idle.
 #[derive(Debug)]
 pub struct TestServer<S: AsyncServer> {
     solo: Solo<AsyncServerProcess<S>>,
-    /// The time of tokio and the time of day at the start.
+    /// The tokio time and the wall-clock time at the start.
     began: (Instant, Duration),
 }
 
 impl<S: AsyncServer> TestServer<S> {
-    /// Starts a server, and runs its `before_start` and `started`. The time of day is the same in each test.
+    /// Starts a server, and runs its `before_start` and `started`. The wall clock starts at the
+    /// same time in every test.
     ///
     /// # Errors
-    /// [`ServerStartError::Init`] if the server ends in its start.
+    /// [`ServerStartError::Init`] if the server exits during startup.
     ///
     /// # Panics
-    /// Unless tokio's clock is paused, as by `#[tokio::test(start_paused = true)]`.
+    /// If tokio's clock is not paused. Use `#[tokio::test(start_paused = true)]`.
     pub async fn start(server: S) -> Result<Self, ServerStartError> {
-        Self::start_at(BEGIN, server).await
+        Self::start_at(START_TIME, server).await
     }
 
-    /// As [`TestServer::start`], at this time since 1970: for example for the next server of a key.
+    /// Like [`TestServer::start`], with the wall clock at `time_of_day` after the Unix epoch. Use
+    /// it, for example, to test the next activation of a keyed server.
     ///
     /// # Errors
     /// As [`TestServer::start`].
     pub async fn start_at(time_of_day: Duration, server: S) -> Result<Self, ServerStartError> {
-        // This panics on a real clock, on which the test would wait for as long as it advances.
+        // This panics if the clock is not paused. Otherwise the test would sleep in real time.
         tokio::time::advance(Duration::ZERO).await;
         let solo = Solo::start_at(time_of_day, server.into());
         let mut server = Self { solo, began: (Instant::now(), time_of_day) };
@@ -112,7 +115,7 @@ impl<S: AsyncServer> TestServer<S> {
     /// Calls the server, and returns its reply.
     ///
     /// # Panics
-    /// If the server has ended, or the call or the reply does not survive serialization.
+    /// If the server has exited, or if the call or the reply fails to serialize or deserialize.
     pub async fn call(&mut self, call: &S::Call) -> S::Reply {
         self.advance(Duration::ZERO).await;
         let request =
@@ -129,9 +132,10 @@ impl<S: AsyncServer> TestServer<S> {
         }
     }
 
-    /// Returns a client with the methods of the server's [`interface`](partisan_tokio::behaviour::interface), as
-    /// in `device.client().heartbeat(80).await`. Each returns what the server does. It panics as
-    /// [`TestServer::call`] does, and if the call outlasts a timeout that the test has set.
+    /// Returns a client with the methods of the server's
+    /// [`interface`](partisan_tokio::behaviour::interface), as in
+    /// `device.client().heartbeat(80).await`. Each method returns the server's reply. It panics
+    /// like [`TestServer::call`], and also if the call exceeds a timeout that the test has set.
     pub fn client(&mut self) -> <S::Call as Interface>::Client<&mut Self>
     where
         S::Call: Interface,
@@ -149,7 +153,7 @@ impl<S: AsyncServer> TestServer<S> {
         self.advance(Duration::ZERO).await;
     }
 
-    /// Lets time pass: for the timers of the server, for its time of day, and for tokio.
+    /// Advances virtual time: the server's timers, its wall clock and tokio's clock.
     pub async fn advance(&mut self, span: Duration) {
         let end = Instant::now() + span;
         let mut alarm = pin!(sleep_until(end));
@@ -162,10 +166,10 @@ impl<S: AsyncServer> TestServer<S> {
                     return Poll::Ready(());
                 }
                 assert!(
-                    now < end + PATIENCE,
+                    now < end + HANDLER_TIMEOUT,
                     "the handlers of the server have not finished in an hour of virtual time; fake their real I/O, and leave pauses between timers"
                 );
-                let limit = if now < end { end } else { end + PATIENCE };
+                let limit = if now < end { end } else { end + HANDLER_TIMEOUT };
                 let timer = self.solo.next_timer().filter(|_| self.exit_reason().is_none());
                 let timer = timer.map(|due| now + due.since(self.solo.now()));
                 alarm.as_mut().reset(timer.map_or(limit, |timer| timer.min(limit)));
@@ -177,14 +181,14 @@ impl<S: AsyncServer> TestServer<S> {
         .await;
     }
 
-    /// Asks the server to end, as the stop of its node does, and runs its `terminate`.
+    /// Shuts the server down gracefully, as a node shutdown does, and runs its `terminate`.
     pub async fn stop(&mut self) {
         self.advance(Duration::ZERO).await;
         self.solo.request(SystemRequest::Stop(ExitReason::Shutdown).write().unwrap_or_default());
         self.advance(Duration::ZERO).await;
     }
 
-    /// Returns the server, also after its end.
+    /// Returns the server's state, even after it has exited.
     ///
     /// # Panics
     /// If the future of another method was dropped while a handler ran.
@@ -193,19 +197,19 @@ impl<S: AsyncServer> TestServer<S> {
         self.solo.actor().engine().server().expect("no handler runs")
     }
 
-    /// Returns the time of day of the server, as the time since 1970.
+    /// Returns the server's wall-clock time, as a duration since the Unix epoch.
     #[must_use]
     pub fn time_of_day(&self) -> Duration {
         self.began.1 + self.began.0.elapsed()
     }
 
-    /// Returns why the server has ended, if it has.
+    /// Returns why the server exited, or `None` if it is still running.
     #[must_use]
     pub const fn exit_reason(&self) -> Option<&ExitReason> {
         self.solo.ended()
     }
 
-    /// Lets the server do all that is due by tokio's clock.
+    /// Runs all the server's work that is due according to tokio's clock.
     fn run(&mut self, task: &mut Context<'_>) {
         loop {
             let passed = self.solo.now().since(partisan_proto::Instant::ZERO);

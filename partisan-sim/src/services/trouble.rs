@@ -1,4 +1,4 @@
-//! Faults that are drawn from the seed, strike for a while and are healed.
+//! Fault injection: faults are chosen at random from the seed, last for a while, and then heal.
 
 use std::fmt::Debug;
 use std::sync::{Mutex, MutexGuard};
@@ -10,22 +10,23 @@ use partisan_tokio::{NodeId, NodeName};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::service_faults::{Planned, draw_service_faults};
+use super::service_faults::{Planned, plan_service_faults};
 use super::{ServiceFault, Simulation};
 use crate::draw::mix;
 use crate::network::Death;
 use crate::run::fault::{Fault, FaultClass, draw_faults};
 
-/// How long a fault lasts that only the end of all faults ends.
+/// The duration of a fault that heals only when the fault injection phase ends.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 
-/// With [`Sweep::scale_faults`](super::Sweep::scale_faults), faults are drawn once for each this many nodes.
-const NODES_PER_DRAW: usize = 3;
+/// With [`Sweep::scale_faults`](super::Sweep::scale_faults), one set of faults is generated per
+/// this many nodes.
+const NODES_PER_FAULT_SET: usize = 3;
 
 /// The faults of a run.
 #[derive(Debug)]
 pub(super) struct Faults {
-    /// The numbers of the planned faults that may strike. `None`: all.
+    /// The indexes of the planned faults to inject, or `None` for all.
     only: Option<Vec<usize>>,
     is_scaled: bool,
     record: Mutex<Record>,
@@ -34,19 +35,19 @@ pub(super) struct Faults {
 #[derive(Debug, Default)]
 struct Record {
     planned: usize,
-    struck: Vec<String>,
-    /// The class of each fault that struck. `None` until the test asks for faults.
+    injected: Vec<String>,
+    /// The class of each injected fault. `None` until the test requests faults.
     classes: Option<Vec<String>>,
 }
 
-/// Ends a fault.
-type Cure = Box<dyn FnOnce(&Simulation) + Send>;
+/// Heals a fault.
+type Heal = Box<dyn FnOnce(&Simulation) + Send>;
 
 enum Step {
-    Strike(Fault),
+    Inject(Fault),
     /// A fault that heals itself.
     Run(Planned),
-    Cure(Cure),
+    Heal(Heal),
 }
 
 impl Faults {
@@ -58,37 +59,37 @@ impl Faults {
         self.record.lock().unwrap_or_else(|lock| lock.into_inner())
     }
 
-    /// Draws more faults for this many nodes. Returns those that may strike, by time and number.
+    /// Plans more faults for `nodes` nodes. Returns those to inject, keyed by time and index.
     fn draw(
         &self,
         seed: u64,
         nodes: usize,
         span: Duration,
-        (classes, more): (&[FaultClass], &[ServiceFault]),
+        (classes, service_faults): (&[FaultClass], &[ServiceFault]),
     ) -> OrderedMap<(Duration, usize), Step> {
         let known = |class: &FaultClass| Simulation::FAULTS.contains(class);
         let classes: Vec<_> = classes.iter().copied().filter(known).collect();
         let mut record = self.record();
         let first = record.planned;
         record.classes.get_or_insert_default();
-        let draws = if self.is_scaled { nodes.div_ceil(NODES_PER_DRAW) } else { 1 };
-        let mut more = more.to_vec();
+        let draws = if self.is_scaled { nodes.div_ceil(NODES_PER_FAULT_SET) } else { 1 };
+        let mut service_faults = service_faults.to_vec();
         let mut plan = Vec::new();
         for draw in 0..draws as u64 {
             let seed = mix(seed ^ first as u64 ^ (draw << 40));
             for (at, fault) in draw_faults(seed, nodes, span, &classes) {
-                plan.push((at.since(SimulatedInstant::ZERO), Step::Strike(fault)));
+                plan.push((at.since(SimulatedInstant::ZERO), Step::Inject(fault)));
             }
-            for (at, fault) in draw_service_faults(seed, nodes, span, &more) {
+            for (at, fault) in plan_service_faults(seed, nodes, span, &service_faults) {
                 plan.push((at, Step::Run(fault)));
             }
-            more.retain(|class| {
+            service_faults.retain(|class| {
                 !matches!(class, ServiceFault::RollingRestart | ServiceFault::Rush)
             });
         }
         record.planned += plan.len();
-        let may_strike = |number| self.only.as_ref().is_none_or(|only| only.contains(&number));
-        let numbered = (first..).zip(plan).filter(|(number, _)| may_strike(*number));
+        let is_enabled = |number| self.only.as_ref().is_none_or(|only| only.contains(&number));
+        let numbered = (first..).zip(plan).filter(|(number, _)| is_enabled(*number));
         numbered.map(|(number, (at, step))| ((at, number), step)).collect()
     }
 
@@ -97,19 +98,19 @@ impl Faults {
         self.record().planned
     }
 
-    /// The class of each fault that struck. `None` if the test has asked for none.
+    /// The class of each injected fault, or `None` if the test has requested no faults.
     pub(super) fn classes(&self) -> Option<Vec<String>> {
         self.record().classes.clone()
     }
 
-    /// The faults that struck, as text.
-    pub(super) fn struck(&self) -> Vec<String> {
-        self.record().struck.clone()
+    /// A description of each injected fault.
+    pub(super) fn injected(&self) -> Vec<String> {
+        self.record().injected.clone()
     }
 }
 
 impl Simulation {
-    /// The classes of faults that [`Simulation::trouble`] knows.
+    /// The fault classes that [`Simulation::trouble`] supports.
     pub const FAULTS: [FaultClass; 6] = [
         FaultClass::Crash,
         FaultClass::Partition,
@@ -119,12 +120,12 @@ impl Simulation {
         FaultClass::Slow,
     ];
 
-    /// Lets faults of these classes strike for this time, and then heals all of them. Which ones,
-    /// when and where follows from the seed.
+    /// Injects faults of these classes for `span`, and then heals all of them. The seed determines
+    /// which faults occur, when and where.
     ///
-    /// Networks are partitioned, connections break, messages in one direction are held up, links
-    /// are slow, and the machines of [`Simulation::start`] crash and start again. Other classes
-    /// than those of [`Simulation::FAULTS`] are ignored.
+    /// The network is partitioned, connections break, messages stall in one direction, links are
+    /// throttled, and the machines created by [`Simulation::start`] crash and restart. Classes that
+    /// are not in [`Simulation::FAULTS`] are ignored.
     ///
     /// ```
     /// use std::time::Duration;
@@ -144,62 +145,66 @@ impl Simulation {
     ///     Sweep::new(0..5).run(the_cluster_recovers);
     /// }
     /// ```
+    #[doc(alias = "inject_faults")]
     pub async fn trouble(&self, span: Duration, classes: &[FaultClass]) {
         self.trouble_with(span, classes, &[]).await;
     }
 
-    /// As [`Simulation::trouble`], with faults of services as well. An orderly stop, an absence or a rolling
-    /// restart that has begun runs to its end, so this may return after `span`.
+    /// Like [`Simulation::trouble`], but also injects service-level faults. A graceful shutdown, an
+    /// absence or a rolling restart that has begun runs to completion, so this may take longer
+    /// than `span`.
     pub async fn trouble_with(
         &self,
         span: Duration,
         classes: &[FaultClass],
-        more: &[ServiceFault],
+        service_faults: &[ServiceFault],
     ) {
         let began = Instant::now();
         let mut nodes = self.0.machines.nodes();
-        // Nodes of the test itself. The machines may not have started theirs yet.
+        // Add the nodes that the test started itself. The network's list alone is not enough,
+        // because a machine may not have started its node yet.
         let others = self.network().nodes().into_iter();
         nodes.extend(others.filter(|node| !nodes.contains(node)).collect::<Vec<_>>());
-        let mut steps = self.0.faults.draw(self.seed(), nodes.len(), span, (classes, more));
+        let mut steps =
+            self.0.faults.draw(self.seed(), nodes.len(), span, (classes, service_faults));
         let mut running = JoinSet::new();
         while let Some(((at, number), step)) = steps.pop_first() {
             sleep_until(began + at.min(span)).await;
             match step {
-                Step::Cure(cure) => cure(self),
+                Step::Heal(heal) => heal(self),
                 Step::Run(fault) => drop(running.spawn(fault.run(self.clone(), nodes.clone()))),
-                Step::Strike(fault) => {
+                Step::Inject(fault) => {
                     let class = class_of(&fault);
-                    let Some((text, lasts, cure)) = self.strike(fault, &nodes) else { continue };
+                    let Some((text, duration, heal)) = self.inject(fault, &nodes) else { continue };
                     self.note_fault(class, &text);
-                    steps.insert((at + lasts, number), Step::Cure(cure));
+                    steps.insert((at + duration, number), Step::Heal(heal));
                 }
             }
         }
         sleep_until(began + span).await;
         running.join_all().await;
-        // Not for `trouble`, whose seeds keep their runs.
-        if !more.is_empty() {
+        // `trouble` skips this step, so that each of its seeds keeps producing the same run.
+        if !service_faults.is_empty() {
             self.network().hasten();
         }
     }
 
-    /// Notes for the report that a fault strikes now.
+    /// Records for the report that a fault is being injected now.
     pub(super) fn note_fault(&self, class: impl Debug, text: &str) {
         let mut record = self.0.faults.record();
-        record.struck.push(format!("{:?}: {text}", self.elapsed()));
+        record.injected.push(format!("{:?}: {text}", self.elapsed()));
         record.classes.get_or_insert_default().push(format!("{class:?}"));
     }
 
-    /// Lets a fault strike. Returns what it is, how long it lasts, and what ends it.
-    fn strike(&self, fault: Fault, nodes: &[NodeName]) -> Option<(String, Duration, Cure)> {
+    /// Injects a fault. Returns its description, its duration, and the function that heals it.
+    fn inject(&self, fault: Fault, nodes: &[NodeName]) -> Option<(String, Duration, Heal)> {
         let id = |node: usize| nodes[node].id();
         match fault {
             Fault::Crash { node, death, restart } => {
                 let machines = self.0.machines.nodes();
                 let name = machines.get(node % machines.len().max(1))?;
                 let id = name.id();
-                let lasts = restart.map_or(FOREVER, |(span, _)| span);
+                let duration = restart.map_or(FOREVER, |(span, _)| span);
                 let how = if death == Death::Process {
                     self.kill(id);
                     "is killed"
@@ -207,8 +212,8 @@ impl Simulation {
                     self.crash(id);
                     "loses its power"
                 };
-                let text = format!("{name} {how}{}", for_how_long(lasts));
-                Some((text, lasts, Box::new(move |simulation| simulation.restart(id))))
+                let text = format!("{name} {how}{}", duration_suffix(duration));
+                Some((text, duration, Box::new(move |simulation| simulation.restart(id))))
             }
             Fault::CutConnection { a, b, .. } | Fault::CutOne { a, b, .. } => {
                 self.network().reset(id(a), id(b));
@@ -221,36 +226,38 @@ impl Simulation {
                 self.network().slow(from.id(), to.id(), Some(bytes_per_second));
                 let text = format!("{bytes_per_second} bytes/s from {from} to {to}");
                 let link = (from.id(), to.id());
-                let cure = move |simulation: &Self| simulation.network().slow(link.0, link.1, None);
-                Some((text + &for_how_long(span), span, Box::new(cure)))
+                let heal = move |simulation: &Self| simulation.network().slow(link.0, link.1, None);
+                Some((text + &duration_suffix(span), span, Box::new(heal)))
             }
             Fault::Partition { groups, symmetric, span } => {
                 let [some, others] = &groups[..] else { return None };
-                self.hold_up((some, others), symmetric, span, nodes)
+                self.block_links((some, others), symmetric, span, nodes)
             }
             Fault::BlackHole { node, span } => {
                 let others: Vec<_> = (0..nodes.len()).filter(|other| *other != node).collect();
-                self.hold_up((&others, &[node]), false, span, nodes)
+                self.block_links((&others, &[node]), false, span, nodes)
             }
-            Fault::Clog { from, to, span } => self.hold_up((&[from], &[to]), false, span, nodes),
+            Fault::Clog { from, to, span } => {
+                self.block_links((&[from], &[to]), false, span, nodes)
+            }
             _ => None,
         }
     }
 
-    /// Holds up what some nodes send to others, and in the other direction if `both`.
-    fn hold_up(
+    /// Blocks traffic from one group of nodes to another, in both directions if `is_symmetric`.
+    fn block_links(
         &self,
         (from, to): (&[usize], &[usize]),
-        both: bool,
+        is_symmetric: bool,
         span: Duration,
         nodes: &[NodeName],
-    ) -> Option<(String, Duration, Cure)> {
+    ) -> Option<(String, Duration, Heal)> {
         let mut links: Vec<(NodeId, NodeId)> = Vec::new();
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (from, to))) {
             let from = nodes[*from].id();
             let to = nodes[*to].id();
             links.push((from, to));
-            links.extend(both.then_some((to, from)));
+            links.extend(is_symmetric.then_some((to, from)));
         }
         if links.is_empty() {
             return None;
@@ -262,18 +269,18 @@ impl Simulation {
         };
         let from = list(from);
         let to = list(to);
-        let text = match both {
+        let text = match is_symmetric {
             true => format!("nothing passes between {from} and {to}"),
             false => format!("nothing passes from {from} to {to}"),
         };
-        let cure = move |simulation: &Self| {
+        let heal = move |simulation: &Self| {
             links.iter().for_each(|(from, to)| simulation.network().heal_one_way(*from, *to));
         };
-        Some((text + &for_how_long(span), span, Box::new(cure)))
+        Some((text + &duration_suffix(span), span, Box::new(heal)))
     }
 }
 
-/// The class of a fault that was drawn from [`Simulation::FAULTS`].
+/// Returns the class of a fault that was generated from [`Simulation::FAULTS`].
 const fn class_of(fault: &Fault) -> FaultClass {
     match fault {
         Fault::Crash { .. } => FaultClass::Crash,
@@ -285,6 +292,6 @@ const fn class_of(fault: &Fault) -> FaultClass {
     }
 }
 
-pub(super) fn for_how_long(span: Duration) -> String {
+pub(super) fn duration_suffix(span: Duration) -> String {
     if span == FOREVER { String::new() } else { format!(" for {span:.1?}") }
 }

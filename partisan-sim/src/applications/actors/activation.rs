@@ -1,4 +1,4 @@
-//! An active virtual actor: a process that answers as long as its node may serve it.
+//! An activation of a virtual actor: a process that serves requests while its node holds the lease.
 
 use partisan_proto::Instant;
 use partisan_proto::processes::behaviour::Caller;
@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::silo::SiloReply;
 
-/// The behavior of a virtual actor. It is activated by requests and starts without state each time.
-/// State that must survive belongs into a store.
+/// The behavior of a virtual actor. A request activates it, and each activation starts without
+/// state, so durable state belongs in a store.
 pub trait Grain: std::fmt::Debug + Send + 'static {
     /// Creates the state of a new activation.
     fn activate(id: &str) -> Self;
 
-    /// Handles a request and returns the answer.
+    /// Handles a request and returns the reply.
     fn handle(&mut self, request: &[u8]) -> Vec<u8>;
 }
 
@@ -25,9 +25,9 @@ pub struct Task {
     pub id: String,
     /// The request.
     pub request: Vec<u8>,
-    /// The caller that waits for the answer.
+    /// The caller that waits for the reply.
     pub caller: Caller<SiloReply>,
-    /// The time until which the task may be executed, on the clock of its node, in nanoseconds.
+    /// The lease deadline after which the task must not run, in nanoseconds on its node's clock.
     pub until: u64,
 }
 
@@ -47,7 +47,8 @@ impl Task {
         read_whole(bytes.strip_prefix(MAGIC)?).ok()
     }
 
-    /// Whether the task may still be executed.
+    /// Whether the lease is still valid, so that the task may run.
+    #[doc(alias = "is_valid")]
     #[must_use]
     pub fn is_due(&self, now: Instant) -> bool {
         now.as_nanos() < self.until
@@ -66,7 +67,7 @@ impl<G: Grain> Actor for Activation<G> {
         let Some(task) = Task::read(&payload) else {
             return;
         };
-        // After the deadline another node may serve the actor.
+        // The lease may have expired while the task was queued, and another node may now hold it.
         if !task.is_due(cx.now()) {
             return task.caller.reply(cx, &SiloReply::Unavailable);
         }

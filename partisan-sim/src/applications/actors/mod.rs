@@ -1,29 +1,31 @@
 //! A directory of virtual actors, modeled on Erleans.
 //!
-//! A virtual actor always exists. A request on any node activates it on some node if it is not
-//! active. If that node dies, callers notice only a delay. The identifiers are distributed over
-//! [`SLOTS`]. A silo may serve a slot if more than half of the voters have given it their votes.
-//! The votes are valid for the length of a lease and are renewed while the slot is in use. Erleans
-//! uses an eventually consistent registry instead, so an actor can be active twice. Votes cost one
-//! round trip at the first use of a slot, and prevent that.
+//! A virtual actor always exists logically. A request on any node activates it somewhere if it is
+//! not active. If its node dies, callers notice only a delay.
 //!
-//! **Promised** for all failures of nodes and connections:
-//! 1. At any time at most one activation of an identifier in the whole cluster answers. Once one
-//!    has answered, no activation that was active before it answers again. This also holds during
-//!    partitions, pauses and restarts, as long as all clocks run at the same speed.
-//! 2. While more than half of the voters are live and connected to each other, each identifier can
-//!    be reached from each of them. If the node of an activation dies, the next request after the
-//!    end of the lease activates the actor on another node.
-//! 3. **During a partition** the side with more than half of the voters continues. After the leases
-//!    have expired, it takes over the actors of the other side. The other side answers until then.
-//!    After that its callers get [`SiloReply::Unavailable`] or no answer. If no side has a
-//!    majority, no request is served until the partition ends.
+//! Actor identifiers hash into [`SLOTS`] slots. Each node runs a *silo*, a server that hosts
+//! activations. A silo may serve a slot while it holds the slot's lease, which needs the votes of a
+//! majority of the voters. It renews the lease while the slot is in use. Erleans uses an eventually
+//! consistent registry instead, so an actor can be active twice. Leases prevent that, at the cost
+//! of one round trip when a slot is first used.
 //!
-//! **Not promised:** A request without an answer may have been executed. An activation does not
-//! remember the state of an earlier one. Nothing is promised on overlays in which not all nodes are
-//! connected, since votes go directly to the voters. A process that is stopped during a step may
-//! finish that step late. Voters keep their votes in memory, and give none for the length of a
-//! lease after their start. The set of voters does not change.
+//! **Guarantees,** under all node and connection failures:
+//! 1. At most one activation of an identifier replies at any time, cluster-wide. Once one has
+//!    replied, no earlier activation replies again. This also holds during partitions, pauses and
+//!    restarts, as long as all clocks run at the same rate.
+//! 2. While a majority of the voters are live and connected to each other, each of them can reach
+//!    every identifier. If the node of an activation dies, the first request after the lease
+//!    expires activates the actor on another node.
+//! 3. **During a network partition** the side with a majority of the voters stays available, and
+//!    takes over the other side's actors when their leases expire. The minority side replies until
+//!    then. After that its callers get [`SiloReply::Unavailable`] or no reply. If no side has a
+//!    majority, no request is served until the partition heals.
+//!
+//! **Limits:** A request without a reply may have been executed. An activation does not inherit the
+//! state of an earlier one. The guarantees need a full mesh, because vote requests go directly to
+//! the voters. A process that is paused in the middle of a step may finish that step late. Voters
+//! keep their votes in memory, so they do not vote for one lease duration after they start. The set
+//! of voters is fixed.
 
 mod activation;
 mod silo;

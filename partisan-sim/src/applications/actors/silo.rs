@@ -1,5 +1,4 @@
-//! The silo of one node. It knows which slots the node may serve, and activates their virtual
-//! actors.
+//! The silo of one node: acquires leases for slots, and hosts the activations of their actors.
 
 use std::marker::PhantomData;
 
@@ -18,7 +17,7 @@ use super::votes::{Denied, SLOTS, Slot, Votes};
 use crate::applications::kv::tree::hash;
 use crate::draw::mix;
 
-/// The maximum number of times that a request is passed on.
+/// The maximum number of times that a request is forwarded.
 const MAX_HOPS: u8 = 4;
 /// The maximum number of requests that wait for one slot or one activation.
 const MAX_WAITING: usize = 1_024;
@@ -28,13 +27,12 @@ const MAX_ACTIVE: usize = 65_536;
 /// The options of a directory. They must be the same on all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SiloOptions {
-    /// The nodes that vote. More than half of them must agree on which silo serves a slot. The
-    /// voters do not change.
+    /// The fixed set of voters. A majority of them must agree on which silo serves a slot.
     pub voters: Vec<NodeId>,
     /// How long a vote is valid. After the death of its node, an identifier may be unreachable for
     /// this time.
     pub lease: Duration,
-    /// After this time without requests an activation ends.
+    /// The idle timeout, after which an activation without requests stops.
     pub idle: Duration,
 }
 
@@ -54,19 +52,19 @@ pub enum SiloCall {
 /// The replies of a silo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SiloReply {
-    /// The answer of the virtual actor.
+    /// The reply of the virtual actor.
     Answer {
         /// The process of the activation.
         activation: ProcessId,
-        /// The answer.
+        /// The reply payload.
         answer: Vec<u8>,
     },
     /// The request was not executed: no silo may serve it now, or too many requests are waiting.
     /// The caller can try again later.
     Unavailable,
-    /// The vote was given.
+    /// The vote was granted.
     Granted,
-    /// The vote was denied. The other silo that has it, if any.
+    /// The vote was denied. Contains the silo that holds it, if any.
     Denied(Option<ProcessId>),
     /// The number of active virtual actors.
     Active(u64),
@@ -75,9 +73,9 @@ pub enum SiloReply {
 /// The messages between silos.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SiloCast {
-    /// A request that another silo passes on to this one.
+    /// A request that another silo forwards to this one.
     Pass(Job),
-    /// Another silo got too few votes for a slot in this attempt, so the vote for it is free again.
+    /// Another silo failed to reach a quorum for a slot in this attempt, and releases the vote.
     GiveBack(Slot, (ProcessId, u64)),
     /// The periodic timer of the silo.
     Tick,
@@ -98,19 +96,20 @@ struct Active {
     process: ProcessId,
     monitor: u64,
     used: Instant,
-    /// Whether the silo waits for the end of this activation, and the requests for the next one.
-    ending: bool,
+    /// Whether this activation is shutting down. If so, `waiting` queues requests for the next one.
+    is_stopping: bool,
     waiting: Vec<Job>,
 }
 
-/// An attempt to get or renew the permission to serve a slot.
+/// An attempt to acquire or renew the lease of a slot.
 #[derive(Debug)]
 struct Attempt {
     number: u64,
-    /// The start of the attempt. The lease counts from this time, since the votes are given later.
-    asked: Instant,
+    /// When the attempt started. The lease is counted from here, which is safe because each voter
+    /// counts from the later time at which it votes.
+    started_at: Instant,
     /// The number of voters that have not replied.
-    open: usize,
+    outstanding: usize,
     granted: usize,
     held_by: Option<ProcessId>,
     waiting: Vec<Job>,
@@ -122,12 +121,12 @@ pub struct Silo<G> {
     options: SiloOptions,
     votes: Option<Votes>,
     connected: OrderedSet<NodeId>,
-    /// The slots that the silo may serve, and until when.
-    held: OrderedMap<Slot, Instant>,
+    /// The slots whose leases this silo holds, with their expiry times.
+    leases: OrderedMap<Slot, Instant>,
     attempts: OrderedMap<Slot, Attempt>,
     last_attempt: u64,
     /// The pending requests for votes, with their slots.
-    asked: PendingCalls<SiloReply, Slot>,
+    vote_requests: PendingCalls<SiloReply, Slot>,
     active: OrderedMap<String, Active>,
     grain: PhantomData<fn() -> G>,
 }
@@ -145,39 +144,39 @@ impl<G: Grain> Silo<G> {
             options,
             votes: None,
             connected: OrderedSet::new(),
-            held: OrderedMap::new(),
+            leases: OrderedMap::new(),
             attempts: OrderedMap::new(),
             last_attempt: 0,
-            asked: PendingCalls::default(),
+            vote_requests: PendingCalls::default(),
             active: OrderedMap::new(),
             grain: PhantomData,
         }
     }
 
-    fn may_serve(&self, slot: Slot, now: Instant) -> bool {
-        self.held.get(&slot).is_some_and(|until| now < *until)
+    fn can_serve(&self, slot: Slot, now: Instant) -> bool {
+        self.leases.get(&slot).is_some_and(|until| now < *until)
     }
 
-    /// Handles a request: gives it to the activation, passes it to another silo, or starts an
-    /// attempt to serve its slot.
-    fn take(&mut self, cx: &mut ActorContext<'_>, job: Job) {
+    /// Routes a request: delivers it to a local activation, forwards it to the slot's preferred
+    /// node by rendezvous hashing, or tries to acquire the slot's lease.
+    fn route(&mut self, cx: &mut ActorContext<'_>, job: Job) {
         let slot = slot_of(&job.id);
         let me = cx.me().node;
-        if self.may_serve(slot, cx.now()) {
-            return self.hand_over(cx, slot, job);
+        if self.can_serve(slot, cx.now()) {
+            return self.deliver(cx, slot, job);
         }
-        let liking = |node: &NodeId| mix(node.as_u64() ^ mix(u64::from(slot)));
-        let home = self.connected.iter().copied().chain([me]).max_by_key(liking).unwrap_or(me);
+        let weight = |node: &NodeId| mix(node.as_u64() ^ mix(u64::from(slot)));
+        let home = self.connected.iter().copied().chain([me]).max_by_key(weight).unwrap_or(me);
         match self.attempts.get_mut(&slot) {
             Some(attempt) if attempt.waiting.len() < MAX_WAITING => attempt.waiting.push(job),
             Some(_) => job.caller.reply(cx, &SiloReply::Unavailable),
-            None if home == me || job.hops > 0 => self.attempt(cx, slot, vec![job]),
-            None => pass(cx, home, job),
+            None if home == me || job.hops > 0 => self.request_lease(cx, slot, vec![job]),
+            None => forward(cx, home, job),
         }
     }
 
-    /// Gives a request to the activation, which is started if necessary.
-    fn hand_over(&mut self, cx: &mut ActorContext<'_>, slot: Slot, job: Job) {
+    /// Delivers a request to the activation, and starts one if necessary.
+    fn deliver(&mut self, cx: &mut ActorContext<'_>, slot: Slot, job: Job) {
         if !self.active.contains_key(&job.id) {
             if self.active.len() >= MAX_ACTIVE {
                 return job.caller.reply(cx, &SiloReply::Unavailable);
@@ -185,15 +184,15 @@ impl<G: Grain> Silo<G> {
             let (process, monitor) = cx.spawn_monitor(Box::new(Activation(G::activate(&job.id))));
             let used = cx.now();
             let waiting = Vec::new();
-            let active = Active { process, monitor, used, ending: false, waiting };
+            let active = Active { process, monitor, used, is_stopping: false, waiting };
             self.active.insert(job.id.clone(), active);
         }
-        let until = self.held.get(&slot).map_or(0, |until| until.as_nanos());
+        let until = self.leases.get(&slot).map_or(0, |until| until.as_nanos());
         let Some(active) = self.active.get_mut(&job.id) else {
             return;
         };
         active.used = cx.now();
-        match active.ending {
+        match active.is_stopping {
             true if active.waiting.len() < MAX_WAITING => active.waiting.push(job),
             true => job.caller.reply(cx, &SiloReply::Unavailable),
             false => {
@@ -204,18 +203,18 @@ impl<G: Grain> Silo<G> {
         }
     }
 
-    /// Asks all voters for a slot.
-    fn attempt(&mut self, cx: &mut ActorContext<'_>, slot: Slot, waiting: Vec<Job>) {
-        let asked = cx.now();
+    /// Requests the lease of a slot from all voters.
+    fn request_lease(&mut self, cx: &mut ActorContext<'_>, slot: Slot, waiting: Vec<Job>) {
+        let started_at = cx.now();
         let me = cx.me();
         self.last_attempt += 1;
         let number = self.last_attempt;
         let mut granted = 0;
         let mut held_by = None;
-        let mut open = 0;
+        let mut outstanding = 0;
         for voter in self.options.voters.clone() {
             if voter == me.node {
-                match self.vote(asked, slot, (me, number)) {
+                match self.vote(started_at, slot, (me, number)) {
                     SiloReply::Granted => granted += 1,
                     SiloReply::Denied(other) => held_by = other,
                     _ => {}
@@ -225,12 +224,13 @@ impl<G: Grain> Silo<G> {
             let silo = ServerRef::<Self>::named(voter, server_name());
             let vote = SiloCall::Vote(slot, (me, number));
             if let Ok(pending) = silo.call(cx, &vote, Some(self.options.lease / 2)) {
-                self.asked.push(pending, slot);
-                open += 1;
+                self.vote_requests.push(pending, slot);
+                outstanding += 1;
             }
         }
-        self.attempts.insert(slot, Attempt { number, asked, open, granted, held_by, waiting });
-        self.conclude(cx, slot);
+        self.attempts
+            .insert(slot, Attempt { number, started_at, outstanding, granted, held_by, waiting });
+        self.try_complete(cx, slot);
     }
 
     fn vote(&mut self, now: Instant, slot: Slot, holder: (ProcessId, u64)) -> SiloReply {
@@ -242,55 +242,56 @@ impl<G: Grain> Silo<G> {
     }
 
     /// Handles the reply of a voter, or its failure.
-    fn answered(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
-        let Some((slot, answer)) = self.asked.take(signal) else {
+    fn on_vote_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        let Some((slot, answer)) = self.vote_requests.take(signal) else {
             return;
         };
         if let Some(attempt) = self.attempts.get_mut(&slot) {
-            attempt.open -= 1;
+            attempt.outstanding -= 1;
             match answer {
                 Ok(SiloReply::Granted) => attempt.granted += 1,
                 Ok(SiloReply::Denied(Some(other))) => attempt.held_by = Some(other),
                 _ => {}
             }
         }
-        self.conclude(cx, slot);
+        self.try_complete(cx, slot);
     }
 
-    /// Ends an attempt if its result is certain.
-    fn conclude(&mut self, cx: &mut ActorContext<'_>, slot: Slot) {
-        let needed = self.options.voters.len() / 2 + 1;
+    /// Completes an attempt once it has a quorum, or can no longer get one.
+    fn try_complete(&mut self, cx: &mut ActorContext<'_>, slot: Slot) {
+        let quorum = self.options.voters.len() / 2 + 1;
         let Some(attempt) = self.attempts.get(&slot) else {
             return;
         };
-        let won = attempt.granted >= needed;
-        if !won && attempt.granted + attempt.open >= needed {
+        let won = attempt.granted >= quorum;
+        if !won && attempt.granted + attempt.outstanding >= quorum {
             return;
         }
-        let Some(Attempt { number, asked, held_by, waiting, .. }) = self.attempts.remove(&slot)
+        let Some(Attempt { number, started_at, held_by, waiting, .. }) =
+            self.attempts.remove(&slot)
         else {
             return;
         };
-        self.asked.retain(cx, |other| *other != slot);
+        self.vote_requests.retain(cx, |other| *other != slot);
         if won {
-            self.held.insert(slot, asked + self.options.lease);
-        } else if !self.may_serve(slot, cx.now()) {
-            self.give_back(cx, slot, number);
+            self.leases.insert(slot, started_at + self.options.lease);
+        } else if !self.can_serve(slot, cx.now()) {
+            self.release_votes(cx, slot, number);
         }
         for job in waiting {
             match held_by {
-                _ if self.may_serve(slot, cx.now()) => self.hand_over(cx, slot, job),
+                _ if self.can_serve(slot, cx.now()) => self.deliver(cx, slot, job),
                 Some(other) if other.node != cx.me().node && job.hops < MAX_HOPS => {
-                    pass(cx, other.node, job);
+                    forward(cx, other.node, job);
                 }
                 _ => job.caller.reply(cx, &SiloReply::Unavailable),
             }
         }
     }
 
-    /// Gives back the votes of an attempt that got too few. Otherwise two silos, each with half of
-    /// the votes, could block each other as long as both get requests.
-    fn give_back(&mut self, cx: &mut ActorContext<'_>, slot: Slot, attempt: u64) {
+    /// Releases the votes of a failed attempt. Otherwise two silos with half of the votes each
+    /// could livelock for as long as both receive requests.
+    fn release_votes(&mut self, cx: &mut ActorContext<'_>, slot: Slot, attempt: u64) {
         let mine = (cx.me(), attempt);
         for voter in &self.options.voters {
             if *voter == mine.0.node {
@@ -303,53 +304,52 @@ impl<G: Grain> Silo<G> {
         }
     }
 
-    /// Ends activations that the silo may not serve any more or that are not in use, and renews the
-    /// leases of the others.
-    fn tick(&mut self, cx: &mut ActorContext<'_>) {
+    /// Stops activations that are idle or have lost their lease, and renews the other leases.
+    fn on_tick(&mut self, cx: &mut ActorContext<'_>) {
         let now = cx.now();
-        self.held.retain(|_, until| now < *until);
+        self.leases.retain(|_, until| now < *until);
         let mut used = OrderedSet::new();
         for (id, active) in &mut self.active {
             let slot = slot_of(id);
             let idle = now >= active.used + self.options.idle;
-            if !active.ending && (idle || !self.held.contains_key(&slot)) {
-                active.ending = true;
+            if !active.is_stopping && (idle || !self.leases.contains_key(&slot)) {
+                active.is_stopping = true;
                 cx.exit(active.process, ExitReason::Shutdown);
             }
-            if !active.ending {
+            if !active.is_stopping {
                 used.insert(slot);
             }
         }
         for slot in used {
             if !self.attempts.contains_key(&slot) {
-                self.attempt(cx, slot, Vec::new());
+                self.request_lease(cx, slot, Vec::new());
             }
         }
     }
 
-    /// An activation has ended. The requests that waited for its end are handled now.
-    fn ended(&mut self, cx: &mut ActorContext<'_>, monitor: u64) {
-        let ended = self.active.iter().find(|(_, active)| active.monitor == monitor);
-        if let Some(id) = ended.map(|(id, _)| id.clone())
+    /// Handles the exit of an activation, and routes the requests that were queued behind it.
+    fn on_activation_exit(&mut self, cx: &mut ActorContext<'_>, monitor: u64) {
+        let exited = self.active.iter().find(|(_, active)| active.monitor == monitor);
+        if let Some(id) = exited.map(|(id, _)| id.clone())
             && let Some(active) = self.active.remove(&id)
         {
-            active.waiting.into_iter().for_each(|job| self.take(cx, job));
+            active.waiting.into_iter().for_each(|job| self.route(cx, job));
         }
     }
 }
 
-/// Passes a request to the silo on another node.
-fn pass(cx: &mut ActorContext<'_>, node: NodeId, job: Job) {
+/// Forwards a request to the silo on another node.
+fn forward(cx: &mut ActorContext<'_>, node: NodeId, job: Job) {
     let job = Job { hops: job.hops + 1, ..job };
-    // If the message is lost, the caller's time-out ends the request.
-    _ = ServerRef::<Passing>::named(node, server_name()).cast(cx, &SiloCast::Pass(job));
+    // If the message is lost, the caller times out.
+    _ = ServerRef::<SiloProtocol>::named(node, server_name()).cast(cx, &SiloCast::Pass(job));
 }
 
 /// The protocol of silos, independent of the type of their actors.
 #[derive(Debug)]
-struct Passing;
+struct SiloProtocol;
 
-impl Protocol for Passing {
+impl Protocol for SiloProtocol {
     type Call = SiloCall;
     type Reply = SiloReply;
     type Cast = SiloCast;
@@ -378,7 +378,7 @@ impl<G: Grain> GenServer for Silo<G> {
     ) -> CallResult<Self> {
         match call {
             SiloCall::Ask(id, request) => {
-                self.take(cx, Job { id, request, caller, hops: 0 });
+                self.route(cx, Job { id, request, caller, hops: 0 });
                 CallResult::later()
             }
             SiloCall::Vote(slot, holder) => CallResult::reply(self.vote(cx.now(), slot, holder)),
@@ -388,12 +388,12 @@ impl<G: Grain> GenServer for Silo<G> {
 
     fn handle_cast(&mut self, cast: SiloCast, cx: &mut ActorContext<'_>) -> Next<Self> {
         match cast {
-            SiloCast::Pass(job) => self.take(cx, job),
+            SiloCast::Pass(job) => self.route(cx, job),
             SiloCast::GiveBack(slot, holder) => {
                 self.votes.iter_mut().for_each(|votes| votes.give_back(slot, holder));
             }
             SiloCast::Tick => {
-                self.tick(cx);
+                self.on_tick(cx);
                 // Encoding this message cannot fail.
                 let me = ServerRef::<Self>::new(cx.me());
                 _ = me.cast_after(cx, self.options.lease / 4, &SiloCast::Tick);
@@ -410,8 +410,8 @@ impl<G: Grain> GenServer for Silo<G> {
             Info::Signal(Signal::NodeDown { instance, .. }) => {
                 self.connected.remove(&instance.node);
             }
-            Info::Signal(Signal::Down { number, .. }) => self.ended(cx, number),
-            Info::Signal(signal @ Signal::Answer { .. }) => self.answered(cx, &signal),
+            Info::Signal(Signal::Down { number, .. }) => self.on_activation_exit(cx, number),
+            Info::Signal(signal @ Signal::Answer { .. }) => self.on_vote_reply(cx, &signal),
             _ => {}
         }
         Next::Wait

@@ -1,4 +1,4 @@
-//! The test of the directory: its simulated users, and the checker of its promises.
+//! The workload for the actor directory: simulated users, and checks of its guarantees.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,15 +17,15 @@ use crate::world::{Step, World, node_name};
 
 /// The number of identifiers. There are few, so that users often use the same one.
 const IDS: u64 = 8;
-/// How long a user waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a user waits for a reply.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long votes are valid.
 const LEASE: Duration = Duration::from_secs(4);
 /// How long an activation without requests stays active.
 const IDLE: Duration = Duration::from_secs(6);
 /// How often the users retry after all faults are healed. They may have to wait for a lease to
 /// expire.
-const TRIES: usize = 10;
+const MAX_ATTEMPTS: usize = 10;
 
 /// A virtual actor that counts its requests.
 #[derive(Debug, Default)]
@@ -44,15 +44,15 @@ impl Grain for Counter {
 
 /// The directory under test.
 #[derive(Debug, Default)]
-pub struct Trial(RefCell<Answers>);
+pub struct Trial(RefCell<Replies>);
 
-/// The answers that users got.
+/// The replies that users received.
 #[derive(Debug, Default)]
-struct Answers {
-    /// Every answer, with the identifier and the activation.
-    said: OrderedSet<(String, ProcessId, Vec<u8>)>,
-    /// The activation that last answered each identifier, by the node that asked. It is used at
-    /// rest only.
+struct Replies {
+    /// Every reply, with its identifier and activation.
+    seen: OrderedSet<(String, ProcessId, Vec<u8>)>,
+    /// The activation that last replied, by identifier and calling node. Only the final check uses
+    /// it.
     latest: OrderedMap<(String, usize), ProcessId>,
 }
 
@@ -62,7 +62,7 @@ fn id(number: u64) -> String {
 
 impl Application for Trial {
     fn install(self: Rc<Self>, world: &mut World, nodes: usize) {
-        world.check(OneAtATime::default());
+        world.check(SingleActivation::default());
         let voters = (0..nodes).map(|number| node_name(number).id()).collect();
         let options = SiloOptions { voters, lease: LEASE, idle: IDLE };
         world.set_program(Rc::new(move |_, _| {
@@ -71,16 +71,16 @@ impl Application for Trial {
         }));
     }
 
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
+    fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
         let server = server_of::<Silo<Counter>>(world, node, &server_name());
-        let id = id(dice);
+        let id = id(random);
         let call = SiloCall::Ask(id.clone(), Vec::new());
-        world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| match reply {
+        world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| match reply {
             Ok(SiloReply::Answer { activation, answer }) => {
-                let mut answers = self.0.borrow_mut();
-                answers.latest.insert((id.clone(), node), activation);
-                let new = answers.said.insert((id.clone(), activation, answer.clone()));
-                drop(answers);
+                let mut replies = self.0.borrow_mut();
+                replies.latest.insert((id.clone(), node), activation);
+                let new = replies.seen.insert((id.clone(), activation, answer.clone()));
+                drop(replies);
                 if !new {
                     broken(
                         world,
@@ -94,22 +94,21 @@ impl Application for Trial {
         });
     }
 
-    /// Each node asks all others for the slots that it serves, once per second, as long as these
-    /// are in use.
+    /// While its slots are in use, each node renews their leases with all others once per second.
     fn frames_at_rest(&self, nodes: u64, _: u64) -> u64 {
         nodes * IDS * 2 * (IDLE + LEASE).as_secs()
     }
 
     fn settle(self: Rc<Self>, world: &mut World) {
-        // Every activation that must end has time to lose its lease.
+        // Wait until the leases of all stale activations have expired.
         world.run_for(LEASE * 2);
-        for part in broadcast::components(world) {
-            if part.len() * 2 <= world.hosts().len() || !is_mesh(world, &part) {
+        for component in broadcast::components(world) {
+            if component.len() * 2 <= world.hosts().len() || !is_mesh(world, &component) {
                 continue;
             }
             let mut problem = None;
-            for _ in 0..TRIES {
-                problem = self.clone().unreached(world, &part);
+            for _ in 0..MAX_ATTEMPTS {
+                problem = self.clone().find_unreachable(world, &component);
                 if problem.is_none() || !world.violations().is_empty() {
                     break;
                 }
@@ -117,41 +116,42 @@ impl Application for Trial {
             }
             if let Some(text) = problem.filter(|_| world.violations().is_empty()) {
                 let kind = ViolationKind::Undelivered;
-                world.report(Violation::new(kind, world.now(), part.first().copied(), text));
+                world.report(Violation::new(kind, world.now(), component.first().copied(), text));
             }
         }
-        self.demand_idleness(world);
+        self.check_idle_shutdown(world);
     }
 }
 
 impl Trial {
-    /// Lets all nodes of a component send requests to all identifiers. Describes an identifier that
-    /// some nodes cannot reach, or that they reach at different activations.
-    fn unreached(self: Rc<Self>, world: &mut World, part: &[usize]) -> Option<String> {
+    /// Sends a request to every identifier from every node of a component. Describes an identifier
+    /// that some nodes cannot reach, or for which they reach different activations.
+    fn find_unreachable(self: Rc<Self>, world: &mut World, component: &[usize]) -> Option<String> {
         self.0.borrow_mut().latest.clear();
         for number in 0..IDS {
-            for node in part {
+            for node in component {
                 self.clone().act(world, *node, number);
             }
         }
-        world.run_for(PATIENCE + Duration::from_secs(1));
-        let answers = self.0.borrow();
+        world.run_for(CALL_TIMEOUT + Duration::from_secs(1));
+        let replies = self.0.borrow();
         for id in (0..IDS).map(id) {
-            let reached = part.iter().map(|node| answers.latest.get(&(id.clone(), *node)));
+            let reached = component.iter().map(|node| replies.latest.get(&(id.clone(), *node)));
             let reached: OrderedSet<Option<&ProcessId>> = reached.collect();
             if reached.len() != 1 || reached.contains(&None) {
                 return Some(format!(
-                    "from {part:?} {id} is reached at different places: {reached:?}"
+                    "from {component:?} {id} is reached at different places: {reached:?}"
                 ));
             }
         }
         None
     }
 
-    /// Checks that all activations end when there are no requests.
-    fn demand_idleness(&self, world: &mut World) {
+    /// Checks that all activations stop when there are no requests.
+    fn check_idle_shutdown(&self, world: &mut World) {
         world.run_for(IDLE + LEASE * 2);
-        let active = ask_all::<Silo<Counter>>(world, &server_name(), &SiloCall::Active, PATIENCE);
+        let active =
+            ask_all::<Silo<Counter>>(world, &server_name(), &SiloCall::Active, CALL_TIMEOUT);
         for (node, reply) in active {
             if reply != SiloReply::Active(0) {
                 let text = format!("without requests it still has {reply:?}");
@@ -162,26 +162,26 @@ impl Trial {
     }
 }
 
-/// Whether all these nodes are neighbors of each other, as silos need it. A connection is not
-/// enough: it can be a short one, by which X-BOT measures a candidate.
-fn is_mesh(world: &World, part: &[usize]) -> bool {
-    let ids: Vec<NodeId> = part.iter().map(|node| node_name(*node).id()).collect();
-    let mut nodes = part.iter().filter_map(|node| world.hosts()[*node].node());
+/// Whether these nodes form a full mesh, which silos need. It checks for neighbors rather than
+/// connections, because X-BOT opens short-lived connections to measure candidates.
+fn is_mesh(world: &World, component: &[usize]) -> bool {
+    let ids: Vec<NodeId> = component.iter().map(|node| node_name(*node).id()).collect();
+    let mut nodes = component.iter().filter_map(|node| world.hosts()[*node].node());
     nodes.all(|node| {
         let me = node.instance().node;
         ids.iter().all(|id| *id == me || node.neighbors().contains(*id))
     })
 }
 
-/// Once an activation has handled a request, no earlier activation of the same actor handles one.
+/// Checks that once an activation has handled a request, no earlier one of that actor does.
 #[derive(Debug, Default)]
-struct OneAtATime {
-    /// The activation that handles the requests of each identifier, and the earlier ones.
+struct SingleActivation {
+    /// The current activation of each identifier, and the superseded ones.
     now: OrderedMap<String, ProcessId>,
-    before: OrderedSet<(String, ProcessId)>,
+    superseded: OrderedSet<(String, ProcessId)>,
 }
 
-impl Checker for OneAtATime {
+impl Checker for SingleActivation {
     fn on_step(&mut self, _: &Step<'_>, _: &World, _: &mut Vec<Violation>) {}
 
     fn on_input(
@@ -199,9 +199,9 @@ impl Checker for OneAtATime {
         };
         let last = self.now.insert(task.id.clone(), process);
         if let Some(last) = last.filter(|last| *last != process) {
-            self.before.insert((task.id.clone(), last));
+            self.superseded.insert((task.id.clone(), last));
         }
-        if self.before.contains(&(task.id.clone(), process)) {
+        if self.superseded.contains(&(task.id.clone(), process)) {
             let text = format!("{process:?} handles requests for {} again after {last:?}", task.id);
             let kind = ViolationKind::Promise;
             found.push(Violation::new(kind, world.now(), Some(node), text));

@@ -3,7 +3,7 @@
 use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::{Duration, Instant, ProcessId};
 
-/// A part of all identifiers. One node at a time serves a slot.
+/// A shard of the identifier space. One node at a time serves a slot.
 pub type Slot = u16;
 
 /// The number of slots.
@@ -12,24 +12,24 @@ pub const SLOTS: Slot = 64;
 /// The reason why a vote is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// Another silo has the vote.
+    /// Another silo holds the vote.
     Held(ProcessId),
-    /// The node has just started and does not know its earlier votes.
+    /// The node started less than one lease duration ago, and may have forgotten earlier votes.
     Young,
 }
 
-/// The votes of one node, which are kept in memory only. A restarted node may have voted before its
-/// restart. So it gives no votes until all votes that it may have given have expired.
+/// The votes of one node, which are stored only in memory. A node may have voted before it
+/// restarted, so it grants no votes until all such votes must have expired.
 #[derive(Debug)]
 pub struct Votes {
     lease: Duration,
     begin: Instant,
-    given: OrderedMap<Slot, Given>,
+    grants: OrderedMap<Slot, Grant>,
 }
 
-/// A vote that was given.
+/// A granted vote.
 #[derive(Debug)]
-struct Given {
+struct Grant {
     holder: ProcessId,
     attempt: u64,
     until: Instant,
@@ -40,10 +40,10 @@ impl Votes {
     /// the same on all nodes.
     #[must_use]
     pub const fn new(lease: Duration, now: Instant) -> Self {
-        Self { lease, begin: now, given: OrderedMap::new() }
+        Self { lease, begin: now, grants: OrderedMap::new() }
     }
 
-    /// Gives the vote for a slot to `holder` for the length of a lease, unless another silo has it.
+    /// Grants the vote for a slot to `holder` for one lease duration, unless another silo holds it.
     /// `attempt` is the number of the holder's attempt.
     ///
     /// # Errors
@@ -57,22 +57,24 @@ impl Votes {
         if now < self.begin + self.lease {
             return Err(Denied::Young);
         }
-        match self.given.get(&slot) {
-            Some(given) if given.holder != holder && now < given.until => {
-                Err(Denied::Held(given.holder))
+        match self.grants.get(&slot) {
+            Some(grant) if grant.holder != holder && now < grant.until => {
+                Err(Denied::Held(grant.holder))
             }
             _ => {
-                self.given.insert(slot, Given { holder, attempt, until: now + self.lease });
+                self.grants.insert(slot, Grant { holder, attempt, until: now + self.lease });
                 Ok(())
             }
         }
     }
 
-    /// Frees a vote that its holder does not need. A vote that was given for a later attempt stays.
+    /// Releases a vote. It has no effect unless the vote belongs to the same attempt, so a delayed
+    /// release cannot cancel a later grant.
+    #[doc(alias = "release")]
     pub fn give_back(&mut self, slot: Slot, (holder, attempt): (ProcessId, u64)) {
-        let same = |given: &Given| (given.holder, given.attempt) == (holder, attempt);
-        if self.given.get(&slot).is_some_and(same) {
-            self.given.remove(&slot);
+        let same = |grant: &Grant| (grant.holder, grant.attempt) == (holder, attempt);
+        if self.grants.get(&slot).is_some_and(same) {
+            self.grants.remove(&slot);
         }
     }
 }
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn giving_back_frees_only_the_vote_of_the_same_attempt() {
+    fn a_release_frees_only_the_vote_of_the_same_attempt() {
         let mut votes = Votes::new(LEASE, at(0));
         assert_eq!(votes.ask(at(20), 1, (holder(1), 7)), Ok(()));
         votes.give_back(1, (holder(1), 6));

@@ -1,16 +1,16 @@
 //! A cache in front of a slow database, on every node.
 //!
-//! This is the smallest of the applications, and shows what a service usually needs: servers that
-//! wait for each other, a group, a name for the whole cluster, and broadcasts. It runs over TCP in the
-//! example `cache`.
+//! This is the smallest sample application. It shows what a service usually needs: servers that
+//! call each other, a group, a cluster name, and broadcasts. The example `cache` runs it over TCP.
 //!
-//! **Promised** for all failures of nodes and connections:
+//! **Guarantees,** under all node and connection failures:
 //! 1. A cache never returns a value that was replaced more than [`MAX_AGE`] ago.
-//! 2. In a healthy cluster all caches return a new value as soon as the broadcast has reached them.
+//! 2. In a healthy cluster each cache returns a new value as soon as the invalidation broadcast has
+//!    reached it.
 //!
-//! **Not promised:** that the database is never asked more than [`LIMIT`] times a second. In a divided
-//! cluster each part has a limiter of its own, and a cache that is not connected to the limiter asks the
-//! database without it.
+//! **Limits:** The database may get more than [`LIMIT`] reads per second. During a network
+//! partition each side has its own rate limiter, and a cache that cannot reach the limiter reads
+//! without it.
 
 mod server;
 mod trial;
@@ -21,7 +21,7 @@ pub use trial::Trial;
 use partisan_proto::config::HandlerOptions;
 use partisan_proto::{Config, HandlerName, ProcessName};
 
-/// The name of the server on each node, of the group of all, and of the handler of their broadcasts.
+/// The name of the server on each node, of the group of all caches, and of their broadcast handler.
 pub const NAME: &str = "cache";
 
 /// The name of the server.

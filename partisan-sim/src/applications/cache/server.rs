@@ -1,4 +1,4 @@
-//! The cache of one node, and the limiter of the cluster.
+//! The cache of one node, and the cluster-wide rate limiter.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 use super::{handler_name, server_name};
 use crate::applications::process_name;
 
-/// How long a cache keeps a value without asking the database again.
+/// How long a cached value is used before it is read from the database again.
 pub const MAX_AGE: Duration = Duration::from_secs(30);
-/// How often all caches together may ask the database in a second.
+/// The maximum number of database reads per second, for all caches together.
 pub const LIMIT: u32 = 100;
-/// How long the database takes to answer.
-const READING: Duration = Duration::from_millis(20);
-/// How long the answer of another server may take.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// The latency of a database read.
+const READ_LATENCY: Duration = Duration::from_millis(20);
+/// The timeout for calls to other servers.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A database that all nodes can reach.
 #[derive(Clone, Debug, Default)]
@@ -56,16 +56,16 @@ pub enum CacheReply {
     Value(Option<String>),
     /// The value is in the database.
     Stored,
-    /// The database must not be asked now. Try again later.
+    /// The rate limit is exceeded. Try again later.
     Busy,
     /// The processes of all caches.
     Caches(Vec<ProcessId>),
 }
 
-/// What caches tell each other.
+/// The messages between caches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CacheCast {
-    /// The value of this key has changed.
+    /// Invalidates a key whose value has changed.
     Forget(String),
 }
 
@@ -90,13 +90,13 @@ impl Cache {
         {
             return CacheReply::Value(value.clone());
         }
-        if !may_read(cx).await {
+        if !acquire_permit(cx).await {
             return CacheReply::Busy;
         }
         let read = cx.now();
         let value = self.database.read(&key);
-        cx.sleep(READING).await;
-        // If the value has changed meanwhile, the broadcast about it waits for this handler.
+        cx.sleep(READ_LATENCY).await;
+        // A concurrent write is safe: its invalidation is queued until this handler returns.
         self.values.insert(key, (value.clone(), read));
         CacheReply::Value(value)
     }
@@ -113,10 +113,10 @@ impl Cache {
     }
 }
 
-/// Asks the limiter of the cluster. One that cannot be reached stops nobody.
-async fn may_read(cx: &AsyncContext) -> bool {
+/// Requests a permit from the rate limiter. Fails open if the limiter is unreachable.
+async fn acquire_permit(cx: &AsyncContext) -> bool {
     match limiter(cx).await {
-        Ok(limiter) => cx.call(&limiter, &(), Some(PATIENCE)).await.unwrap_or(true),
+        Ok(limiter) => cx.call(&limiter, &(), Some(CALL_TIMEOUT)).await.unwrap_or(true),
         Err(_) => true,
     }
 }
@@ -125,13 +125,13 @@ async fn may_read(cx: &AsyncContext) -> bool {
 async fn limiter(cx: &AsyncContext) -> Result<ServerRef<Limiter>, AnswerError> {
     let groups = GroupServer::on(cx.me().node);
     let name: ProcessName = process_name("cache-limiter");
-    let holder = cx.call(&groups, &GroupCall::Whereis(name.clone()), Some(PATIENCE)).await?;
+    let holder = cx.call(&groups, &GroupCall::Whereis(name.clone()), Some(CALL_TIMEOUT)).await?;
     if let GroupReply::Taken(process) = holder {
         return Ok(process.into());
     }
     let process = cx.with(|cx| cx.spawn(Box::new(ServerProcess::new(Limiter::default())))).await;
     let register = GroupCall::Register(name, process);
-    match cx.call(&groups, &register, Some(PATIENCE)).await? {
+    match cx.call(&groups, &register, Some(CALL_TIMEOUT)).await? {
         GroupReply::Taken(first) => {
             cx.act(move |cx| cx.exit(process, ExitReason::Shutdown));
             Ok(first.into())
@@ -150,7 +150,7 @@ impl AsyncServer for Cache {
     async fn started(&mut self, cx: &AsyncContext) {
         cx.act(|cx| cx.subscribe(HandlerId::of(&handler_name())));
         let join = GroupCall::Join(server_name(), cx.me());
-        // This fails only if the node has no group server; then nobody finds this cache.
+        // This fails only if the node has no group server. The cache then cannot be discovered.
         _ = cx.call(&GroupServer::on(cx.me().node), &join, None).await;
     }
 
@@ -160,7 +160,7 @@ impl AsyncServer for Cache {
             CacheCall::Put(key, value) => self.put(key, value, cx),
             CacheCall::Caches => {
                 let call = GroupCall::Processes(server_name());
-                match cx.call(&GroupServer::on(cx.me().node), &call, Some(PATIENCE)).await {
+                match cx.call(&GroupServer::on(cx.me().node), &call, Some(CALL_TIMEOUT)).await {
                     Ok(GroupReply::Processes(caches)) => CacheReply::Caches(caches),
                     _ => CacheReply::Busy,
                 }
@@ -173,7 +173,7 @@ impl AsyncServer for Cache {
     }
 }
 
-/// Allows at most [`LIMIT`] readings a second.
+/// A rate limiter that allows at most [`LIMIT`] reads per second.
 #[derive(Debug, Default)]
 pub struct Limiter {
     second: u64,

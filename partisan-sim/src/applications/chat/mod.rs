@@ -1,19 +1,17 @@
 //! A chat room without a central server.
 //!
-//! Every node has a copy of the room. A line is broadcast along Plumtree's trees. Copies that a
-//! broadcast did not reach get the line by comparison with a neighbor. A line is shown after all
-//! lines that its author had seen, so an answer is never shown before its question.
+//! Every node has a replica of the room. Lines are broadcast with Plumtree, and replicas that miss
+//! a broadcast recover the line by anti-entropy with a neighbor. Lines are shown in causal order,
+//! so an answer never appears before its question.
 //!
-//! **Promised** for all failures of nodes and connections:
-//! 1. A copy shows each line once and unchanged, after all lines that the author's copy had shown
-//!    before. It never removes or reorders shown lines.
-//! 2. A line that was confirmed with a reply is eventually shown on every reachable node, as long
-//!    as one node that shows it stays alive until it has told a neighbor. New nodes show all
-//!    earlier lines too.
+//! **Guarantees,** under all node and connection failures:
+//! 1. A replica shows each line once and unchanged, after all lines that the author's replica had
+//!    shown before. It never removes or reorders lines.
+//! 2. An acknowledged line is eventually shown on every reachable node, provided that a node that
+//!    shows it survives until it has sent it to a neighbor. New nodes show all earlier lines too.
 //!
-//! **Not promised:** The order of lines whose authors did not see each other's lines may differ
-//! between nodes. A line is never shown if it follows another one that was lost together with all
-//! nodes that had it.
+//! **Limits:** The order of concurrent lines may differ between nodes. A line is never shown if it
+//! depends on one that was lost together with all nodes that had it.
 
 mod room;
 mod trial;
@@ -40,5 +38,5 @@ pub fn handler_name() -> HandlerName {
 
 /// Adds the handler to the configuration of the nodes.
 pub fn configure(config: &mut Config) {
-    super::keep(config, handler_name());
+    super::use_application_store(config, handler_name());
 }

@@ -1,4 +1,4 @@
-//! The copy of the room on one node.
+//! The replica of the room on one node.
 
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
@@ -17,21 +17,21 @@ use crate::applications::kv::{Context, Dot};
 pub const MAX_TEXT: usize = 1_024;
 /// The maximum number of lines of a room. When it is reached, the room is full.
 pub const MAX_LINES: usize = 65_536;
-/// The maximum number of lines that wait for earlier lines.
+/// The maximum number of lines that are buffered until their causal dependencies arrive.
 pub const MAX_WAITING: usize = 4_096;
 /// The maximum number of members on one node.
 pub const MAX_MEMBERS: usize = 1_024;
 /// The maximum number of lines in one reply.
 const PAGE: usize = 256;
-/// How long the reply of another node may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout for calls to other nodes.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A line of the chat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// The copy of the room in which the line was written, and its number there.
+    /// The replica where the line was written, and its sequence number there.
     pub dot: Dot,
-    /// The lines that this copy had shown before. The line is shown after all of them.
+    /// The causal dependencies: the lines that this replica had shown before.
     pub after: Context,
     /// The nickname of the author.
     pub nick: String,
@@ -51,14 +51,14 @@ pub enum ChatCall {
     /// Read the shown lines, starting with this index. The reply is [`ChatReply::Lines`]; an empty
     /// list is the end.
     Read(usize),
-    /// Get a summary of the shown lines. The reply is [`ChatReply::Shown`].
+    /// Get the version vector of the shown lines. The reply is [`ChatReply::Shown`].
     Shown,
-    /// Another copy has shown these lines and asks for those that it lacks. The reply is
-    /// [`ChatReply::Differs`].
+    /// Anti-entropy: another replica sends its version vector, and requests the lines that it
+    /// lacks. The reply is [`ChatReply::Differs`].
     Compare(Context),
-    /// Another copy sends lines that this one seems to lack. The reply is [`ChatReply::Done`].
+    /// Another replica sends lines that this one seems to lack. The reply is [`ChatReply::Done`].
     Take(Vec<Line>),
-    /// A question about broadcasts. The reply is [`ChatReply::Store`].
+    /// A query from the broadcast layer. The reply is [`ChatReply::Store`].
     Store(StoreQuestion),
 }
 
@@ -73,13 +73,13 @@ pub enum ChatReply {
     Full,
     /// Lines, in the order in which they are shown.
     Lines(Vec<Line>),
-    /// A summary of the shown lines.
+    /// The version vector of the shown lines.
     Shown(Context),
-    /// A summary of the lines shown here, and some of those that the other copy lacks.
+    /// This replica's version vector, and up to one page of the lines that the other one lacks.
     Differs(Context, Vec<Line>),
     /// The request was executed.
     Done,
-    /// The answer to a question about broadcasts.
+    /// The response to a query from the broadcast layer.
     Store(StoreAnswer),
 }
 
@@ -100,20 +100,20 @@ impl TryFrom<ChatReply> for StoreAnswer {
     }
 }
 
-/// The copy of the room on one node.
+/// The replica of the room on one node.
 #[derive(Debug, Default)]
 pub struct Room {
     /// The shown lines, in their order.
     lines: Vec<Line>,
-    places: OrderedMap<Dot, usize>,
+    indexes: OrderedMap<Dot, usize>,
     shown: Context,
-    /// Lines that wait for earlier lines.
+    /// Lines that are buffered until their causal dependencies have been shown.
     waiting: OrderedMap<Dot, Line>,
     members: OrderedSet<ProcessId>,
     /// The monitors of members.
-    watched: OrderedMap<u64, ProcessId>,
-    /// Comparisons with other copies, each with the caller that waits for the result.
-    comparisons: PendingCalls<ChatReply, (ServerRef<Self>, Caller<ChatReply>)>,
+    monitors: OrderedMap<u64, ProcessId>,
+    /// The anti-entropy exchanges in progress, each with the caller that waits for the result.
+    exchanges: PendingCalls<ChatReply, (ServerRef<Self>, Caller<ChatReply>)>,
 }
 
 impl Room {
@@ -141,7 +141,7 @@ impl Room {
             return ChatReply::Refused;
         }
         if self.members.insert(member) {
-            self.watched.insert(cx.monitor(member), member);
+            self.monitors.insert(cx.monitor(member), member);
         }
         let newest = self.lines.len().saturating_sub(PAGE);
         ChatReply::Lines(self.lines[newest..].to_vec())
@@ -156,26 +156,27 @@ impl Room {
             }
         }
         self.shown.add(line.dot);
-        self.places.insert(line.dot, self.lines.len());
+        self.indexes.insert(line.dot, self.lines.len());
         self.lines.push(line);
     }
 
-    /// Whether all lines that precede a line are shown, including the earlier ones of its author.
-    fn is_due(&self, line: &Line) -> bool {
+    /// Whether all causal dependencies of a line are shown, including its author's earlier lines.
+    fn is_deliverable(&self, line: &Line) -> bool {
         self.shown.includes(&line.after) && self.shown.next(line.dot.writer) == Some(line.dot)
     }
 
-    /// Adds a line, and shows it and the lines that waited for it as soon as possible.
-    fn take(&mut self, cx: &mut ActorContext<'_>, line: Line) -> StoreAnswer {
+    /// Buffers a line, and then shows all buffered lines whose dependencies are satisfied.
+    fn on_line(&mut self, cx: &mut ActorContext<'_>, line: Line) -> StoreAnswer {
         if self.shown.covers(&line.dot) || self.waiting.contains_key(&line.dot) {
             return StoreAnswer::Stale;
         }
-        if self.waiting.len() >= MAX_WAITING && !self.is_due(&line) {
-            // A later comparison brings the line again, after the earlier lines.
+        if self.waiting.len() >= MAX_WAITING && !self.is_deliverable(&line) {
+            // Dropping it is safe, because anti-entropy sends it again after its dependencies.
             return StoreAnswer::Failed;
         }
         self.waiting.insert(line.dot, line);
-        while let Some((&dot, _)) = self.waiting.iter().find(|(_, line)| self.is_due(line)) {
+        while let Some((&dot, _)) = self.waiting.iter().find(|(_, line)| self.is_deliverable(line))
+        {
             if let Some(line) = self.waiting.remove(&dot) {
                 self.show(cx, line);
             }
@@ -183,13 +184,13 @@ impl Room {
         StoreAnswer::New
     }
 
-    /// Some of the lines that are shown here but not in the other copy, in their order.
-    fn lacking(&self, there: &Context) -> Vec<Line> {
-        let lacking = self.lines.iter().filter(|line| !there.covers(&line.dot));
-        lacking.take(PAGE).cloned().collect()
+    /// Returns up to one page of the lines that the other replica lacks, in causal order.
+    fn missing_from(&self, remote: &Context) -> Vec<Line> {
+        let missing = self.lines.iter().filter(|line| !remote.covers(&line.dot));
+        missing.take(PAGE).cloned().collect()
     }
 
-    fn store(
+    fn on_store_query(
         &mut self,
         cx: &mut ActorContext<'_>,
         caller: Caller<ChatReply>,
@@ -198,7 +199,7 @@ impl Room {
         let dot = |key: &[u8]| read_whole::<Dot>(key);
         let answer = match question {
             StoreQuestion::Merge { payload, .. } => match read_whole(&payload) {
-                Ok(line) => self.take(cx, line),
+                Ok(line) => self.on_line(cx, line),
                 Err(_) => StoreAnswer::Invalid,
             },
             StoreQuestion::IsStale { key } => match dot(&key) {
@@ -209,7 +210,7 @@ impl Room {
             },
             StoreQuestion::Fetch { key } => {
                 let dot = dot(&key).ok();
-                let shown = dot.and_then(|dot| self.places.get(&dot)).map(|at| &self.lines[*at]);
+                let shown = dot.and_then(|dot| self.indexes.get(&dot)).map(|at| &self.lines[*at]);
                 let line = shown.or_else(|| dot.and_then(|dot| self.waiting.get(&dot)));
                 match line.map(postcard::to_allocvec) {
                     Some(Ok(payload)) => StoreAnswer::Found(payload),
@@ -218,7 +219,11 @@ impl Room {
             }
             StoreQuestion::Exchange { peer } => {
                 let with = ServerRef::named(peer.node, server_name());
-                return match self.ask(cx, (with, caller), &ChatCall::Compare(self.shown.clone())) {
+                return match self.call_replica(
+                    cx,
+                    (with, caller),
+                    &ChatCall::Compare(self.shown.clone()),
+                ) {
                     true => CallResult::later(),
                     false => CallResult::reply(ChatReply::Store(StoreAnswer::Failed)),
                 };
@@ -227,29 +232,31 @@ impl Room {
         CallResult::reply(ChatReply::Store(answer))
     }
 
-    /// Sends a request to another copy. Returns `false` if it cannot be encoded.
-    fn ask(
+    /// Sends a request to another replica. Returns `false` if it cannot be encoded.
+    fn call_replica(
         &mut self,
         cx: &mut ActorContext<'_>,
         (with, caller): (ServerRef<Self>, Caller<ChatReply>),
         call: &ChatCall,
     ) -> bool {
-        let pending = with.call(cx, call, Some(PATIENCE));
-        pending.map(|pending| self.comparisons.push(pending, (with, caller))).is_ok()
+        let pending = with.call(cx, call, Some(CALL_TIMEOUT));
+        pending.map(|pending| self.exchanges.push(pending, (with, caller))).is_ok()
     }
 
-    /// Handles the reply of another copy, or its failure.
-    fn answered(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
-        let Some(((with, caller), answer)) = self.comparisons.take(signal) else {
+    /// Handles the reply of another replica, or the failure of the call.
+    fn on_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        let Some(((with, caller), answer)) = self.exchanges.take(signal) else {
             return;
         };
         let result = match answer {
-            Ok(ChatReply::Differs(there, lines)) => {
+            Ok(ChatReply::Differs(remote, lines)) => {
                 for line in lines {
-                    self.take(cx, line);
+                    self.on_line(cx, line);
                 }
-                let lacking = self.lacking(&there);
-                if !lacking.is_empty() && self.ask(cx, (with, caller), &ChatCall::Take(lacking)) {
+                let missing = self.missing_from(&remote);
+                if !missing.is_empty()
+                    && self.call_replica(cx, (with, caller), &ChatCall::Take(missing))
+                {
                     return;
                 }
                 StoreAnswer::Done
@@ -283,16 +290,16 @@ impl GenServer for Room {
                 ChatReply::Lines(self.lines.iter().skip(first).take(PAGE).cloned().collect())
             }
             ChatCall::Shown => ChatReply::Shown(self.shown.clone()),
-            ChatCall::Compare(there) => {
-                ChatReply::Differs(self.shown.clone(), self.lacking(&there))
+            ChatCall::Compare(remote) => {
+                ChatReply::Differs(self.shown.clone(), self.missing_from(&remote))
             }
             ChatCall::Take(lines) => {
                 for line in lines {
-                    self.take(cx, line);
+                    self.on_line(cx, line);
                 }
                 ChatReply::Done
             }
-            ChatCall::Store(question) => return self.store(cx, caller, question),
+            ChatCall::Store(question) => return self.on_store_query(cx, caller, question),
         })
     }
 
@@ -303,11 +310,11 @@ impl GenServer for Room {
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
         match info {
             Info::Signal(Signal::Down { number, .. }) => {
-                if let Some(member) = self.watched.remove(&number) {
+                if let Some(member) = self.monitors.remove(&number) {
                     self.members.remove(&member);
                 }
             }
-            Info::Signal(signal) => self.answered(cx, &signal),
+            Info::Signal(signal) => self.on_reply(cx, &signal),
             Info::Message { .. } => {}
         }
         Next::Wait

@@ -1,25 +1,25 @@
 //! A replicated key-value store, modeled on PlumDB.
 //!
-//! Every node has a full replica. The node that gets a write executes it and broadcasts it along
-//! Plumtree's trees. Nodes that a broadcast did not reach find the write by comparison: neighbors
-//! exchange the branches of Merkle trees until they know which objects differ. Values that were
-//! written without knowledge of each other are kept together as siblings. Dotted version vectors
-//! distinguish them. They stay until a user who has read them replaces them.
+//! Every node has a full replica. The node that receives a write applies it and broadcasts it with
+//! Plumtree. Nodes that miss a broadcast recover the write by anti-entropy: neighbors exchange
+//! branches of their Merkle trees until they find the objects that differ. Dotted version vectors
+//! detect concurrent writes, whose values are kept as siblings until a user who has read them
+//! overwrites them.
 //!
-//! **Promised** for all failures of nodes and connections:
-//! 1. A value was really written to its key. It disappears only when a write replaces it whose
-//!    author had read it, and it does not come back after that.
-//! 2. A replica does not forget what it has returned, as long as its node runs.
-//! 3. A write that was confirmed with a reply is eventually known to every reachable node, as long
-//!    as one of the [holders](KvReply::Stored) in the reply stays alive until it has told a
-//!    neighbor. If `copies` is greater than one, the loss of a single node cannot undo the write.
-//! 4. When there are no more writes and all nodes can reach each other, all replicas become equal.
+//! **Guarantees,** under all node and connection failures:
+//! 1. A read returns only values that were written to its key. A value disappears only when it is
+//!    overwritten by a user who had read it, and it never reappears.
+//! 2. Reads are monotonic on each replica, as long as its node keeps running.
+//! 3. An acknowledged write eventually reaches every reachable node, provided that one of the
+//!    [holders](KvReply::Stored) in the reply survives until it has sent it to a neighbor. If
+//!    `copies` is greater than one, the loss of a single node cannot undo the write.
+//! 4. Once writes stop and all nodes can reach each other, all replicas converge.
 //!
 //! A restarted node starts empty and gets all data from the others.
 //!
-//! **Not promised:** A read need not return the newest write of another node. There are no
-//! transactions over several keys. A deleted key leaves its context behind forever, and so does
-//! each start of a node that wrote to it.
+//! **Limits:** A read may miss the latest write on another node. There are no multi-key
+//! transactions. A deleted key leaves a tombstone forever, and a key's version vector keeps an
+//! entry for each node incarnation that wrote to it.
 
 pub mod object;
 pub mod replica;
@@ -51,5 +51,5 @@ pub fn handler_name() -> HandlerName {
 
 /// Adds the handler to the configuration of the nodes.
 pub fn configure(config: &mut Config) {
-    super::keep(config, handler_name());
+    super::use_application_store(config, handler_name());
 }

@@ -18,7 +18,7 @@ pub struct Dot {
     pub number: u64,
 }
 
-/// The known writes to a key: for each writer all up to a number (a version vector).
+/// A version vector: for each writer, the highest write number that is known for a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Context(BTreeMap<ProcessId, u64>);
 
@@ -66,8 +66,8 @@ impl Context {
     }
 }
 
-/// The known state of a key: the values that no write has replaced, and all known writes. A deleted
-/// object has no value but keeps its context, so that no old value comes back.
+/// The state of a key: its sibling values and its version vector. A deleted object is a tombstone:
+/// it has no value but keeps its context, so that old values cannot reappear.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Object {
     context: Context,
@@ -81,7 +81,7 @@ impl Object {
         &self.context
     }
 
-    /// The values: one, or several that were written without knowledge of each other (siblings).
+    /// The current values. Concurrent writes result in several, which are called siblings.
     #[must_use]
     pub const fn values(&self) -> &BTreeMap<Dot, Vec<u8>> {
         &self.values
@@ -182,7 +182,7 @@ mod tests {
     }
 
     /// Random writes and merges between three replicas.
-    fn course(steps: &[(usize, usize, u8)]) -> Vec<Object> {
+    fn run_steps(steps: &[(usize, usize, u8)]) -> Vec<Object> {
         let mut replicas = vec![Object::default(); 3];
         let mut read = vec![Context::default(); 3];
         for (at, other, what) in steps {
@@ -206,7 +206,7 @@ mod tests {
         fn merging_is_commutative_associative_and_idempotent(
             steps in proptest::collection::vec((0..3_usize, 0..3_usize, any::<u8>()), 0..40),
         ) {
-            let replicas = course(&steps);
+            let replicas = run_steps(&steps);
             let join = |a: &Object, b: &Object| {
                 let mut a = a.clone();
                 a.merge(b.clone());

@@ -1,4 +1,4 @@
-//! One replica of the whole store, and the comparison of two replicas.
+//! One replica of the whole store, and the anti-entropy exchange between two replicas.
 
 use partisan_proto::ProcessId;
 use partisan_proto::types::ordered::OrderedMap;
@@ -10,11 +10,11 @@ use super::tree::{Branch, Differs, Tree, hash};
 /// A key.
 pub type Key = Vec<u8>;
 
-/// Limits for the writes of users. They do not apply to data from other replicas, so that all
-/// replicas become equal.
+/// Limits on users' writes. They do not apply to data from other replicas, because replicas must
+/// always be able to converge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum length of a key in bytes. The key of a broadcast has space for 200.
+    /// The maximum length of a key in bytes. Up to 200 fit into the key of a broadcast.
     pub key: usize,
     /// The maximum length of a value in bytes.
     pub value: usize,
@@ -22,8 +22,7 @@ pub struct Limits {
     pub keys: usize,
     /// The maximum number of values of one key.
     pub siblings: usize,
-    /// The maximum number of writers of one key. Each start of a node that wrote to it counts as
-    /// one.
+    /// The maximum number of writers of one key. Each incarnation of a node counts separately.
     pub writers: usize,
 }
 
@@ -52,7 +51,7 @@ pub enum Refusal {
     /// The key has too many writers.
     #[error("the key has {0} writers, counting each start of a node; use another one")]
     TooManyWriters(usize),
-    /// Too many writes wait for copies.
+    /// Too many writes are waiting for acknowledgments from other replicas.
     #[error("{0} writes wait for copies; try again later")]
     Busy(usize),
     /// The write was executed here and on the listed nodes, and is being sent to the others.
@@ -72,8 +71,8 @@ pub struct Leaf {
     pub digests: Vec<(Key, u64)>,
 }
 
-/// A step of a comparison. The two replicas send steps in turn until one is empty. Differences that
-/// exceed the limits of a step are left for the next comparison.
+/// One message of an anti-entropy exchange. The two replicas alternate steps until one is empty.
+/// Differences that exceed the size limits of a step are left for the next exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// Branches to compare.
@@ -82,16 +81,16 @@ pub struct Step {
     pub leaves: Vec<Leaf>,
     /// Objects that differ.
     pub objects: Vec<(Key, Object)>,
-    /// Keys whose objects the sender asks for.
+    /// Keys whose objects the sender requests.
     pub wanted: Vec<Key>,
 }
 
 /// The maximum number of branches and leaves in a step.
 const MAX_BRANCHES: usize = 64;
-/// The number of keys in the leaves of a step from which no more leaves are added. Also the maximum
-/// number of requested keys and of objects.
+/// No more leaves are added to a step once its leaves hold this many keys. This is also the maximum
+/// number of requested keys, and of objects.
 const MAX_KEYS: usize = 1_024;
-/// The size of the values in a step, in bytes, from which no more objects are added.
+/// No more objects are added to a step once its values have reached this size, in bytes.
 const MAX_BYTES: usize = 1 << 20;
 
 impl Step {
@@ -146,12 +145,12 @@ impl Replica {
         known: &Context,
         value: Option<Vec<u8>>,
     ) -> Result<Dot, Refusal> {
-        let Limits { key: longest, value: most, keys, siblings, writers } = self.limits;
-        if key.len() > longest {
-            return Err(Refusal::KeyTooLong(longest));
+        let Limits { key: max_key, value: max_value, keys, siblings, writers } = self.limits;
+        if key.len() > max_key {
+            return Err(Refusal::KeyTooLong(max_key));
         }
-        if value.as_ref().is_some_and(|value| value.len() > most) {
-            return Err(Refusal::ValueTooLong(most));
+        if value.as_ref().is_some_and(|value| value.len() > max_value) {
+            return Err(Refusal::ValueTooLong(max_value));
         }
         let old = self.get(key);
         if old.is_none() && self.objects.len() >= keys {
@@ -172,11 +171,11 @@ impl Replica {
     /// Merges the state of a key from another replica. Returns whether anything was new.
     pub fn merge(&mut self, key: &[u8], theirs: Object) -> bool {
         let mut object = self.get(key).cloned().unwrap_or_default();
-        let news = object.merge(theirs);
-        if news {
+        let changed = object.merge(theirs);
+        if changed {
             self.put(key, object);
         }
-        news
+        changed
     }
 
     fn put(&mut self, key: &[u8], object: Object) {
@@ -186,7 +185,7 @@ impl Replica {
         self.tree.change(key, old.map_or(0, |old| digest(key, &old)), after);
     }
 
-    /// The first step of a comparison.
+    /// Returns the first step of an anti-entropy exchange.
     #[must_use]
     pub fn begin(&self) -> Step {
         Step { branches: self.tree.branch(0, 0).into_iter().collect(), ..Step::default() }
@@ -199,7 +198,7 @@ impl Replica {
         }
         let mut out = Step::default();
         for key in theirs.wanted {
-            self.tell(&mut out, &key);
+            self.add_object(&mut out, &key);
         }
         let mut keys = 0;
         let differences = theirs.branches.iter().flat_map(|branch| self.tree.compare(branch));
@@ -228,7 +227,7 @@ impl Replica {
         let theirs: OrderedMap<Key, u64> = digests.into_iter().collect();
         let ours: OrderedMap<Key, u64> = self.digests(index).collect();
         for key in ours.iter().filter(|(key, digest)| theirs.get(*key) != Some(digest)) {
-            self.tell(out, key.0);
+            self.add_object(out, key.0);
         }
         let differs = |(key, digest): &(Key, u64)| ours.get(key) != Some(digest);
         out.wanted.extend(theirs.into_iter().filter(differs).map(|(key, _)| key));
@@ -240,11 +239,11 @@ impl Replica {
         of_leaf.map(|((_, key), object)| (key.clone(), digest(key, object)))
     }
 
-    fn tell(&self, out: &mut Step, key: &[u8]) {
+    fn add_object(&self, out: &mut Step, key: &[u8]) {
         let size = |object: &Object| object.values().values().map(Vec::len).sum::<usize>();
-        let told: usize = out.objects.iter().map(|(_, object)| size(object)).sum();
+        let bytes: usize = out.objects.iter().map(|(_, object)| size(object)).sum();
         if let Some(object) = self.get(key)
-            && told < MAX_BYTES
+            && bytes < MAX_BYTES
             && out.objects.len() < MAX_KEYS
         {
             out.objects.push((key.to_vec(), object.clone()));

@@ -1,5 +1,4 @@
-//! The server of one node. It has a replica, broadcasts writes, and compares its replica with
-//! others.
+//! The store's server on one node. It owns a replica, broadcasts writes, and runs anti-entropy.
 
 use partisan_proto::processes::ActorContext;
 use partisan_proto::processes::behaviour::{
@@ -15,13 +14,13 @@ use super::object::{Context, Dot, Object};
 use super::replica::{Key, Limits, Refusal, Replica, Step};
 use super::{handler_name, server_name};
 
-/// How long a write waits for its copies.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// How long another replica may take for one step of a comparison.
-const STEP: Duration = Duration::from_secs(10);
-/// The maximum number of steps in one comparison, which is far more than needed.
+/// How long a write waits for acknowledgments from other replicas.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout for one step of an anti-entropy exchange.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of steps in one exchange, which is far more than needed.
 const MAX_STEPS: u32 = 32;
-/// The maximum number of writes that wait for copies.
+/// The maximum number of writes that wait for acknowledgments.
 const MAX_WAITING: usize = 1_024;
 /// The maximum number of objects in one reply to [`KvCall::Contents`].
 const PAGE: usize = 256;
@@ -47,9 +46,9 @@ pub enum KvCall {
     Contents(usize),
     /// Get the root of the Merkle tree. The reply is [`KvReply::Root`].
     Root,
-    /// Another replica sends a step of a comparison. The reply is [`KvReply::Step`].
+    /// Another replica sends a step of an anti-entropy exchange. The reply is [`KvReply::Step`].
     Step(Step),
-    /// A question about broadcasts. The reply is [`KvReply::Store`].
+    /// A query from the broadcast layer. The reply is [`KvReply::Store`].
     Store(StoreQuestion),
 }
 
@@ -66,22 +65,22 @@ pub enum KvReply {
         /// The replicas that are known to have it. The first one sends this reply.
         holders: Vec<ProcessId>,
     },
-    /// The write was refused, or has too few copies.
+    /// The write was rejected, or too few replicas acknowledged it.
     Refused(Refusal),
     /// Some objects; an empty list is the end.
     Contents(Vec<(Key, Object)>),
     /// The root of the Merkle tree. It is equal for replicas with equal contents.
     Root(u64),
-    /// The next step of the comparison.
+    /// The next step of the anti-entropy exchange.
     Step(Step),
-    /// The answer to a question about broadcasts.
+    /// The response to a query from the broadcast layer.
     Store(StoreAnswer),
 }
 
 /// The messages to the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvCast {
-    /// A replica confirms that it has a write.
+    /// A replica acknowledges a write.
     Held {
         /// The key.
         key: Key,
@@ -90,7 +89,7 @@ pub enum KvCast {
         /// The replica that has it.
         holder: ProcessId,
     },
-    /// The time-out of a write that waits for copies.
+    /// The timeout of a write that waits for acknowledgments.
     GiveUp {
         /// The key.
         key: Key,
@@ -130,13 +129,13 @@ pub struct Subject {
 pub struct Update {
     /// The state of the key in the writer's replica.
     pub object: Object,
-    /// The process to which every replica must confirm the write, if the writer waits for copies.
+    /// The process to which every replica must acknowledge the write, if the writer waits for that.
     pub confirm: Option<ProcessId>,
 }
 
-/// A write that waits for copies.
+/// A write that waits for acknowledgments from other replicas.
 #[derive(Debug)]
-struct Waiting {
+struct PendingWrite {
     caller: Caller<KvReply>,
     copies: usize,
     holders: Vec<ProcessId>,
@@ -146,14 +145,14 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub struct Kv {
     replica: Replica,
-    waiting: OrderedMap<(Key, Dot), Waiting>,
-    /// Comparisons with other replicas: the caller that waits for the result, the other replica,
-    /// and the number of steps so far.
-    comparisons: PendingCalls<KvReply, (Caller<KvReply>, ServerRef<Self>, u32)>,
+    waiting: OrderedMap<(Key, Dot), PendingWrite>,
+    /// The anti-entropy exchanges in progress: the caller that waits for the result, the other
+    /// replica, and the number of steps so far.
+    exchanges: PendingCalls<KvReply, (Caller<KvReply>, ServerRef<Self>, u32)>,
 }
 
 impl Kv {
-    /// Creates an empty store. It gets its data by comparison with the others.
+    /// Creates an empty store. It gets its data from the other replicas by anti-entropy.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self { replica: Replica::new(limits), ..Self::default() }
@@ -189,13 +188,13 @@ impl Kv {
             return CallResult::reply(KvReply::Stored { dot, holders });
         }
         let me = ServerRef::<Self>::new(cx.me());
-        // If the timer cannot be set, the caller's own time-out ends the request.
-        _ = me.cast_after(cx, PATIENCE, &KvCast::GiveUp { key: key.clone(), dot });
-        self.waiting.insert((key, dot), Waiting { caller: from, copies, holders });
+        // If the timer cannot be set, the caller's own timeout still applies.
+        _ = me.cast_after(cx, REPLICATION_TIMEOUT, &KvCast::GiveUp { key: key.clone(), dot });
+        self.waiting.insert((key, dot), PendingWrite { caller: from, copies, holders });
         CallResult::later()
     }
 
-    fn store(
+    fn on_store_query(
         &mut self,
         cx: &mut ActorContext<'_>,
         from: Caller<KvReply>,
@@ -222,7 +221,7 @@ impl Kv {
                     _ => StoreAnswer::Missing,
                 }
             }
-            StoreQuestion::Exchange { peer } => return self.compare(cx, from, peer),
+            StoreQuestion::Exchange { peer } => return self.start_exchange(cx, from, peer),
         };
         CallResult::reply(KvReply::Store(answer))
     }
@@ -234,17 +233,17 @@ impl Kv {
         let (Ok(Subject { key, dot }), Ok(Update { object, confirm })) = (subject, update) else {
             return StoreAnswer::Invalid;
         };
-        let news = self.replica.merge(&key, object);
+        let changed = self.replica.merge(&key, object);
         if let Some(writer) = confirm {
             let held = KvCast::Held { key, dot, holder: cx.me() };
-            // If the message is lost, the writer's time-out ends its waiting.
+            // If the acknowledgment is lost, the writer times out.
             _ = ServerRef::<Self>::new(writer).cast(cx, &held);
         }
-        if news { StoreAnswer::New } else { StoreAnswer::Stale }
+        if changed { StoreAnswer::New } else { StoreAnswer::Stale }
     }
 
-    /// Starts a comparison with the replica on another node.
-    fn compare(
+    /// Starts an anti-entropy exchange with the replica on another node.
+    fn start_exchange(
         &mut self,
         cx: &mut ActorContext<'_>,
         caller: Caller<KvReply>,
@@ -252,15 +251,15 @@ impl Kv {
     ) -> CallResult<Self> {
         let with = ServerRef::named(peer.node, server_name());
         let step = self.replica.begin();
-        match self.say(cx, (caller, with, 0), step) {
+        match self.send_step(cx, (caller, with, 0), step) {
             Some(answer) => CallResult::reply(answer),
             None => CallResult::later(),
         }
     }
 
-    /// Sends a step to another replica. Returns the result if the comparison is over, which an
-    /// empty step means.
-    fn say(
+    /// Sends a step to another replica. Returns the result instead if the exchange has failed, or
+    /// if it is complete because the step is empty.
+    fn send_step(
         &mut self,
         cx: &mut ActorContext<'_>,
         (caller, with, steps): (Caller<KvReply>, ServerRef<Self>, u32),
@@ -269,24 +268,24 @@ impl Kv {
         if step.is_empty() {
             return Some(KvReply::Store(StoreAnswer::Done));
         }
-        match with.call(cx, &KvCall::Step(step), Some(STEP)) {
+        match with.call(cx, &KvCall::Step(step), Some(STEP_TIMEOUT)) {
             Ok(pending) if steps < MAX_STEPS => {
-                self.comparisons.push(pending, (caller, with, steps + 1));
+                self.exchanges.push(pending, (caller, with, steps + 1));
                 None
             }
             _ => Some(KvReply::Store(StoreAnswer::Failed)),
         }
     }
 
-    /// Handles the reply of another replica, or its failure.
-    fn answered(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
-        let Some(((caller, with, steps), answer)) = self.comparisons.take(signal) else {
+    /// Handles the reply of another replica, or the failure of the call.
+    fn on_reply(&mut self, cx: &mut ActorContext<'_>, signal: &Signal) {
+        let Some(((caller, with, steps), answer)) = self.exchanges.take(signal) else {
             return;
         };
         let answer = match answer {
             Ok(KvReply::Step(theirs)) => {
                 let step = self.replica.step(theirs);
-                self.say(cx, (caller, with, steps), step)
+                self.send_step(cx, (caller, with, steps), step)
             }
             _ => Some(KvReply::Store(StoreAnswer::Failed)),
         };
@@ -322,7 +321,7 @@ impl GenServer for Kv {
             }
             KvCall::Root => KvReply::Root(self.replica.root()),
             KvCall::Step(step) => KvReply::Step(self.replica.step(step)),
-            KvCall::Store(question) => return self.store(cx, from, question),
+            KvCall::Store(question) => return self.on_store_query(cx, from, question),
         })
     }
 
@@ -335,14 +334,16 @@ impl GenServer for Kv {
                 {
                     waiting.holders.push(holder);
                     if waiting.holders.len() >= waiting.copies
-                        && let Some(Waiting { caller, holders, .. }) = self.waiting.remove(&place)
+                        && let Some(PendingWrite { caller, holders, .. }) =
+                            self.waiting.remove(&place)
                     {
                         caller.reply(cx, &KvReply::Stored { dot, holders });
                     }
                 }
             }
             KvCast::GiveUp { key, dot } => {
-                if let Some(Waiting { caller, holders, .. }) = self.waiting.remove(&(key, dot)) {
+                if let Some(PendingWrite { caller, holders, .. }) = self.waiting.remove(&(key, dot))
+                {
                     caller.reply(cx, &KvReply::Refused(Refusal::TooFewCopies { holders }));
                 }
             }
@@ -352,7 +353,7 @@ impl GenServer for Kv {
 
     fn handle_info(&mut self, info: Info, cx: &mut ActorContext<'_>) -> Next<Self> {
         if let Info::Signal(signal) = info {
-            self.answered(cx, &signal);
+            self.on_reply(cx, &signal);
         }
         Next::Wait
     }

@@ -66,7 +66,7 @@ impl Default for Tree {
         // one whose objects were all removed.
         for level in (0..LEVELS).rev() {
             for index in 0..FANOUT.pow(level) {
-                tree.renew(level, index);
+                tree.rehash(level, index);
             }
         }
         tree
@@ -92,11 +92,11 @@ impl Tree {
         self.levels[LEVELS as usize][index] ^= before ^ after;
         for level in (0..LEVELS).rev() {
             index /= FANOUT;
-            self.renew(level, index);
+            self.rehash(level, index);
         }
     }
 
-    fn renew(&mut self, level: u32, index: usize) {
+    fn rehash(&mut self, level: u32, index: usize) {
         let children = &self.levels[level as usize + 1][index * FANOUT..(index + 1) * FANOUT];
         let bytes: Vec<u8> = children.iter().flat_map(|child| child.to_be_bytes()).collect();
         self.levels[level as usize][index] = hash(&[&bytes]);

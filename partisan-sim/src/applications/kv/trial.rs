@@ -1,4 +1,4 @@
-//! The test of the store: its simulated users, and the checker of its promises.
+//! The workload for the store: simulated users, and checks of its guarantees.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,11 +17,11 @@ use crate::world::World;
 
 /// The number of keys. There are few, so that users often use the same one.
 const KEYS: u64 = 6;
-/// How long a user waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long replicas may take to become equal after all faults are healed. Neighbors compare their
-/// replicas at least every 15 s, and pass on what they get.
-const EQUAL: Duration = Duration::from_secs(180);
+/// How long a user waits for a reply.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long replicas may take to converge after all faults have healed. Neighbors run anti-entropy
+/// at least every 15 s, and propagate what they receive.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The store under test.
 #[derive(Debug, Default)]
@@ -31,25 +31,25 @@ pub struct Trial(RefCell<Ledger>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Read,
-    /// Writes or deletes. `knowing` says whether the write replaces what the user read last.
+    /// Writes or deletes. With `uses_context`, the write replaces what the user last read.
     Write {
-        knowing: bool,
+        uses_context: bool,
         delete: bool,
         copies: u8,
     },
 }
 
 impl Operation {
-    fn of(dice: u64) -> (Key, Self) {
-        let write = |knowing, delete, copies| Self::Write { knowing, delete, copies };
-        let operation = match dice / KEYS % 10 {
+    fn of(random: u64) -> (Key, Self) {
+        let write = |uses_context, delete, copies| Self::Write { uses_context, delete, copies };
+        let operation = match random / KEYS % 10 {
             0..4 => Self::Read,
             4..6 => write(true, false, 1),
             6 => write(false, false, 1),
             7 => write(true, true, 1),
             _ => write(true, false, 2),
         };
-        (format!("key {}", dice % KEYS).into_bytes(), operation)
+        (format!("key {}", random % KEYS).into_bytes(), operation)
     }
 }
 
@@ -68,17 +68,23 @@ struct Ledger {
     attempts: Vec<Attempt>,
     /// The writes that were seen in the store, with their index in `attempts`.
     dots: OrderedMap<(Key, Dot), usize>,
-    /// The writes that were confirmed with a reply, and the holders in that reply.
+    /// The acknowledged writes, with the holders that each reply listed.
     stored: Vec<(Key, Dot, Vec<ProcessId>)>,
-    /// What each node returned for each key since its start, by node, number of the start, and key.
-    told: OrderedMap<(usize, u32, Key), Context>,
+    /// What each node has returned for each key, keyed by node, start count and key.
+    returned: OrderedMap<(usize, u32, Key), Context>,
     /// What the users on each node read last.
     read: OrderedMap<(usize, Key), Context>,
 }
 
 impl Ledger {
-    fn attempt(&mut self, node: usize, key: &Key, knowing: bool, delete: bool) -> (usize, Context) {
-        let read = self.read.get(&(node, key.clone())).filter(|_| knowing);
+    fn attempt(
+        &mut self,
+        node: usize,
+        key: &Key,
+        uses_context: bool,
+        delete: bool,
+    ) -> (usize, Context) {
+        let read = self.read.get(&(node, key.clone())).filter(|_| uses_context);
         let known = read.cloned().unwrap_or_default();
         self.attempts.push(Attempt { key: key.clone(), known: known.clone(), delete });
         (self.attempts.len() - 1, known)
@@ -96,13 +102,19 @@ impl Ledger {
         self.attempts.iter().any(|attempt| attempt.key == *key && attempt.known.covers(dot))
     }
 
-    /// Checks what a node returned for a key. Returns what is wrong with it, if anything is.
-    fn look(&mut self, life: (usize, u32), key: &Key, object: &Object) -> Option<String> {
-        let told = self.told.entry((life.0, life.1, key.clone())).or_default();
-        if !object.context().includes(told) {
-            return Some(format!("it has forgotten a part of {told:?}"));
+    /// Checks the object that a node returned for a key. Returns any violation.
+    fn check_object(
+        &mut self,
+        incarnation: (usize, u32),
+        key: &Key,
+        object: &Object,
+    ) -> Option<String> {
+        let returned =
+            self.returned.entry((incarnation.0, incarnation.1, key.clone())).or_default();
+        if !object.context().includes(returned) {
+            return Some(format!("it has forgotten a part of {returned:?}"));
         }
-        told.join(object.context());
+        returned.join(object.context());
         for (dot, value) in object.values() {
             let Some(number) = self.of_value(key, value) else {
                 return Some(format!("{value:?} was never written"));
@@ -114,16 +126,16 @@ impl Ledger {
         }
         let known = |(of, dot): &(Key, Dot)| of == key && object.context().covers(dot);
         for ((_, dot), number) in self.dots.iter().filter(|(write, _)| known(write)) {
-            let there = object.values().contains_key(dot);
+            let is_present = object.values().contains_key(dot);
             let deleted = self.attempts[*number].delete;
-            if !there && !deleted && !self.is_replaced(key, dot) {
+            if !is_present && !deleted && !self.is_replaced(key, dot) {
                 return Some(format!("write {number} is gone, but nothing replaced it"));
             }
-            // A value must not stay next to the one that replaced it.
+            // A value must not survive as a sibling of the write that replaced it.
             let replaces = |other: &usize| self.attempts[*other].known.covers(dot);
-            let beside = object.values().keys();
-            let mut beside = beside.filter_map(|dot| self.dots.get(&(key.clone(), *dot)));
-            if there && beside.any(replaces) {
+            let siblings = object.values().keys();
+            let mut siblings = siblings.filter_map(|dot| self.dots.get(&(key.clone(), *dot)));
+            if is_present && siblings.any(replaces) {
                 return Some(format!("write {number} is still there next to its replacement"));
             }
         }
@@ -131,10 +143,16 @@ impl Ledger {
     }
 
     /// Handles the reply to a write.
-    fn store(&mut self, life: (usize, u32), number: usize, dot: Dot, holders: Vec<ProcessId>) {
+    fn store(
+        &mut self,
+        incarnation: (usize, u32),
+        number: usize,
+        dot: Dot,
+        holders: Vec<ProcessId>,
+    ) {
         let key = self.attempts[number].key.clone();
         self.dots.insert((key.clone(), dot), number);
-        self.told.entry((life.0, life.1, key.clone())).or_default().add(dot);
+        self.returned.entry((incarnation.0, incarnation.1, key.clone())).or_default().add(dot);
         self.stored.push((key, dot, holders));
     }
 }
@@ -151,83 +169,83 @@ impl Application for Trial {
         world.keep_broadcasts::<Kv>(&handler_name(), server_name());
     }
 
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
-        let (key, operation) = Operation::of(dice);
-        let life = (node, world.hosts()[node].starts());
+    fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
+        let (key, operation) = Operation::of(random);
+        let incarnation = (node, world.hosts()[node].starts());
         let server = server_of::<Kv>(world, node, &server_name());
         match operation {
             Operation::Read => {
                 let call = KvCall::Get(key.clone());
-                world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| {
+                world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| {
                     if let Ok(KvReply::Found(object)) = reply {
-                        self.read(world, life, &key, &object);
+                        self.read(world, incarnation, &key, &object);
                     }
                 });
             }
-            Operation::Write { knowing, delete, copies } => {
-                let (number, known) = self.0.borrow_mut().attempt(node, &key, knowing, delete);
+            Operation::Write { uses_context, delete, copies } => {
+                let (number, known) = self.0.borrow_mut().attempt(node, &key, uses_context, delete);
                 let value = (!delete).then(|| (number as u64).to_be_bytes().to_vec());
                 let call = KvCall::Put { key, known, value, copies };
-                world.ask(node, &server, &call, Some(PATIENCE), move |world, reply| {
-                    self.written(world, life, (number, copies), reply);
+                world.ask(node, &server, &call, Some(CALL_TIMEOUT), move |world, reply| {
+                    self.on_write_reply(world, incarnation, (number, copies), reply);
                 });
             }
         }
     }
 
-    /// At most one comparison every 5 s, with a step and an answer.
+    /// At most one anti-entropy exchange every 5 s, with one request and one reply.
     fn frames_at_rest(&self, nodes: u64, seconds: u64) -> u64 {
         nodes * (seconds / 5 + 1) * 2
     }
 
     fn settle(self: Rc<Self>, world: &mut World) {
-        agree::<Kv>(world, &server_name(), &KvCall::Root, EQUAL);
+        agree::<Kv>(world, &server_name(), &KvCall::Root, CONVERGENCE_TIMEOUT);
         let nodes: Vec<usize> = world.live().collect();
-        for (place, node) in nodes.into_iter().enumerate() {
-            // Two writes that do not know each other, and one that replaces what its user read.
+        for (index, node) in nodes.into_iter().enumerate() {
+            // Each node makes a blind write to key 0, and a write that replaces what its user read.
             self.clone().act(world, node, KEYS * 6);
-            self.clone().act(world, node, KEYS * 4 + place as u64 % KEYS);
+            self.clone().act(world, node, KEYS * 4 + index as u64 % KEYS);
         }
-        agree::<Kv>(world, &server_name(), &KvCall::Root, EQUAL);
+        agree::<Kv>(world, &server_name(), &KvCall::Root, CONVERGENCE_TIMEOUT);
         if world.violations().is_empty() {
-            self.judge(world);
+            self.check_final_state(world);
         }
     }
 }
 
 impl Trial {
-    fn read(&self, world: &mut World, life: (usize, u32), key: &Key, object: &Object) {
-        let problem = self.0.borrow_mut().look(life, key, object);
+    fn read(&self, world: &mut World, incarnation: (usize, u32), key: &Key, object: &Object) {
+        let problem = self.0.borrow_mut().check_object(incarnation, key, object);
         if let Some(problem) = problem {
             let key = String::from_utf8_lossy(key);
-            broken(world, life.0, format!("{key}: {problem}: {object:?}"));
+            broken(world, incarnation.0, format!("{key}: {problem}: {object:?}"));
         }
         let mut ledger = self.0.borrow_mut();
-        let read = ledger.read.entry((life.0, key.clone())).or_default();
+        let read = ledger.read.entry((incarnation.0, key.clone())).or_default();
         *read = object.context().clone();
     }
 
-    fn written(
+    fn on_write_reply(
         &self,
         world: &mut World,
-        life: (usize, u32),
+        incarnation: (usize, u32),
         (number, copies): (usize, u8),
         reply: Result<KvReply, AnswerError>,
     ) {
         match reply {
             Ok(KvReply::Stored { dot, holders }) if holders.len() >= usize::from(copies) => {
-                self.0.borrow_mut().store(life, number, dot, holders);
+                self.0.borrow_mut().store(incarnation, number, dot, holders);
             }
             Ok(KvReply::Refused(Refusal::TooFewCopies { .. })) if copies > 1 => {}
             // The node is paused, or the server has just started.
             Err(AnswerError::Call(_)) => {}
-            other => broken(world, life.0, format!("a write got the reply {other:?}")),
+            other => broken(world, incarnation.0, format!("a write got the reply {other:?}")),
         }
     }
 
     /// Checks the contents of all replicas.
-    fn judge(&self, world: &mut World) {
-        let contents = ask_all::<Kv>(world, &server_name(), &KvCall::Contents(0), PATIENCE);
+    fn check_final_state(&self, world: &mut World) {
+        let contents = ask_all::<Kv>(world, &server_name(), &KvCall::Contents(0), CALL_TIMEOUT);
         let mut known: OrderedMap<usize, OrderedMap<Key, Object>> = OrderedMap::new();
         for (node, reply) in contents {
             let KvReply::Contents(objects) = reply else {
@@ -237,17 +255,18 @@ impl Trial {
                     format!("the request for contents got the reply {reply:?}"),
                 );
             };
-            let life = (node, world.hosts()[node].starts());
+            let incarnation = (node, world.hosts()[node].starts());
             for (key, object) in &objects {
-                self.read(world, life, key, object);
+                self.read(world, incarnation, key, object);
             }
             known.insert(node, objects.into_iter().collect());
         }
-        for part in broadcast::components(world) {
-            let living: Vec<ProcessId> = part.iter().flat_map(|n| world.processes(*n)).collect();
-            for node in part {
+        for component in broadcast::components(world) {
+            let alive: Vec<ProcessId> =
+                component.iter().flat_map(|n| world.processes(*n)).collect();
+            for node in component {
                 let objects = known.remove(&node).unwrap_or_default();
-                if let Some((key, dot)) = self.lacks(&objects, &living) {
+                if let Some((key, dot)) = self.find_lost_write(&objects, &alive) {
                     let key = String::from_utf8_lossy(&key);
                     broken(world, node, format!("write {dot:?} to {key} is lost"));
                 }
@@ -255,14 +274,17 @@ impl Trial {
         }
     }
 
-    /// Returns a confirmed write that is missing in these objects although one of its holders is
-    /// live.
-    fn lacks(&self, objects: &OrderedMap<Key, Object>, living: &[ProcessId]) -> Option<(Key, Dot)> {
+    /// Returns an acknowledged write that is missing from `objects` although a holder is alive.
+    fn find_lost_write(
+        &self,
+        objects: &OrderedMap<Key, Object>,
+        alive: &[ProcessId],
+    ) -> Option<(Key, Dot)> {
         let ledger = self.0.borrow();
-        let lacks = |(key, dot, holders): &&(Key, Dot, Vec<ProcessId>)| {
+        let is_lost = |(key, dot, holders): &&(Key, Dot, Vec<ProcessId>)| {
             let knows = objects.get(key).is_some_and(|object| object.context().covers(dot));
-            !knows && holders.iter().any(|holder| living.contains(holder))
+            !knows && holders.iter().any(|holder| alive.contains(holder))
         };
-        ledger.stored.iter().find(lacks).map(|(key, dot, _)| (key.clone(), *dot))
+        ledger.stored.iter().find(is_lost).map(|(key, dot, _)| (key.clone(), *dot))
     }
 }

@@ -1,4 +1,4 @@
-//! A subscriber that stores its events until it is asked for them.
+//! A subscriber that buffers its events until a call fetches them.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,7 @@ use crate::applications::process_name;
 /// counted.
 pub const MAX_HEARD: usize = 4_096;
 
-/// The events that a listener got since the last request.
+/// The events that a listener has received since the last call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
     /// The events, in the order of their arrival.

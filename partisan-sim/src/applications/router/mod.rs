@@ -1,22 +1,22 @@
-//! A publish-and-subscribe router, modeled on Bondy.
+//! A pub/sub router, modeled on Bondy.
 //!
-//! Each node has a router. It serves the processes of its node and knows the topics that other
-//! routers want. An event is sent once to each node with a subscriber. All events of a session
-//! travel from router to router on one lane, which is selected by the session's partition key. In
-//! this way the sessions are distributed over several connections, and each keeps its order.
+//! Each node has a router, which serves the local processes and tracks the topics that other
+//! routers subscribe to. An event is sent once to each node with a subscriber. All events of a
+//! publishing session use the same lane, which the session's ordering key selects. This spreads the
+//! sessions over several connections, and keeps each session in FIFO order.
 //!
-//! **Promised** for all failures of nodes and connections:
-//! 1. A subscriber gets only events of its topics, each at most once and unchanged.
+//! **Guarantees,** under all node and connection failures:
+//! 1. A subscriber receives only events of its topics, each at most once and unchanged.
 //! 2. The events of one session arrive in the order in which they were published, across all
 //!    topics.
-//! 3. No event is missing between two that arrived, unless a connection between the two nodes was
-//!    lost in the meantime, or a mailbox was full.
-//! 4. Every connected node eventually knows a subscription that was confirmed with a reply. Events
-//!    that are published there after that arrive.
+//! 3. There is no gap between two events that arrived, unless a connection between the two nodes
+//!    was lost in the meantime, or a mailbox was full.
+//! 4. An acknowledged subscription eventually reaches every connected node. Events that are
+//!    published there afterward arrive.
 //!
-//! **Not promised:** An event does not reach nodes that are not connected to the publisher's node,
-//! as in overlays with partial views. It may be lost with a connection. There is no order between
-//! sessions. Subscriptions and sessions end with their node.
+//! **Limits:** An event does not reach nodes that are not directly connected to the publisher's
+//! node, as with partial views. It may be lost when a connection breaks. There is no order between
+//! sessions. Subscriptions and sessions do not survive their node.
 
 mod listener;
 mod server;

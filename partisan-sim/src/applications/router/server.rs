@@ -1,5 +1,5 @@
-//! The router of one node. It knows the node's subscribers and the topics that other routers want,
-//! and forwards the events.
+//! The router of one node. It tracks local subscribers and the topics that other routers subscribe
+//! to, and forwards events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use super::server_name;
 use crate::draw::mix;
 
-/// How often routers tell each other the version of their topics, so that a router can request a
-/// change that it missed.
+/// How often routers announce the version of their topic set, so that a router can detect a missed
+/// update and request it.
 pub(super) const TICK: Duration = Duration::from_secs(5);
 /// The maximum number of publishing sessions on one node.
 pub const MAX_SESSIONS: usize = 4_096;
@@ -37,8 +37,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// The partition key that selects the lane for all events of the session.
-    fn partition_key(self) -> u64 {
+    /// The ordering key that selects the lane for all events of the session.
+    fn ordering_key(self) -> u64 {
         mix(self.router.node.as_u64() ^ mix(self.number))
     }
 }
@@ -48,7 +48,7 @@ impl Session {
 pub struct Event {
     /// The session that published it.
     pub session: Session,
-    /// The number of the event in its session, for all topics together, counted from 1.
+    /// The sequence number of the event in its session, across all topics, starting at 1.
     pub number: u64,
     /// The topic.
     pub topic: Topic,
@@ -64,13 +64,13 @@ pub enum RouterCall {
     /// Close a session. The reply is [`RouterReply::Done`].
     Close(Session),
     /// Send the events of a topic to a process from now on. The reply is [`RouterReply::Done`]. A
-    /// repeated subscription has no effect. The subscription ends with the process.
+    /// repeated subscription has no effect. The subscription is removed when the process exits.
     Subscribe(Topic, ProcessId),
     /// End a subscription. The reply is [`RouterReply::Done`].
     Unsubscribe(Topic, ProcessId),
     /// Publish an event. The reply is [`RouterReply::Published`].
     Publish(Session, Topic, Vec<u8>),
-    /// Get the number of other nodes that want a topic. The reply is [`RouterReply::Reach`].
+    /// Count the other nodes that subscribe to a topic. The reply is [`RouterReply::Reach`].
     Reach(Topic),
 }
 
@@ -83,12 +83,12 @@ pub enum RouterReply {
     Done,
     /// The event is being sent.
     Published {
-        /// The number of the event in its session.
+        /// The sequence number of the event in its session.
         number: u64,
         /// The number of other nodes that it is sent to.
         nodes: usize,
     },
-    /// The number of other nodes that want the topic.
+    /// The number of other nodes that subscribe to the topic.
     Reach(usize),
     /// The request was not executed.
     Refused(RouterRefusal),
@@ -121,7 +121,7 @@ pub enum RouterCast {
     Topics(ProcessId, u64, BTreeSet<Topic>),
     /// The version of the sender's set of topics.
     Changes(ProcessId, u64),
-    /// The router on this node asks for all topics.
+    /// The router on this node requests the receiver's full topic set.
     Tell(NodeId),
     /// An event for subscribers on the receiver's node.
     Forward(Event),
@@ -133,7 +133,7 @@ pub enum RouterCast {
 #[derive(Debug, Default)]
 struct Remote {
     router: Option<ProcessId>,
-    changes: u64,
+    version: u64,
     topics: BTreeSet<Topic>,
 }
 
@@ -141,14 +141,14 @@ struct Remote {
 #[derive(Debug)]
 pub struct Router {
     channel: ChannelId,
-    /// The number of the last event of each session.
+    /// The last sequence number of each session.
     sessions: BTreeMap<u64, u64>,
     last_session: u64,
     subscribers: BTreeMap<Topic, BTreeSet<ProcessId>>,
     /// The monitor of each subscriber.
-    watched: BTreeMap<ProcessId, u64>,
-    /// How often the set of topics changed, which is its version.
-    changes: u64,
+    monitors: BTreeMap<ProcessId, u64>,
+    /// The version of the local topic set, which is incremented on each change.
+    version: u64,
     /// The connected nodes.
     remotes: BTreeMap<NodeId, Remote>,
 }
@@ -163,15 +163,15 @@ impl Router {
             sessions: BTreeMap::new(),
             last_session: 0,
             subscribers: BTreeMap::new(),
-            watched: BTreeMap::new(),
-            changes: 0,
+            monitors: BTreeMap::new(),
+            version: 0,
             remotes: BTreeMap::new(),
         }
     }
 
-    fn tell(&self, cx: &mut ActorContext<'_>, node: NodeId, cast: &RouterCast) {
+    fn send_to(&self, cx: &mut ActorContext<'_>, node: NodeId, cast: &RouterCast) {
         let key = match cast {
-            RouterCast::Forward(event) => event.session.partition_key(),
+            RouterCast::Forward(event) => event.session.ordering_key(),
             _ => 0,
         };
         let lane = Lane { channel: self.channel, key: Some(key) };
@@ -179,15 +179,15 @@ impl Router {
         _ = ServerRef::<Self>::named(node, server_name()).on(lane).cast(cx, cast);
     }
 
-    fn tell_topics(&self, cx: &mut ActorContext<'_>, node: NodeId) {
+    fn send_topics(&self, cx: &mut ActorContext<'_>, node: NodeId) {
         let topics = self.subscribers.keys().cloned().collect();
-        self.tell(cx, node, &RouterCast::Topics(cx.me(), self.changes, topics));
+        self.send_to(cx, node, &RouterCast::Topics(cx.me(), self.version, topics));
     }
 
-    fn topics_changed(&mut self, cx: &mut ActorContext<'_>) {
-        self.changes += 1;
+    fn on_topics_changed(&mut self, cx: &mut ActorContext<'_>) {
+        self.version += 1;
         for node in self.remotes.keys() {
-            self.tell_topics(cx, *node);
+            self.send_topics(cx, *node);
         }
     }
 
@@ -207,11 +207,11 @@ impl Router {
         if count >= MAX_SUBSCRIPTIONS {
             return RouterReply::Refused(RouterRefusal::TooManySubscriptions);
         }
-        self.watched.entry(subscriber).or_insert_with(|| cx.monitor(subscriber));
+        self.monitors.entry(subscriber).or_insert_with(|| cx.monitor(subscriber));
         let new = !self.subscribers.contains_key(&topic);
         self.subscribers.entry(topic).or_default().insert(subscriber);
         if new {
-            self.topics_changed(cx);
+            self.on_topics_changed(cx);
         }
         RouterReply::Done
     }
@@ -231,12 +231,12 @@ impl Router {
             !subscribers.is_empty()
         });
         if !self.subscribers.values().any(|subscribers| subscribers.contains(&subscriber))
-            && let Some(monitor) = self.watched.remove(&subscriber)
+            && let Some(monitor) = self.monitors.remove(&subscriber)
         {
             cx.demonitor(monitor);
         }
         if self.subscribers.len() < before {
-            self.topics_changed(cx);
+            self.on_topics_changed(cx);
         }
     }
 
@@ -253,24 +253,24 @@ impl Router {
         };
         *last += 1;
         let event = Event { session, number: *last, topic, payload };
-        self.hand_over(cx, &event);
-        let nodes: Vec<NodeId> = self.wanting(&event.topic).collect();
+        self.deliver_locally(cx, &event);
+        let nodes: Vec<NodeId> = self.subscribed_nodes(&event.topic).collect();
         let number = event.number;
         let forward = RouterCast::Forward(event);
         for node in &nodes {
-            self.tell(cx, *node, &forward);
+            self.send_to(cx, *node, &forward);
         }
         RouterReply::Published { number, nodes: nodes.len() }
     }
 
     /// The other nodes with a subscriber to this topic.
-    fn wanting<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = NodeId> + 'a {
+    fn subscribed_nodes<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = NodeId> + 'a {
         let wants = self.remotes.iter().filter(|(_, remote)| remote.topics.contains(topic));
         wants.map(|(node, _)| *node)
     }
 
     /// Sends an event to the subscribers on this node.
-    fn hand_over(&self, cx: &mut ActorContext<'_>, event: &Event) {
+    fn deliver_locally(&self, cx: &mut ActorContext<'_>, event: &Event) {
         if let Some(subscribers) = self.subscribers.get(&event.topic)
             && let Ok(payload) = postcard::to_allocvec(event)
         {
@@ -283,24 +283,24 @@ impl Router {
 
     /// Handles the version of another router's topics, and the topics themselves if they are
     /// included.
-    fn learn(
+    fn on_topics_update(
         &mut self,
         cx: &mut ActorContext<'_>,
-        (router, changes): (ProcessId, u64),
+        (router, version): (ProcessId, u64),
         topics: Option<BTreeSet<Topic>>,
     ) {
         let Some(remote) = self.remotes.get_mut(&router.node) else {
             return;
         };
-        let known = (remote.router, remote.changes);
+        let known = (remote.router, remote.version);
         // The version only grows. If the router process was restarted without a restart of its
         // node, its process identifier is greater, so it counts as newer.
-        if known >= (Some(router), changes) {
+        if known >= (Some(router), version) {
             return;
         }
         match topics {
-            Some(topics) => *remote = Remote { router: Some(router), changes, topics },
-            None => self.tell(cx, router.node, &RouterCast::Tell(cx.me().node)),
+            Some(topics) => *remote = Remote { router: Some(router), version, topics },
+            None => self.send_to(cx, router.node, &RouterCast::Tell(cx.me().node)),
         }
     }
 }
@@ -348,21 +348,23 @@ impl GenServer for Router {
             RouterCall::Publish(session, topic, payload) => {
                 self.publish(cx, session, topic, payload)
             }
-            RouterCall::Reach(topic) => RouterReply::Reach(self.wanting(&topic).count()),
+            RouterCall::Reach(topic) => RouterReply::Reach(self.subscribed_nodes(&topic).count()),
         })
     }
 
     fn handle_cast(&mut self, cast: RouterCast, cx: &mut ActorContext<'_>) -> Next<Self> {
         match cast {
-            RouterCast::Topics(router, changes, topics) => {
-                self.learn(cx, (router, changes), Some(topics));
+            RouterCast::Topics(router, version, topics) => {
+                self.on_topics_update(cx, (router, version), Some(topics));
             }
-            RouterCast::Changes(router, changes) => self.learn(cx, (router, changes), None),
-            RouterCast::Tell(node) => self.tell_topics(cx, node),
-            RouterCast::Forward(event) => self.hand_over(cx, &event),
+            RouterCast::Changes(router, version) => {
+                self.on_topics_update(cx, (router, version), None)
+            }
+            RouterCast::Tell(node) => self.send_topics(cx, node),
+            RouterCast::Forward(event) => self.deliver_locally(cx, &event),
             RouterCast::Tick => {
                 for node in self.remotes.keys() {
-                    self.tell(cx, *node, &RouterCast::Changes(cx.me(), self.changes));
+                    self.send_to(cx, *node, &RouterCast::Changes(cx.me(), self.version));
                 }
                 // Encoding this message cannot fail.
                 _ = ServerRef::<Self>::new(cx.me()).cast_after(cx, TICK, &RouterCast::Tick);
@@ -375,13 +377,13 @@ impl GenServer for Router {
         match info {
             Info::Signal(Signal::NodeUp { instance, .. }) => {
                 self.remotes.insert(instance.node, Remote::default());
-                self.tell_topics(cx, instance.node);
+                self.send_topics(cx, instance.node);
             }
             Info::Signal(Signal::NodeDown { instance, .. }) => {
                 self.remotes.remove(&instance.node);
             }
             Info::Signal(Signal::Down { number, .. }) => {
-                let ended = self.watched.iter().find(|(_, monitor)| **monitor == number);
+                let ended = self.monitors.iter().find(|(_, monitor)| **monitor == number);
                 if let Some(subscriber) = ended.map(|(subscriber, _)| *subscriber) {
                     self.unsubscribe(cx, None, subscriber);
                 }

@@ -1,4 +1,4 @@
-//! The test of the router: its simulated users, and the checker of its promises.
+//! The workload for the router: simulated users, and checks of its guarantees.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,12 +17,12 @@ use crate::world::{Step, World};
 /// The number of topics. There are few, so that users often use the same one.
 const TOPICS: u64 = 4;
 /// The number of listeners on each node, and also of sessions.
-const EACH: u64 = 2;
-/// How long a user waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PER_NODE: u64 = 2;
+/// How long a user waits for a reply.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it may take until all routers know a subscription after all faults are healed. Routers
 /// compare the versions of their topics every 5 s.
-const KNOWN: Duration = Duration::from_secs(20);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// The number of events that each session publishes in the final check.
 const BURST: u64 = 20;
 
@@ -30,26 +30,26 @@ const BURST: u64 = 20;
 #[derive(Debug, Default)]
 pub struct Trial(RefCell<Ledger>, Losses);
 
-/// A listener: its node, the number of the node's start, and its number on the node.
+/// Identifies a listener: its node, the node's start count, and its index on the node.
 type ListenerId = (usize, u32, u64);
 
 /// An operation of a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
-    Publish { pick: u64, topic: u64 },
-    Subscribe { pick: u64, topic: u64, on: bool },
-    Listen { pick: u64 },
+    Publish { slot: u64, topic: u64 },
+    Subscribe { slot: u64, topic: u64, on: bool },
+    Listen { slot: u64 },
 }
 
 impl Operation {
-    const fn of(dice: u64) -> Self {
-        let pick = dice % EACH;
-        let topic = dice / EACH % TOPICS;
-        match dice / EACH / TOPICS % 8 {
-            0 => Self::Subscribe { pick, topic, on: true },
-            1 => Self::Subscribe { pick, topic, on: false },
-            2 => Self::Listen { pick },
-            _ => Self::Publish { pick, topic },
+    const fn of(random: u64) -> Self {
+        let slot = random % PER_NODE;
+        let topic = random / PER_NODE % TOPICS;
+        match random / PER_NODE / TOPICS % 8 {
+            0 => Self::Subscribe { slot, topic, on: true },
+            1 => Self::Subscribe { slot, topic, on: false },
+            2 => Self::Listen { slot },
+            _ => Self::Publish { slot, topic },
         }
     }
 }
@@ -59,21 +59,21 @@ impl Operation {
 struct Ledger {
     /// The publications. The payload of an event is its index here.
     published: Vec<(Session, Topic)>,
-    /// The sessions of each node since its start, by node and number of the start.
+    /// The open sessions, keyed by node and start count.
     sessions: OrderedMap<(usize, u32), Vec<Session>>,
     /// All topics that each listener ever subscribed to.
     wanted: OrderedMap<ListenerId, OrderedSet<Topic>>,
-    /// For each listener and session: the number of the last event, and its index in `published`.
+    /// For each listener and session: the last sequence number, and its index in `published`.
     heard: OrderedMap<(ListenerId, Session), (u64, u64)>,
-    /// The publications of the final check that got a reply, each with its node; and those that
-    /// each listener got.
-    answered: OrderedMap<u64, usize>,
+    /// The acknowledged publications of the final check, each with its node; and the publications
+    /// that each listener received.
+    acknowledged: OrderedMap<u64, usize>,
     last: OrderedMap<ListenerId, OrderedSet<u64>>,
 }
 
 impl Ledger {
-    /// Handles an event that a listener got. Returns what is wrong with it, if anything is.
-    fn hear(&mut self, listener_id: ListenerId, event: &Event) -> Option<String> {
+    /// Records an event that a listener received. Returns any violation.
+    fn on_event(&mut self, listener_id: ListenerId, event: &Event) -> Option<String> {
         let Ok(bytes) = event.payload.as_slice().try_into() else {
             return Some("it was never published".into());
         };
@@ -105,12 +105,12 @@ fn topic(number: u64) -> Topic {
     format!("topic {number}")
 }
 
-/// The topics of listener `pick` of a node from its start.
-fn first_topics(pick: u64) -> Vec<Topic> {
-    vec![topic(pick), topic(pick + 1)]
+/// The topics that the listener with index `slot` subscribes to when it starts.
+fn first_topics(slot: u64) -> Vec<Topic> {
+    vec![topic(slot), topic(slot + 1)]
 }
 
-/// Records which nodes were told that they lost which other nodes.
+/// Records each `NodeDown` notification, as the notified node and the lost peer.
 #[derive(Clone, Debug, Default)]
 struct Losses(Rc<RefCell<OrderedSet<(usize, NodeId)>>>);
 
@@ -133,9 +133,9 @@ impl Checker for Losses {
     }
 }
 
-/// The pairs of nodes that are connected according to both. In overlays with partial views these
-/// pairs change even without faults.
-fn pairs(world: &World) -> OrderedSet<(usize, usize)> {
+/// The pairs of nodes that both consider themselves connected. With partial views these pairs
+/// change even without faults.
+fn connected_pairs(world: &World) -> OrderedSet<(usize, usize)> {
     let all = world.live().flat_map(|from| world.live().map(move |to| (from, to)));
     let both = |a: usize, b: usize| world.is_connected(a, b) && world.is_connected(b, a);
     all.filter(|(from, to)| from != to && both(*from, *to)).collect()
@@ -152,31 +152,31 @@ impl Application for Trial {
         world.set_program(Rc::new(move |node, starts| {
             let mut program =
                 vec![process(server_name(), ServerProcess::new(Router::new(channel)))];
-            for pick in 0..EACH {
-                for topic in first_topics(pick) {
-                    self.0.borrow_mut().want((node, starts, pick), &topic);
+            for slot in 0..PER_NODE {
+                for topic in first_topics(slot) {
+                    self.0.borrow_mut().want((node, starts, slot), &topic);
                 }
-                let listener = ServerProcess::new(Listener::new(first_topics(pick)));
-                program.push(process(Listener::name(pick as usize), listener));
+                let listener = ServerProcess::new(Listener::new(first_topics(slot)));
+                program.push(process(Listener::name(slot as usize), listener));
             }
             program
         }));
     }
 
-    fn act(self: Rc<Self>, world: &mut World, node: usize, dice: u64) {
+    fn act(self: Rc<Self>, world: &mut World, node: usize, random: u64) {
         let starts = world.hosts()[node].starts();
-        match Operation::of(dice) {
-            Operation::Publish { pick, topic: number } => {
-                self.publish(world, (node, starts), pick, topic(number));
+        match Operation::of(random) {
+            Operation::Publish { slot, topic: number } => {
+                self.publish(world, (node, starts), slot, topic(number));
             }
-            Operation::Subscribe { pick, topic: number, on } => {
-                self.subscribe(world, (node, starts, pick), topic(number), on);
+            Operation::Subscribe { slot, topic: number, on } => {
+                self.subscribe(world, (node, starts, slot), topic(number), on);
             }
-            Operation::Listen { pick } => self.listen(world, (node, starts, pick)),
+            Operation::Listen { slot } => self.listen(world, (node, starts, slot)),
         }
     }
 
-    /// Each router tells each other one the version of its topics every 5 s.
+    /// Each router sends the version of its topic set to every other router every 5 s.
     fn frames_at_rest(&self, nodes: u64, seconds: u64) -> u64 {
         nodes * nodes * (seconds / 5 + 1)
     }
@@ -188,60 +188,68 @@ impl Application for Trial {
                 self.clone().subscribe(world, *listener_id, topic(number), true);
             }
         }
-        let mut steady = pairs(world);
+        let mut stable_pairs = connected_pairs(world);
         self.1.0.borrow_mut().clear();
-        world.run_for(KNOWN);
+        world.run_for(PROPAGATION_TIMEOUT);
         for listener_id in &listeners {
             self.clone().listen(world, *listener_id);
         }
-        world.run_for(PATIENCE);
-        self.0.borrow_mut().answered.clear();
+        world.run_for(CALL_TIMEOUT);
+        self.0.borrow_mut().acknowledged.clear();
         for _ in 0..BURST {
-            for (node, starts, pick) in &listeners {
-                self.clone().publish(world, (*node, *starts), *pick, topic(*pick));
+            for (node, starts, slot) in &listeners {
+                self.clone().publish(world, (*node, *starts), *slot, topic(*slot));
             }
             world.run_for(Duration::from_millis(50));
         }
-        world.run_for(PATIENCE);
-        steady.retain(|(one, other)| !self.1.lost(world, *one, *other));
+        world.run_for(CALL_TIMEOUT);
+        stable_pairs.retain(|(one, other)| !self.1.lost(world, *one, *other));
         for listener_id in &listeners {
             self.clone().listen(world, *listener_id);
         }
-        world.run_for(PATIENCE);
-        self.judge(world, &steady);
+        world.run_for(CALL_TIMEOUT);
+        self.check_final_state(world, &stable_pairs);
     }
 }
 
 impl Trial {
     fn listeners(&self, world: &World) -> Vec<ListenerId> {
-        let life = |node: usize| (node, world.hosts()[node].starts());
-        let listeners = |(node, starts)| (0..EACH).map(move |pick| (node, starts, pick));
-        world.live().map(life).flat_map(listeners).collect()
+        let incarnation = |node: usize| (node, world.hosts()[node].starts());
+        let listeners = |(node, starts)| (0..PER_NODE).map(move |slot| (node, starts, slot));
+        world.live().map(incarnation).flat_map(listeners).collect()
     }
 
     /// Publishes in a session of the node. If the session does not exist, it is opened instead.
-    fn publish(self: Rc<Self>, world: &mut World, life: (usize, u32), pick: u64, topic: Topic) {
-        let server = server_of::<Router>(world, life.0, &server_name());
+    fn publish(
+        self: Rc<Self>,
+        world: &mut World,
+        incarnation: (usize, u32),
+        slot: u64,
+        topic: Topic,
+    ) {
+        let server = server_of::<Router>(world, incarnation.0, &server_name());
         let session = {
             let ledger = self.0.borrow();
-            let sessions = ledger.sessions.get(&life);
-            sessions.and_then(|sessions| sessions.get(pick as usize)).copied()
+            let sessions = ledger.sessions.get(&incarnation);
+            sessions.and_then(|sessions| sessions.get(slot as usize)).copied()
         };
         let Some(session) = session else {
             let open = RouterCall::Open;
             return world.ask(
-                life.0,
+                incarnation.0,
                 &server,
                 &open,
-                Some(PATIENCE),
+                Some(CALL_TIMEOUT),
                 move |world, reply| match reply {
                     Ok(RouterReply::Opened(session)) => {
-                        self.0.borrow_mut().sessions.entry(life).or_default().push(session);
+                        self.0.borrow_mut().sessions.entry(incarnation).or_default().push(session);
                     }
                     Err(AnswerError::Call(_)) => {}
-                    other => {
-                        broken(world, life.0, format!("opening a session got the reply {other:?}"))
-                    }
+                    other => broken(
+                        world,
+                        incarnation.0,
+                        format!("opening a session got the reply {other:?}"),
+                    ),
                 },
             );
         };
@@ -251,13 +259,21 @@ impl Trial {
             ledger.published.len() as u64 - 1
         };
         let call = RouterCall::Publish(session, topic, publication.to_be_bytes().to_vec());
-        world.ask(life.0, &server, &call, Some(PATIENCE), move |world, reply| match reply {
-            Ok(RouterReply::Published { .. }) => {
-                self.0.borrow_mut().answered.insert(publication, life.0);
-            }
-            Err(AnswerError::Call(_)) => {}
-            other => broken(world, life.0, format!("publishing got the reply {other:?}")),
-        });
+        world.ask(
+            incarnation.0,
+            &server,
+            &call,
+            Some(CALL_TIMEOUT),
+            move |world, reply| match reply {
+                Ok(RouterReply::Published { .. }) => {
+                    self.0.borrow_mut().acknowledged.insert(publication, incarnation.0);
+                }
+                Err(AnswerError::Call(_)) => {}
+                other => {
+                    broken(world, incarnation.0, format!("publishing got the reply {other:?}"))
+                }
+            },
+        );
     }
 
     fn subscribe(
@@ -279,23 +295,23 @@ impl Trial {
             RouterCall::Unsubscribe(topic, listener)
         };
         let server = server_of::<Router>(world, listener_id.0, &server_name());
-        world.ask(listener_id.0, &server, &call, Some(PATIENCE), move |world, reply| {
+        world.ask(listener_id.0, &server, &call, Some(CALL_TIMEOUT), move |world, reply| {
             if !matches!(reply, Ok(RouterReply::Done) | Err(AnswerError::Call(_))) {
                 broken(world, listener_id.0, format!("a subscription got the reply {reply:?}"));
             }
         });
     }
 
-    /// Asks a listener for its events and checks them.
+    /// Fetches a listener's events and checks them.
     fn listen(self: Rc<Self>, world: &mut World, listener_id: ListenerId) {
         let server =
             server_of::<Listener>(world, listener_id.0, &Listener::name(listener_id.2 as usize));
-        world.ask(listener_id.0, &server, &(), Some(PATIENCE), move |world, reply| {
+        world.ask(listener_id.0, &server, &(), Some(CALL_TIMEOUT), move |world, reply| {
             let Ok(Heard { events, .. }) = reply else {
                 return;
             };
             for event in events {
-                let problem = self.0.borrow_mut().hear(listener_id, &event);
+                let problem = self.0.borrow_mut().on_event(listener_id, &event);
                 if let Some(problem) = problem {
                     let text = format!("listener {} heard {event:?}: {problem}", listener_id.2);
                     return broken(world, listener_id.0, text);
@@ -306,22 +322,23 @@ impl Trial {
 
     /// Checks that each listener got all events of the final check from nodes that were connected
     /// to its own node during the whole check.
-    fn judge(&self, world: &mut World, steady: &OrderedSet<(usize, usize)>) {
+    fn check_final_state(&self, world: &mut World, stable_pairs: &OrderedSet<(usize, usize)>) {
         for listener_id in self.listeners(world) {
             let ledger = self.0.borrow();
-            let reaches =
-                |node: &usize| *node == listener_id.0 || steady.contains(&(*node, listener_id.0));
-            let answered = ledger.answered.iter().filter(|(_, node)| reaches(node));
+            let reaches = |node: &usize| {
+                *node == listener_id.0 || stable_pairs.contains(&(*node, listener_id.0))
+            };
+            let acknowledged = ledger.acknowledged.iter().filter(|(_, node)| reaches(node));
             let heard = ledger.last.get(&listener_id);
             let heard = |publication: &u64| heard.is_some_and(|heard| heard.contains(publication));
-            let missing = answered.map(|(publication, _)| *publication);
+            let missing = acknowledged.map(|(publication, _)| *publication);
             let missing: Vec<u64> = missing.filter(|publication| !heard(publication)).collect();
             drop(ledger);
             if let Some(first) = missing.first() {
-                let pick = listener_id.2;
+                let slot = listener_id.2;
                 let count = missing.len();
                 let text =
-                    format!("listener {pick} lacks {count} publications, the first is {first}");
+                    format!("listener {slot} lacks {count} publications, the first is {first}");
                 let kind = ViolationKind::Undelivered;
                 world.report(Violation::new(kind, world.now(), Some(listener_id.0), text));
             }

@@ -25,16 +25,15 @@ use crate::explore::Explore;
 const MAX_NODES: usize = 1_000_000;
 
 /// Clusters of up to this size encode their frames by default.
-const SMALL: usize = 200;
+const MAX_ENCODED_NODES: usize = 200;
 
-/// Clusters above this size ask for huge pages.
+/// Clusters above this size use huge pages.
 pub(crate) const LARGE: usize = 1_000;
 
-/// Simulates Partisan clusters: deterministic, with faults from a seed.
+/// Simulates Partisan clusters deterministically, with seeded fault injection.
 ///
-/// Exit codes: 0 success, 10 a safety violation, 11 something did not happen in time, 12 a panic,
-/// 13 two runs of one seed differ, 20 an experiment missed its gate or aim, 2 invalid
-/// arguments.
+/// Exit codes: 0 success, 10 a safety violation, 11 a liveness violation, 12 a panic, 13 two runs
+/// of one seed differ, 20 an experiment missed its threshold or target, 2 invalid arguments.
 #[derive(Debug, Parser)]
 #[command(version)]
 pub(crate) struct Arguments {
@@ -55,7 +54,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Run many seeds, and print how to repeat those that fail.
+    /// Run many seeds, and print how to reproduce those that fail.
     Sweep {
         /// The seeds, as in `0..200`: 0 to 199.
         #[arg(long, default_value = "0..100", value_parser = seeds)]
@@ -79,8 +78,8 @@ pub(crate) enum Command {
         cluster: Cluster,
         #[command(flatten)]
         selection: Selection,
-        /// Print the last events. With up to six faults, as after `--shrink`, also print the events around
-        /// each fault.
+        /// Print the last events. With up to six faults, as after `--shrink`, also print the events
+        /// around each fault.
         #[arg(long)]
         trace: bool,
         /// How many of the last events to print.
@@ -91,16 +90,16 @@ pub(crate) enum Command {
         node: Option<usize>,
         /// Print only these events, as in "node=1,2 from=10s to=12s kind=change,fault text=NodeDown".
         ///
-        /// The kinds are call, reply, message, library, ping, timer, note, change and fault, or all. Without
-        /// that term, pings and timers are left out. With `from`, the first events are printed, and not the
-        /// last. This implies `--trace`.
+        /// The kinds are call, reply, message, library, ping, timer, note, change and fault, or
+        /// all. Without `kind`, pings and timers are omitted. With `from`, the first events are
+        /// printed instead of the last. This implies `--trace`.
         #[arg(long)]
         filter: Option<Filter>,
-        /// Leave out all faults and work that the failure does not need.
+        /// Remove all faults and workload operations that are not needed to reproduce the failure.
         #[arg(long)]
         shrink: bool,
     },
-    /// Run one seed and write a page with pictures and numbers of the overlay.
+    /// Run one seed, and write an HTML page with pictures and metrics of the overlay.
     Report {
         /// The seed.
         #[arg(long, default_value_t = 1)]
@@ -114,10 +113,10 @@ pub(crate) enum Command {
         #[arg(long)]
         pictures: Option<PathBuf>,
     },
-    /// Try every order of messages and every choice of a few faults in a small cluster.
+    /// Model-check a small cluster: try every message order and every choice of a few faults.
     Explore(Explore),
-    /// Repeat the experiments of a paper and compare the results. The exit code is 20 if a gate is
-    /// missed.
+    /// Reproduce the experiments of a paper and compare the results. The exit code is 20 if a
+    /// result misses its threshold.
     Paper {
         /// The paper.
         paper: Paper,
@@ -134,8 +133,8 @@ pub(crate) enum Command {
         #[arg(short, long)]
         output: Option<PathBuf>,
     },
-    /// Count the frames that groups, presence and topics cost. The exit code is 20 if they grow faster
-    /// than the cluster, or miss an aim.
+    /// Count the frames that groups, presence and topics cost. The exit code is 20 if a cost grows
+    /// faster than linearly with the cluster size, or misses its target.
     Costs(CostArguments),
     /// Measure events per second and bytes per node at several sizes.
     Bench {
@@ -175,7 +174,7 @@ impl Command {
     }
 
     /// Whether several managers are given to a command that takes one.
-    pub(crate) fn has_managers_too_many(&self) -> bool {
+    pub(crate) fn has_too_many_managers(&self) -> bool {
         match self {
             Self::Run { cluster, .. }
             | Self::Replay { cluster, .. }
@@ -189,7 +188,7 @@ impl Command {
     }
 }
 
-/// The planned faults and work that a replay leaves out.
+/// The planned faults and workload operations that a replay skips.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Selection {
     /// Planned faults to leave out, by number, as in `1,4-9`.
@@ -213,7 +212,7 @@ impl Selection {
             (0..count).filter(|it| has(drop, *it) || !(only.is_empty() || has(only, *it))).collect()
         };
         let lists = [&self.drop_faults, &self.drop_work, &self.only_faults, &self.only_work];
-        // The whole plan of a large run takes much memory.
+        // Avoid generating the plan if possible, because it takes a lot of memory for a large run.
         if lists.iter().all(|list| list.is_empty()) {
             return scenario;
         }
@@ -226,7 +225,7 @@ impl Selection {
     }
 }
 
-/// Reads `7`, `4-9` with both ends, or `none`.
+/// Parses `7`, an inclusive range such as `4-9`, or `none`.
 fn numbers(text: &str) -> Result<Range<usize>, String> {
     if text == "none" {
         return Ok(0..0);
@@ -240,18 +239,19 @@ fn numbers(text: &str) -> Result<Range<usize>, String> {
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Cluster {
-    /// The membership manager; `all` runs the sweep with each of them. It replaces the manager of the
-    /// settings file, with all its options. The default is `pluggable`.
+    /// The membership manager; `all` runs the sweep with each of them. It replaces the manager in
+    /// the settings file, including its options. The default is `pluggable`.
     #[arg(long, value_parser = managers)]
     manager: Option<Managers>,
-    /// The settings file of your service. The nodes use its `[config]` tables, except for the secrets,
-    /// channels, broadcast handlers and cache, causal labels and static peers, which the workloads bring.
+    /// The settings file of your service. The nodes use its `[config]` tables, except for secrets,
+    /// channels, broadcast handlers and cache, causal labels and static peers, which the workloads
+    /// set themselves.
     #[arg(long, value_name = "FILE", value_parser = settings)]
     settings: Option<SettingsFile>,
-    /// The number of nodes: a number, or a range such as `3..8` to draw from, 8 included.
+    /// The number of nodes: a number, or an inclusive range such as `3..8` to choose from.
     #[arg(long, value_parser = sizes)]
     nodes: Option<Range<usize>>,
-    /// How long the first part lasts, in simulated time.
+    /// How long the workload and the faults last, in simulated time.
     #[arg(long = "for", default_value = "60s", value_parser = span)]
     span: Duration,
     /// `none`, `all`, or a list of crash, pause, partition, cut, refuse, black-hole, clog, slow,
@@ -259,23 +259,22 @@ pub(crate) struct Cluster {
     /// turned-clock.
     #[arg(long, default_value = "none", value_parser = faults)]
     faults: Faults,
-    /// What applications do; by default `churn` with faults and `traffic` without.
+    /// The workload; by default `churn` with faults and `traffic` without.
     #[arg(long, alias = "workload")]
     load: Option<Load>,
     /// A named scenario: `contact`, `chain`, `random`, `flash-crowd`, `mass-failure=PERCENT` (nodes
     /// that die at once halfway through), or `churn=PERCENT` (nodes that are replaced each minute).
     #[arg(long)]
     scenario: Option<Story>,
-    /// How the cluster is formed. By default the scenario decides. Without a scenario it is drawn
-    /// if there are faults, and otherwise all nodes join one contact.
+    /// How the cluster is formed. By default the scenario decides. Without a scenario it is chosen
+    /// at random if there are faults, and otherwise all nodes join one contact.
     #[arg(long)]
     bootstrap: Option<Bootstrap>,
     /// `lan`, `wan`, `regions`, `zones`, `plane`, a duration such as `5ms`, or a range such as
-    /// `10..50ms` from which each link draws its own.
+    /// `10..50ms` from which each link gets a random latency.
     #[arg(long, default_value = "lan", value_parser = latency)]
     latency: Latency,
-    /// Whether frames are encoded and decoded on their way; by default in clusters of up to 200
-    /// nodes.
+    /// Whether frames go through the wire codec; by default they do in clusters of up to 200 nodes.
     #[arg(long)]
     wire: Option<WireChoice>,
     /// Run without checkers, which is faster.
@@ -285,7 +284,7 @@ pub(crate) struct Cluster {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Shape {
-    /// A cluster forms and then is at rest.
+    /// A cluster forms and then stays idle.
     Mesh,
     /// Like `mesh`, but with the sizes of partial views.
     View,
@@ -329,7 +328,7 @@ impl fmt::Display for Manager {
 pub(crate) enum Manager {
     /// Full mesh.
     Pluggable,
-    /// Fixed lists of peers, drawn from the seed.
+    /// Fixed random lists of peers, determined by the seed.
     Static,
     /// Partial views by SCAMP, version 1.
     ScampV1,
@@ -364,9 +363,9 @@ impl Manager {
     }
 }
 
-/// X-BOT with settings for tests. Exchanges happen as often as possible, so that faults strike
-/// during them. Views are small, so that even small clusters have candidates for an exchange. A few
-/// joins already count as a crowd.
+/// X-BOT tuned for tests. Exchanges are as frequent as possible, so that faults hit them. Views are
+/// small, so that even small clusters have exchange candidates. The join rate limit is low, so that
+/// a few joins already count as a flash crowd.
 fn eager_xbot() -> HyParViewConfig {
     let xbot = XBotConfig {
         interval: Duration::from_secs(1),
@@ -447,10 +446,10 @@ fn size(text: &str) -> Result<usize, String> {
 
 fn sizes(text: &str) -> Result<Range<usize>, String> {
     match text.split_once("..") {
-        Some((least, most)) => {
-            let least = size(least)?;
-            let most = size(most)?;
-            if least > most { Err("the range is empty".into()) } else { Ok(least..most + 1) }
+        Some((min, max)) => {
+            let min = size(min)?;
+            let max = size(max)?;
+            if min > max { Err("the range is empty".into()) } else { Ok(min..max + 1) }
         }
         None => size(text).map(|number| number..number + 1),
     }
@@ -485,10 +484,11 @@ impl Cluster {
         let sizes = self.nodes.as_ref().unwrap_or(sizes);
         let spread = sizes.end - sizes.start;
         let nodes = sizes.start + (draw(seed, Label::Size, 0, 0) % spread as u64) as usize;
-        let troubled = !self.faults.0.is_empty();
+        let has_faults = !self.faults.0.is_empty();
         let formed = self.bootstrap.or_else(|| self.scenario.map(Story::bootstrap));
-        let load = if troubled { Load::Churn } else { Load::Traffic };
-        let encoded = self.wire.map_or(nodes <= SMALL, |wire| wire == WireChoice::Encoded);
+        let load = if has_faults { Load::Churn } else { Load::Traffic };
+        let encoded =
+            self.wire.map_or(nodes <= MAX_ENCODED_NODES, |wire| wire == WireChoice::Encoded);
         Scenario {
             seed,
             nodes,
@@ -497,7 +497,7 @@ impl Cluster {
             span: self.span,
             faults: self.faults.0.clone(),
             load: self.load.unwrap_or(load),
-            bootstrap: formed.or_else(|| (!troubled).then_some(Bootstrap::Contact)),
+            bootstrap: formed.or_else(|| (!has_faults).then_some(Bootstrap::Contact)),
             story: self.scenario,
             latency: self.latency.clone(),
             wire: if encoded { Wire::Encoded } else { Wire::Typed },
@@ -506,15 +506,15 @@ impl Cluster {
         }
     }
 
-    /// The arguments for a command that repeats a seed, besides the seed and the number of nodes.
-    /// They are as given, except that the manager is the one in use.
+    /// Returns the arguments that reproduce a run, except for the seed and the number of nodes.
+    /// They are copied from the command line, except that the manager is the one in use.
     pub(crate) fn as_given(&self) -> String {
         let mut out = match self.manager_of_file() {
             Some(_) => String::new(),
             None => format!(" --manager {}", self.manager()),
         };
         let mut arguments = std::env::args().skip(2);
-        let mine = [
+        let forwarded = [
             "for",
             "faults",
             "load",
@@ -533,7 +533,7 @@ impl Cluster {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (name, None),
             };
-            if mine.contains(&name) {
+            if forwarded.contains(&name) {
                 let value = value.or_else(|| arguments.next()).unwrap_or_default();
                 let value = if name == "settings" { quoted(&value) } else { value };
                 out += &format!(" --{name} {value}");

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::arguments::{Manager, Shape};
 use crate::{memory, to_json};
 
-/// The target for clusters with partial views of one size, on one core of a current machine.
+/// The performance targets for one cluster size with partial views, on one modern core.
 struct Target {
     nodes: usize,
     /// The minimum number of events per second.
@@ -27,7 +27,7 @@ const TARGETS: [Target; 3] = [
     Target { nodes: 100_000, events: 1e6, formed: Some(20.0), wall: None, peak: Some(400_000_000) },
 ];
 
-const BYTES_A_NODE: usize = 2048;
+const MAX_BYTES_PER_NODE: usize = 2048;
 
 /// Runs every size and prints a row for each.
 pub(crate) fn bench(
@@ -95,7 +95,7 @@ fn print_target(target: &Target) {
         format!(">= {:.0}", target.events),
         or_dash(target.formed.map(|seconds| format!("<= {seconds:.0}"))),
         or_dash(target.wall.map(|seconds| format!("<= {seconds:.0}"))),
-        format!("<= {BYTES_A_NODE}"),
+        format!("<= {MAX_BYTES_PER_NODE}"),
         or_dash(target.peak.map(|bytes| format!("<= {}", bytes / 1_000_000))),
     );
 }

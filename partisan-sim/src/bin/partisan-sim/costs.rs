@@ -8,13 +8,13 @@ use partisan_sim::paper::costs::{Cost, Costs};
 use serde_json::{Value, json};
 
 use crate::arguments::Manager;
-use crate::paper::MISSED;
+use crate::paper::EXIT_MISSED;
 
-/// Kinds with fewer frames for each node are not shown.
-const SHOWN_MIN: f64 = 0.05;
-/// By which factor the frames per node may grow from one size to the next, because paths get longer.
+/// Kinds with fewer frames per node than this are not shown.
+const MIN_SHOWN_FRAMES: f64 = 0.05;
+/// The factor by which frames per node may grow from one size to the next, as paths get longer.
 const MAX_GROWTH: f64 = 1.25;
-/// The frames per node for a repair of the broadcast tree, which an event causes only by chance.
+/// The allowance in frames per node for a broadcast tree repair, which an event may trigger.
 const TREE_REPAIR: f64 = 12.0;
 
 #[derive(Debug, Args)]
@@ -28,7 +28,7 @@ pub(crate) struct CostArguments {
     /// The seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Use groups and presence alone.
+    /// Use only groups and presence.
     #[arg(long)]
     no_topics: bool,
     /// Let the nodes open sessions on demand.
@@ -37,7 +37,7 @@ pub(crate) struct CostArguments {
 }
 
 impl CostArguments {
-    /// Prints one table for each manager and size, and the events that grow faster than the cluster.
+    /// Prints one table for each manager and size, and the events whose cost grows superlinearly.
     pub(crate) fn run(&self) -> (u8, Value) {
         let mut tables = Vec::new();
         let mut is_met = true;
@@ -62,11 +62,11 @@ impl CostArguments {
             }
             is_met &= check_growth(&by_size);
         }
-        (if is_met { 0 } else { MISSED }, json!({ "tables": tables }))
+        (if is_met { 0 } else { EXIT_MISSED }, json!({ "tables": tables }))
     }
 }
 
-/// Compares each size with the next, and prints what is not linear. Returns whether everything is.
+/// Compares each size with the next, and prints superlinear costs. Returns whether there are none.
 fn check_growth(by_size: &BTreeMap<usize, Vec<Cost>>) -> bool {
     let mut is_all_linear = true;
     for ((few, smaller), (many, larger)) in by_size.iter().zip(by_size.iter().skip(1)) {
@@ -91,7 +91,7 @@ fn is_linear(small: f64, large: f64) -> bool {
 fn print_row(cost: &Cost) {
     let Cost { event, unit, frames, bytes, .. } = cost;
     let aim = cost.aim.map(|aim| format!("{aim} {unit}")).unwrap_or_default();
-    let shown = cost.kinds.iter().filter(|(_, frames)| frames.abs() >= SHOWN_MIN);
+    let shown = cost.kinds.iter().filter(|(_, frames)| frames.abs() >= MIN_SHOWN_FRAMES);
     let kinds: Vec<_> = shown.map(|(kind, frames)| format!("{kind} {frames:.1}")).collect();
     let verdict = match (cost.is_complete, cost.is_met()) {
         (false, _) => "INCOMPLETE: ",
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_repair_of_the_tree_is_linear_and_a_frame_between_all_nodes_is_not() {
+    fn a_tree_repair_counts_as_linear_but_all_to_all_traffic_does_not() {
         assert!(is_linear(2.5, 13.0));
         assert!(!is_linear(2.5 + 30.0, 2.5 + 60.0));
     }

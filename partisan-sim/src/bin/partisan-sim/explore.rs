@@ -1,4 +1,4 @@
-//! The subcommand that tries every run of a small cluster.
+//! The subcommand that model-checks a small cluster.
 
 use std::fs;
 use std::panic;
@@ -14,7 +14,8 @@ use crate::arguments::{Managers, managers};
 
 #[derive(Debug, Args)]
 pub(crate) struct Explore {
-    /// Explore the example protocols instead of a cluster, and print a table. The other flags do not apply.
+    /// Explore the example protocols instead of a cluster, and print a table. The other flags do
+    /// not apply.
     #[arg(long)]
     examples: bool,
     /// The membership manager, or `all`.
@@ -23,13 +24,13 @@ pub(crate) struct Explore {
     /// The number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=4))]
     nodes: u8,
-    /// The greatest number of faults in one run.
+    /// The maximum number of faults in one run.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=15))]
     faults: u8,
-    /// The kinds of faults. A lost message breaks its connection. TCP repeats no message.
+    /// The kinds of faults. A lost message breaks its connection. TCP never duplicates a message.
     #[arg(long, value_delimiter = ',', default_value = "loss,crash,restart")]
     kinds: Vec<Fault>,
-    /// What the cluster does; by default each of them, one after the other.
+    /// The workloads; by default all of them, one after the other.
     #[arg(long, value_delimiter = ',')]
     load: Vec<Load>,
     /// The orders in which messages can arrive without a fault; by default `connection` for 2 nodes
@@ -45,9 +46,9 @@ pub(crate) struct Explore {
 }
 
 impl Explore {
-    /// Explores until a run breaks a promise.
+    /// Explores each manager and workload, and stops at the first counterexample.
     pub(crate) fn run(&self) -> (u8, Value) {
-        // Panics are reported as broken promises, so their own messages are suppressed.
+        // Panics are reported as violations, so their own messages are suppressed.
         panic::set_hook(Box::new(|_| {}));
         if self.examples {
             return show_examples();
@@ -99,7 +100,7 @@ impl Explore {
     }
 }
 
-/// Prints for each example the shortest run that breaks its promise.
+/// Prints the size of the shortest counterexample of each example protocol.
 fn show_examples() -> (u8, Value) {
     println!(
         "{:<44} {:>6} {:>6} {:>9} {:>7} {:>16}",

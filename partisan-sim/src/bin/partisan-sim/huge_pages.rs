@@ -8,7 +8,7 @@
 /// the kernel has no huge pages. The function returns if the variable is already set, or if the
 /// program cannot be restarted.
 #[cfg(target_os = "linux")]
-pub(crate) fn ask_for_huge_pages() {
+pub(crate) fn enable_huge_pages() {
     use std::os::unix::process::CommandExt;
     use std::{env, process};
 
@@ -27,4 +27,4 @@ pub(crate) fn ask_for_huge_pages() {
 
 /// Other systems have no such setting.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn ask_for_huge_pages() {}
+pub(crate) fn enable_huge_pages() {}

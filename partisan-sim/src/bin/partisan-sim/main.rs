@@ -33,9 +33,9 @@ const SWEPT_NODES: Range<usize> = 3..9;
 fn main() -> ExitCode {
     let Arguments { command, json } = Arguments::parse();
     if command.is_large() {
-        huge_pages::ask_for_huge_pages();
+        huge_pages::enable_huge_pages();
     }
-    if command.has_managers_too_many() {
+    if command.has_too_many_managers() {
         let text = "only a sweep takes `--manager all`; choose one";
         Arguments::command().error(ErrorKind::ValueValidation, text).exit();
     }
@@ -90,11 +90,11 @@ fn bar(length: u64, what: &str) -> ProgressBar {
 fn run(seed: u64, cluster: &Cluster) -> (u8, Value) {
     let scenario = Scenario { memory: Some(memory::PROBE), ..cluster.scenario(seed, &(5..6)) };
     let bar = bar(scenario.span.as_secs(), "simulated seconds");
-    let mut course = (scenario.nodes > LARGE).then(|| Course::new(scenario.span));
+    let mut progress_log = (scenario.nodes > LARGE).then(|| ProgressLog::new(scenario.span));
     let report = scenario.run_watched(&mut |world| {
         bar.set_position(world.now().as_nanos() / 1_000_000_000);
-        if let Some(course) = &mut course {
-            bar.suspend(|| course.print(world));
+        if let Some(progress_log) = &mut progress_log {
+            bar.suspend(|| progress_log.print(world));
         }
     });
     bar.finish_and_clear();
@@ -103,27 +103,27 @@ fn run(seed: u64, cluster: &Cluster) -> (u8, Value) {
 }
 
 /// Prints the progress of a large run, which may take minutes.
-struct Course {
+struct ProgressLog {
     began: std::time::Instant,
     /// The simulated time between two lines.
-    pause: Duration,
+    interval: Duration,
     next: Instant,
 }
 
-impl Course {
+impl ProgressLog {
     fn new(span: Duration) -> Self {
         println!(
             "{:>12} {:>10} {:>12} {:>12} {:>10} {:>10}",
             "simulated s", "real s", "events", "events/s", "waiting", "MB"
         );
-        Self { began: std::time::Instant::now(), pause: span / 12, next: Instant::ZERO }
+        Self { began: std::time::Instant::now(), interval: span / 12, next: Instant::ZERO }
     }
 
     fn print(&mut self, world: &World) {
         if world.now() < self.next {
             return;
         }
-        self.next = world.now() + self.pause;
+        self.next = world.now() + self.interval;
         let real = self.began.elapsed().as_secs_f64();
         println!(
             "{:>12.1} {real:>10.1} {:>12} {:>12.0} {:>10} {:>10.1}",
@@ -195,7 +195,7 @@ fn sweeps(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64)
     if each.len() < 2 {
         return sweep(seeds, cluster, jobs, twice);
     }
-    let mut first = 0;
+    let mut exit_code = 0;
     let mut objects = Vec::new();
     for (name, cluster) in each.drain(..) {
         print!("{name}: ");
@@ -204,9 +204,9 @@ fn sweeps(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64)
         let (code, mut object) = sweep(seeds.clone(), &cluster, jobs, twice);
         object["manager"] = json!(name);
         objects.push(object);
-        first = if first == 0 { code } else { first };
+        exit_code = if exit_code == 0 { code } else { exit_code };
     }
-    (first, json!({ "sweeps": objects }))
+    (exit_code, json!({ "sweeps": objects }))
 }
 
 fn sweep(seeds: Range<u64>, cluster: &Cluster, jobs: Option<usize>, twice: u64) -> (u8, Value) {

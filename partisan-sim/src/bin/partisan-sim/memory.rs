@@ -7,8 +7,8 @@ use partisan_sim::run::MemoryProbe;
 
 struct Counting;
 
-// Each thread counts for itself, since a run stays on one thread. With shared counters the cores of
-// a sweep would wait for each other at every allocation.
+// The counters are per thread, because a run stays on one thread. Shared counters would make the
+// cores of a sweep contend on every allocation.
 thread_local! {
     static IN_USE: Cell<usize> = const { Cell::new(0) };
     static PEAK: Cell<usize> = const { Cell::new(0) };
@@ -17,34 +17,34 @@ thread_local! {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-fn grew(bytes: usize) {
+fn record_alloc(bytes: usize) {
     IN_USE.set(IN_USE.get().saturating_add(bytes));
     PEAK.set(PEAK.get().max(IN_USE.get()));
 }
 
 /// Another thread may have allocated the bytes, so the count stops at zero.
-fn shrank(bytes: usize) {
+fn record_free(bytes: usize) {
     IN_USE.set(IN_USE.get().saturating_sub(bytes));
 }
 
 // SAFETY: every call is passed to the system's allocator unchanged.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        grew(layout.size());
-        // SAFETY: the caller keeps the same contract.
+        record_alloc(layout.size());
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        shrank(layout.size());
-        // SAFETY: the caller keeps the same contract.
+        record_free(layout.size());
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        shrank(layout.size());
-        grew(size);
-        // SAFETY: the caller keeps the same contract.
+        record_free(layout.size());
+        record_alloc(size);
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.realloc(pointer, layout, size) }
     }
 }

@@ -1,4 +1,4 @@
-//! The subcommand that repeats the experiments of a paper.
+//! The subcommand that reproduces the experiments of a paper.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,11 +11,11 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use partisan_sim::paper::{Options, Paper, Row, Watcher};
 use serde_json::{Value, json};
 
-/// The exit code if a gate is missed.
-pub(crate) const MISSED: u8 = 20;
+/// The exit code if a result misses its threshold.
+pub(crate) const EXIT_MISSED: u8 = 20;
 
 /// The number of steps in the progress bar of an experiment.
-const PARTS: f64 = 1_000.0;
+const PROGRESS_STEPS: f64 = 1_000.0;
 
 /// Shows a progress bar for each running experiment and one for all of them. Without a terminal it
 /// prints a line for each experiment instead.
@@ -52,14 +52,14 @@ impl Watcher for Bars {
             bar.enable_steady_tick(Duration::from_secs(1));
             bar
         });
-        let bar = self.styled(PARTS as u64, "{bar:40} {percent:>3} % {msg}, {eta} left");
+        let bar = self.styled(PROGRESS_STEPS as u64, "{bar:40} {percent:>3} % {msg}, {eta} left");
         bar.set_message(name.to_owned());
         self.each().insert(number, bar);
     }
 
     fn reaches(&self, number: usize, share: f64) {
         if let Some(bar) = self.each().get(&number) {
-            bar.set_position((share * PARTS) as u64);
+            bar.set_position((share * PROGRESS_STEPS) as u64);
         }
     }
 
@@ -96,7 +96,7 @@ pub(crate) fn paper(paper: Paper, options: &Options, output: Option<&Path>) -> (
         }
         println!("the page is in {}", path.display());
     }
-    (if findings.missed() { MISSED } else { 0 }, object)
+    (if findings.missed() { EXIT_MISSED } else { 0 }, object)
 }
 
 fn to_json(row: &Row) -> Value {

@@ -1,8 +1,8 @@
 //! The driver of one node in an explored cluster.
 //!
-//! A [`Node`] cannot be copied, but it is a pure function of the events that it got. So a host keeps
-//! these events, and builds the node anew for each step. The explorer asks for each different step
-//! once.
+//! A [`Node`] cannot be cloned, but it is a pure function of its input events. A host therefore
+//! stores the event history, and replays it to rebuild the node for each step. The explorer
+//! memoizes steps, so each distinct step is computed only once.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write};
@@ -27,7 +27,7 @@ use crate::network::address;
 use crate::run::CustomOverlay;
 use crate::world::node_name;
 
-/// What a node starts with, whenever it starts.
+/// The parameters with which a node starts and restarts.
 #[derive(Clone, Debug)]
 pub(super) struct Setup {
     pub(super) config: Arc<Config>,
@@ -45,9 +45,9 @@ struct End {
     is_open: bool,
 }
 
-/// What a node experienced since it started, the latest first.
+/// A node's inputs since it started, as a linked list with the newest first.
 #[derive(Debug)]
-struct Past {
+struct History {
     before: Option<Rc<Self>>,
     now: Instant,
     cause: Cause,
@@ -61,8 +61,8 @@ enum Cause {
     Task(Task),
 }
 
-/// A node with its processes. They have handled all their inputs between two steps, so the state of the
-/// node alone tells steps apart.
+/// A node with its processes. Each step runs the processes until they are idle, so the node's
+/// state alone identifies the result.
 struct Running {
     node: Node,
     processes: ProcessHost,
@@ -70,8 +70,8 @@ struct Running {
 }
 
 impl Running {
-    /// Handles a cause and all that follows from it in the processes. Shows each action to `see`.
-    fn step(&mut self, now: Instant, cause: Cause, mut see: impl FnMut(&Action)) {
+    /// Handles a cause and runs the processes until they are idle. Passes each action to `observe`.
+    fn step(&mut self, now: Instant, cause: Cause, mut observe: impl FnMut(&Action)) {
         let Self { node, processes, outbox } = self;
         let event = match cause {
             Cause::Start => {
@@ -86,7 +86,7 @@ impl Running {
         }
         loop {
             for action in outbox.actions.drain(..) {
-                see(&action);
+                observe(&action);
                 processes.on_action(node, action);
             }
             match processes.poll(now, node) {
@@ -103,12 +103,12 @@ impl Running {
 /// A node with its driver.
 #[derive(Clone, Debug)]
 pub struct Host {
-    past: Option<Rc<Past>>,
-    /// A hash of the node.
-    identity: u64,
-    /// How often the node started.
+    history: Option<Rc<History>>,
+    /// A hash of the node's entire state.
+    state_hash: u64,
+    /// How many times the node has started.
     starts: u32,
-    /// What was stored when the node started, and what is stored now.
+    /// The persisted snapshot as of the node's last start, and the current one.
     disk: [Option<Bytes>; 2],
     ends: Vec<End>,
     dialed: u32,
@@ -118,11 +118,11 @@ pub struct Host {
 }
 
 impl Host {
-    /// What distinguishes two hosts. The rest follows from it.
+    /// The fields that determine equality. The history is represented by the node's hash.
     fn key(&self) -> impl Hash + Eq + '_ {
-        let Self { identity, starts, disk, ends, dialed, accepted, wake, record, .. } = self;
-        let is_up = self.past.is_some();
-        (is_up, identity, starts, (disk, ends, dialed, accepted), wake, record)
+        let Self { state_hash, starts, disk, ends, dialed, accepted, wake, record, .. } = self;
+        let is_up = self.history.is_some();
+        (is_up, state_hash, starts, (disk, ends, dialed, accepted), wake, record)
     }
 }
 
@@ -143,8 +143,8 @@ impl Hash for Host {
 impl Host {
     pub(super) fn start(setup: &Setup, out: &mut Output<Packet>) -> Self {
         let mut host = Self {
-            past: None,
-            identity: 0,
+            history: None,
+            state_hash: 0,
             starts: 0,
             disk: [None, None],
             ends: Vec::new(),
@@ -160,20 +160,20 @@ impl Host {
     pub(super) fn restart(&mut self, setup: &Setup, out: &mut Output<Packet>) {
         self.starts += 1;
         self.disk[0] = self.disk[1].clone();
-        self.past = None;
+        self.history = None;
         let running = self.create(setup, out.me(), out.now());
-        self.proceed(setup, running, Cause::Start, out);
+        self.step(setup, running, Cause::Start, out);
     }
 
     pub(super) fn crash(&mut self, out: &mut Output<Packet>) {
         for end in self.ends.drain(..) {
             out.send_on(end.link.number(), end.peer, Packet::Closed(end.link));
         }
-        (self.past, self.identity, self.wake) = (None, 0, None);
+        (self.history, self.state_hash, self.wake) = (None, 0, None);
         self.record = Record { crashes: self.record.crashes + 1, ..Record::default() };
     }
 
-    /// The node gets a packet.
+    /// Delivers a packet to the node.
     pub(super) fn receive(
         &mut self,
         setup: &Setup,
@@ -187,11 +187,11 @@ impl Host {
         };
         if let Some(cause) = cause {
             let running = self.replay(setup, out.me());
-            self.proceed(setup, running, cause, out);
+            self.step(setup, running, cause, out);
         }
     }
 
-    /// What the operating system makes of a packet.
+    /// Plays the operating system: turns a packet into a connection event, if it causes one.
     fn event(&mut self, from: usize, packet: Packet, out: &mut Output<Packet>) -> Option<Event> {
         let broken = |connection, reason| Event::Closed { connection, reason };
         Some(match packet {
@@ -242,7 +242,7 @@ impl Host {
         })
     }
 
-    /// The end here of a connection, as the other side calls it.
+    /// Finds the local end of a connection, given the peer's `link` for it.
     fn end(&mut self, peer: usize, link: Link) -> Option<&mut End> {
         let link = link.other_end();
         self.ends.iter_mut().find(|end| (end.peer, end.link) == (peer, link))
@@ -254,8 +254,8 @@ impl Host {
         Some(end)
     }
 
-    /// Lets the node take a step, and performs what it asks for.
-    fn proceed(
+    /// Steps the node and performs its actions, including any events that they cause locally.
+    fn step(
         &mut self,
         setup: &Setup,
         mut running: Running,
@@ -265,15 +265,15 @@ impl Host {
         let mut next = Some(cause);
         let mut events = VecDeque::new();
         while let Some(cause) = next {
-            let before = self.past.take();
+            let before = self.history.take();
             let now = out.now();
-            self.past = Some(Rc::new(Past { before, now, cause: cause.clone() }));
+            self.history = Some(Rc::new(History { before, now, cause: cause.clone() }));
             running
                 .step(now, cause, |action| self.perform(setup, action.clone(), &mut events, out));
             next = events.pop_front().map(Cause::Event);
         }
-        self.identity = identity(&running.node);
-        self.record.look_at(&running.node, setup.nodes, out);
+        self.state_hash = state_hash(&running.node);
+        self.record.update_views(&running.node, setup.nodes, out);
         let wake = running.outbox.wake_at.map(|(at, _)| at);
         if wake != self.wake {
             out.cancel(Packet::Wake);
@@ -320,25 +320,25 @@ impl Host {
                 }
             }
             Action::Persist(bytes) => self.disk[1] = Some(bytes),
-            other => self.record.note(other, out),
+            other => self.record.on_action(other, out),
         }
     }
 
-    /// Builds the node that experienced what this one did.
-    pub(super) fn revive(&self, setup: &Setup, me: usize) -> Node {
+    /// Rebuilds the node by replaying its history.
+    pub(super) fn rebuild_node(&self, setup: &Setup, me: usize) -> Node {
         self.replay(setup, me).node
     }
 
     fn replay(&self, setup: &Setup, me: usize) -> Running {
-        let mut past = Vec::new();
-        let mut latest = self.past.as_ref();
+        let mut history = Vec::new();
+        let mut latest = self.history.as_ref();
         while let Some(one) = latest {
-            past.push(one);
+            history.push(one);
             latest = one.before.as_ref();
         }
-        let start = past.last().expect("a node that runs has started");
+        let start = history.last().expect("a node that runs has started");
         let mut running = self.create(setup, me, start.now);
-        for one in past.into_iter().rev() {
+        for one in history.into_iter().rev() {
             running.step(one.now, one.cause.clone(), |_| {});
         }
         running
@@ -371,8 +371,8 @@ fn address_of(node: usize) -> Address {
     address(node)
 }
 
-/// A hash of everything that a node consists of.
-fn identity(node: &Node) -> u64 {
+/// Hashes the entire state of a node, by way of its `Debug` output.
+fn state_hash(node: &Node) -> u64 {
     struct Text(StableHasher);
     impl Write for Text {
         fn write_str(&mut self, text: &str) -> fmt::Result {

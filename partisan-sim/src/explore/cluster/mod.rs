@@ -1,8 +1,8 @@
-//! A cluster of Partisan nodes to explore.
+//! A cluster of Partisan nodes as a model for the explorer.
 //!
-//! The nodes are the same [`Node`](partisan_proto::Node)s as everywhere. A connection is a pair of
-//! lanes, one in each direction. To lose a message means that its connection breaks: the receiver
-//! gets nothing more, and the other side learns of it after what was sent to it before.
+//! The nodes are the production [`Node`](partisan_proto::Node)s. A connection is a pair of FIFO
+//! queues, one in each direction. Losing a message breaks its connection: the receiver gets nothing
+//! more, and the sender detects the break after it has received what was already in flight to it.
 
 mod host;
 mod packet;
@@ -20,16 +20,16 @@ use partisan_proto::config::{ManagerConfig, StaticConfig, StaticPeer};
 use partisan_proto::{Config, Duration, Tag};
 
 use self::host::Setup;
-use self::promises::After;
+use self::promises::FinalState;
 use super::{Fault, Machine, Nodes, Order, Output, Scope};
 use crate::network::address;
 use crate::run::CustomOverlay;
 use crate::world::node_name;
 
-/// When a cluster has formed, and its application begins.
+/// The time by which the cluster has formed, and at which the workload starts.
 const FORMED: Duration = Duration::from_secs(5);
 
-/// A cluster of Partisan nodes, and what its application does.
+/// A cluster of Partisan nodes, and its workload.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     load: Load,
@@ -45,8 +45,8 @@ impl Cluster {
         Self { load, manager: manager.clone(), setups }
     }
 
-    /// A cluster of 2 to 4 nodes with a custom manager. At the end of each run, the nodes that run
-    /// and have not left must be one overlay that passes the overlay's check.
+    /// A cluster of 2 to 4 nodes with a custom manager. At the end of each run, the running nodes
+    /// that have not left must form one connected overlay that passes the overlay's check.
     #[must_use]
     pub fn custom(nodes: usize, overlay: CustomOverlay, load: Load) -> Self {
         let mut cluster = Self::new(nodes, &ManagerConfig::Custom, load);
@@ -54,7 +54,7 @@ impl Cluster {
         cluster
     }
 
-    /// The scope for up to so many faults.
+    /// Returns the default scope for this cluster, with up to `faults` faults per run.
     #[must_use]
     pub fn scope(&self, faults: usize) -> Scope {
         let begin = if self.load == Load::Join { Duration::ZERO } else { FORMED };
@@ -133,34 +133,34 @@ impl Machine for Cluster {
         Some(match lost {
             Packet::Dial(link) => Packet::LostDial(*link),
             Packet::Accepted(link) | Packet::Frame(link, _) => Packet::Lost(*link),
-            // TCP repeats these, or their receiver finds out by itself.
+            // These cannot be lost: TCP retransmits them, or the receiver detects the condition.
             other => other.clone(),
         })
     }
 
     fn check_end(&self, nodes: &Nodes<'_, Host>) -> Result<(), String> {
-        let after = After::new(nodes);
-        if let Some(together) = after.together(self.load, &self.manager) {
-            after.check_overlay(together, &self.manager)?;
-            self.check_custom(nodes, together)?;
+        let final_state = FinalState::new(nodes);
+        if let Some(expected) = final_state.expected_members(self.load, &self.manager) {
+            final_state.check_overlay(expected, &self.manager)?;
+            self.check_custom(nodes, expected)?;
         }
-        after.check_load(self.load)
+        final_state.check_load(self.load)
     }
 }
 
 impl Cluster {
-    /// Runs the check of a custom overlay on the nodes whose bits are set in `together`.
-    fn check_custom(&self, nodes: &Nodes<'_, Host>, together: u32) -> Result<(), String> {
-        let Some(overlay) = self.setups[0].overlay.filter(|_| together != 0) else {
+    /// Runs the custom overlay's check on the nodes whose bits are set in `expected`.
+    fn check_custom(&self, nodes: &Nodes<'_, Host>, expected: u32) -> Result<(), String> {
+        let Some(overlay) = self.setups[0].overlay.filter(|_| expected != 0) else {
             return Ok(());
         };
-        let hosts = nodes.up().filter(|(node, _)| together >> node & 1 == 1);
+        let hosts = nodes.up().filter(|(node, _)| expected >> node & 1 == 1);
         let nodes: Vec<_> =
-            hosts.map(|(node, host)| host.revive(&self.setups[node], node)).collect();
+            hosts.map(|(node, host)| host.rebuild_node(&self.setups[node], node)).collect();
         (overlay.check)(&nodes.iter().collect::<Vec<_>>())
     }
 
-    /// Plans what the application of a node does after a start.
+    /// Schedules the workload of a node after it starts or restarts.
     fn plan(&self, out: &mut Output<Packet>) {
         if out.me() > 0 && !matches!(self.manager, ManagerConfig::Static(_)) {
             out.after(Duration::ZERO, Packet::Do(Task::Join));

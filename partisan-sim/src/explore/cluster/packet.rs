@@ -1,4 +1,4 @@
-//! What travels between the nodes of an explored cluster.
+//! The packets that the nodes of an explored cluster exchange.
 
 use std::fmt;
 
@@ -8,8 +8,8 @@ use partisan_proto::wire::{self, Decoded, Frame};
 use super::task::Task;
 use crate::picture::frame_name;
 
-/// A connection, as the side that dialed it numbered it. The last bit is set in what the other side
-/// sends.
+/// A connection identifier, assigned by the dialing side. The lowest bit is set in packets that the
+/// accepting side sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Link(u32);
 
@@ -18,7 +18,7 @@ impl Link {
         Self(number << 1)
     }
 
-    /// The same connection, as the other side calls it.
+    /// Returns the identifier that the other side uses for the same connection.
     #[must_use]
     pub const fn other_end(self) -> Self {
         Self(self.0 ^ 1)
@@ -34,17 +34,17 @@ impl Link {
 /// A message between two nodes, or from a node to itself.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Packet {
-    /// The application acts.
+    /// The application performs a task.
     Do(Task),
-    /// The node wants to be called.
+    /// The node's timer fires.
     Wake,
     /// A node opens a connection.
     Dial(Link),
     /// The other node has accepted it.
     Accepted(Link),
-    /// Nothing listens there.
+    /// The connection was refused, because nothing listens at the address.
     Refused(Link),
-    /// The attempt to open a connection got lost.
+    /// The connection attempt timed out.
     Unanswered(Link),
     /// An encoded frame.
     Frame(Link, Bytes),

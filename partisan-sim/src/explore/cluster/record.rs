@@ -1,4 +1,4 @@
-//! What an explored node told its application, and the promises that it must keep.
+//! Records what an explored node reports to its application, and checks invariants on it.
 
 use partisan_proto::process_host::HOST_TICKET;
 use partisan_proto::types::ordered::OrderedSet;
@@ -8,12 +8,12 @@ use super::packet::Packet;
 use crate::explore::Output;
 use crate::world::node_name;
 
-/// What a node told its application since its last start.
+/// What a node has reported to its application since its last start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Record {
-    /// How often the node crashed.
+    /// How many times the node has crashed.
     pub(super) crashes: u32,
-    /// The members that the node knows, itself included. One bit for each node.
+    /// The bit set of the node's members, including itself.
     pub(super) members: u32,
     /// The nodes to which all lanes are open.
     pub(super) connected: u32,
@@ -25,18 +25,18 @@ pub(super) struct Record {
     pub(super) delivered: Vec<u8>,
     /// How many broadcasts arrived.
     pub(super) broadcasts: u32,
-    /// The commands that were answered, with whether the message was acknowledged.
+    /// The tickets of completed commands, each with whether its message was acknowledged.
     pub(super) answered: Vec<(u64, bool)>,
-    /// How many requests the server got.
+    /// How many requests the server received.
     pub(super) served: u32,
-    /// How often the end of the monitored process was reported.
+    /// How many `Down` signals the monitor produced.
     pub(super) downs: u32,
-    /// How many answers to its call the client got.
+    /// How many replies the client received for its call.
     pub(super) answers: u32,
 }
 
 impl Record {
-    pub(super) fn look_at(&mut self, node: &Node, nodes: usize, out: &mut Output<Packet>) {
+    pub(super) fn update_views(&mut self, node: &Node, nodes: usize, out: &mut Output<Packet>) {
         let ids = (0..nodes).map(|number| (1 << number, node_name(number).id()));
         (self.members, self.connected, self.neighbors) = (0, 0, 0);
         for (bit, id) in ids {
@@ -50,7 +50,7 @@ impl Record {
         }
     }
 
-    pub(super) fn note(&mut self, action: Action, out: &mut Output<Packet>) {
+    pub(super) fn on_action(&mut self, action: Action, out: &mut Output<Packet>) {
         match action {
             Action::Deliver(delivery) => {
                 let number = delivery.payload.first().copied().unwrap_or_default();
@@ -85,12 +85,12 @@ impl Record {
                 }
             }
             Action::Serve(_) => self.served += 1,
-            Action::Notify(notification) => self.notified(&notification, out),
+            Action::Notify(notification) => self.on_notification(&notification, out),
             _ => {}
         }
     }
 
-    fn notified(&mut self, notification: &Notification, out: &mut Output<Packet>) {
+    fn on_notification(&mut self, notification: &Notification, out: &mut Output<Packet>) {
         let alternates = match notification {
             Notification::NodeUp { instance, .. } => self.up.insert(instance.node),
             Notification::NodeDown { instance, .. } => self.up.remove(&instance.node),

@@ -1,4 +1,4 @@
-//! What the application does in an explored cluster, and what it may expect.
+//! The workloads of an explored cluster.
 
 use std::fmt;
 
@@ -21,10 +21,10 @@ const SERVER: Serial = Serial(1);
 /// The process that monitors and calls the server of another node.
 pub(super) const CLIENT: Serial = Serial(2);
 
-/// What an explored cluster does.
+/// The workload of an explored cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 pub enum Load {
-    /// The nodes join node 0, one after the other has begun.
+    /// The nodes join node 0 concurrently.
     Join,
     /// The last node leaves the formed cluster.
     Leave,
@@ -32,13 +32,13 @@ pub enum Load {
     Broadcast,
     /// Node 0 sends node 1 two acknowledged messages that must stay in order.
     Deliver,
-    /// A process of node 0 monitors one of node 1, which then ends.
+    /// A process on node 0 monitors one on node 1, which then exits.
     Monitor,
-    /// A process of node 0 calls one of node 1.
+    /// A process on node 0 calls one on node 1.
     Call,
 }
 
-/// One thing that an application does.
+/// One operation of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Task {
     /// Joins node 0.
@@ -49,16 +49,16 @@ pub enum Task {
     Broadcast,
     /// Sends the acknowledged message with this number to node 1.
     Deliver(u8),
-    /// Lets the client monitor the server of node 1.
+    /// Makes the client monitor the server on node 1.
     Monitor,
-    /// Lets the client call the server of node 1.
+    /// Makes the client call the server on node 1.
     Call,
-    /// Ends the server of the node.
+    /// Makes the node's server exit.
     End,
 }
 
 impl Load {
-    /// What a node of a formed cluster does.
+    /// Returns the tasks of `node` once the cluster has formed.
     pub(super) fn tasks(self, node: usize, nodes: usize) -> Vec<Task> {
         match (self, node) {
             (Self::Leave, node) if node + 1 == nodes => vec![Task::Leave],
@@ -87,7 +87,7 @@ impl fmt::Display for Task {
 }
 
 impl Task {
-    /// Does the task with the processes of a node, or returns the command for the node.
+    /// Runs the task on the node's processes, or returns the command that the node must handle.
     pub(super) fn begin(self, now: Instant, processes: &mut ProcessHost) -> Option<Event> {
         let to = node_name(1).id();
         let server = Target::Name(to, server_name());
@@ -123,7 +123,7 @@ impl Task {
     }
 }
 
-/// Answers every request.
+/// A server that replies to every request.
 #[derive(Debug)]
 struct Server;
 

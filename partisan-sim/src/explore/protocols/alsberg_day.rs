@@ -1,4 +1,5 @@
-//! Replication by a primary (Alsberg and Day 1976), with the faults of Partisan's three versions.
+//! Primary-backup replication (Alsberg and Day 1976), with the bugs of the three versions in
+//! Erlang's Partisan.
 
 use partisan_proto::Duration;
 use partisan_proto::types::ordered::OrderedMap;
@@ -6,16 +7,16 @@ use partisan_proto::types::ordered::OrderedMap;
 use crate::explore::linearizable::{Access, Operation, is_linearizable};
 use crate::explore::{Machine, Nodes, Output};
 
-/// What the primary does when a backup does not answer.
+/// The primary's retry policy when a backup does not acknowledge a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
-    /// Nothing.
+    /// It never retries.
     Plain,
-    /// One second after its start it sends again what is not answered, and never later.
+    /// It retransmits unacknowledged writes once, one second after it starts.
     OneRetry,
-    /// It sends the write again each second. After the answer to that it forgets to stop.
+    /// It retransmits every second, and fails to stop when a retransmission is acknowledged.
     EndlessRetries,
-    /// It sends the write again each second until all have answered. Backups ignore older writes.
+    /// It retransmits every second until all backups acknowledge. Backups ignore stale writes.
     Numbered,
 }
 
@@ -28,24 +29,24 @@ pub struct AlsbergDay(pub Version);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
     value: u64,
-    /// Writes with the backups that have not answered, one bit for each.
+    /// The pending writes, each with the bit set of backups that have not acknowledged it.
     outstanding: OrderedMap<u64, u8>,
-    /// What the client did here.
+    /// The client's operations on this node.
     history: Vec<Operation>,
 }
 
-/// What the nodes of [`AlsbergDay`] say.
+/// The messages of [`AlsbergDay`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
     /// The client writes a value.
     Write(u64),
     /// The client reads.
     Read,
-    /// The primary tells a backup of a write. The second value says whether it does so again.
+    /// The primary replicates a write to a backup. The flag marks a retransmission.
     Collaborate(u64, bool),
-    /// The backup has it.
+    /// The backup acknowledges a write, and echoes the flag.
     Acknowledge(u64, bool),
-    /// It is time to tell backups again.
+    /// The retransmission timer.
     Retry,
 }
 
@@ -71,7 +72,7 @@ impl Machine for AlsbergDay {
             };
             retries.for_each(|second| out.after(after(1_000 * second), Message::Retry));
         }
-        // The client goes to the primary, and then to the last backup.
+        // The client reads from the primary, and then from the last backup.
         if out.me() != 1 {
             out.after(after(4_200 + 100 * out.me() as u64), Message::Read);
         }

@@ -7,42 +7,42 @@ use crate::explore::{Machine, Nodes, Output};
 /// How a message spreads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The sender sends it to everybody, once.
+    /// Direct mail: the sender sends it to every node, once.
     Direct,
-    /// The sender repeats it until everybody has acknowledged it.
+    /// The sender retransmits it until every node has acknowledged it.
     Acknowledged,
-    /// Each node that learns it sends it to the next two nodes, once.
+    /// Rumor mongering: each node that first receives it forwards it to the next two nodes.
     Rumor,
-    /// Each node compares its state with that of the next node, again and again.
+    /// Each node periodically compares its state with that of the next node.
     AntiEntropy,
 }
 
-/// Node 0 has a message for all of four nodes.
+/// Node 0 broadcasts one message in a cluster of four nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct Mail(pub Kind);
 
 /// A node of [`Mail`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
-    has_it: bool,
-    /// The nodes that have acknowledged it, one bit for each.
+    has_message: bool,
+    /// The bit set of nodes that have acknowledged the message.
     acknowledged: u8,
 }
 
-/// What the nodes of [`Mail`] say.
+/// The messages of [`Mail`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
     /// The message itself.
     News,
-    /// The receiver has it.
+    /// Acknowledges the message.
     Acknowledge,
-    /// The sender has it or not, and wants to know the same of the receiver.
+    /// An anti-entropy request, with whether its sender has the message.
     Compare(bool),
-    /// It is time to send something again.
+    /// The retransmission or anti-entropy timer.
     Tick,
 }
 
-/// How often nodes compare their states.
+/// The number of anti-entropy rounds.
 const ROUNDS: u64 = 6;
 
 impl Machine for Mail {
@@ -73,7 +73,7 @@ impl Machine for Mail {
     ) {
         match message {
             Message::News => {
-                if !node.has_it {
+                if !node.has_message {
                     self.learn(node, out);
                 }
                 if self.0 == Kind::Acknowledged {
@@ -81,19 +81,19 @@ impl Machine for Mail {
                 }
             }
             Message::Acknowledge => node.acknowledged |= 1 << from,
-            Message::Compare(true) => node.has_it = true,
-            Message::Compare(false) if node.has_it => out.send(from, Message::News),
+            Message::Compare(true) => node.has_message = true,
+            Message::Compare(false) if node.has_message => out.send(from, Message::News),
             Message::Compare(false) => {}
             Message::Tick if self.0 == Kind::AntiEntropy => {
-                out.send((out.me() + 1) % 4, Message::Compare(node.has_it));
+                out.send((out.me() + 1) % 4, Message::Compare(node.has_message));
             }
             Message::Tick => send_to_missing(node, out),
         }
     }
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
-        let somebody = nodes.up().any(|(_, node)| node.has_it);
-        match nodes.up().find(|(_, node)| !node.has_it) {
+        let somebody = nodes.up().any(|(_, node)| node.has_message);
+        match nodes.up().find(|(_, node)| !node.has_message) {
             Some((node, _)) if somebody => Err(format!("n{node} misses what others have")),
             _ => Ok(()),
         }
@@ -102,7 +102,7 @@ impl Machine for Mail {
 
 impl Mail {
     fn learn(self, node: &mut Node, out: &mut Output<Message>) {
-        node.has_it = true;
+        node.has_message = true;
         let me = out.me();
         match self.0 {
             Kind::Direct if me == 0 => out.send_all([1, 2, 3], Message::News),

@@ -1,11 +1,11 @@
-//! Small protocols with known faults, as templates for your own.
+//! Small protocols with known bugs, as templates for your own.
 //!
-//! | protocol | a run that breaks its promise needs |
+//! | Protocol | Faults in the smallest counterexample |
 //! |---|---|
 //! | [`TwoPhaseCommit`] | one lost message, or a late one if late votes count |
 //! | [`TerminationProtocol`] | four lost messages |
 //! | [`ThreePhaseCommit`] | two lost messages, or one late one |
-//! | [`AlsbergDay`] in three versions, and one without the faults | one lost message |
+//! | [`AlsbergDay`], three buggy versions (a fourth is correct) | one lost message |
 //! | [`Mail`] of four kinds (Demers et al. 1987) | one or two faults |
 //! | [`ReplicatedLog`] with and without votes | a lost message and a crash |
 
@@ -32,20 +32,20 @@ use super::{Explored, Fault, Machine, Order, Scope, explore};
 pub struct Example {
     /// The name of the protocol.
     pub name: &'static str,
-    /// How many faults a run needs to break a promise; `None` if three are not enough.
+    /// The minimum number of faults in a counterexample, or `None` if three are not enough.
     pub faults: Option<usize>,
-    /// How many runs Filibuster, the model checker of Partisan, needed to find one.
+    /// How many runs Filibuster, the model checker of Erlang's Partisan, needed to find one.
     pub filibuster_runs: Option<u32>,
     explore: fn(usize) -> Explored,
 }
 
 impl Example {
-    /// Explores all runs with no fault, then all with up to one, and so on up to `most`. Stops when a
-    /// run breaks a promise, so that it has the fewest faults.
+    /// Explores with a fault budget of 0, then 1, and so on up to `max_faults`. Stops at the first
+    /// counterexample, which therefore has the fewest faults.
     #[must_use]
-    pub fn explore(&self, most: usize) -> Explored {
+    pub fn explore(&self, max_faults: usize) -> Explored {
         let mut total = Explored::default();
-        for faults in 0..=most {
+        for faults in 0..=max_faults {
             let explored = (self.explore)(faults);
             let states = total.states;
             let seconds = total.seconds;
@@ -60,7 +60,7 @@ impl Example {
     }
 }
 
-fn losing<M: Machine>(machine: &M, faults: usize) -> Explored {
+fn with_losses<M: Machine>(machine: &M, faults: usize) -> Explored {
     with_faults(machine, faults, &[Fault::Loss])
 }
 
@@ -83,33 +83,33 @@ pub fn examples() -> Vec<Example> {
         explore(&ThreePhaseCommit, &Scope { faults, kinds, order: Order::Any, ..Scope::default() })
     };
     vec![
-        checked("two-phase commit", 1, 8, |faults| losing(&TwoPhaseCommit::default(), faults)),
+        checked("two-phase commit", 1, 8, |faults| with_losses(&TwoPhaseCommit::default(), faults)),
         example("two-phase commit that repeats its decision", None, |faults| {
-            losing(&TwoPhaseCommit { repeats: true, ..TwoPhaseCommit::default() }, faults)
+            with_losses(&TwoPhaseCommit { repeats: true, ..TwoPhaseCommit::default() }, faults)
         }),
         example("two-phase commit that counts late votes", Some(1), |faults| {
             let two_phase = TwoPhaseCommit { counts_late_votes: true, repeats: false };
             with_faults(&two_phase, faults, &[Fault::Delay])
         }),
-        checked("termination protocol", 4, 12, |faults| losing(&TerminationProtocol, faults)),
-        checked("three-phase commit", 2, 26, |faults| losing(&ThreePhaseCommit, faults)),
+        checked("termination protocol", 4, 12, |faults| with_losses(&TerminationProtocol, faults)),
+        checked("three-phase commit", 2, 26, |faults| with_losses(&ThreePhaseCommit, faults)),
         example("three-phase commit, late messages", Some(1), late),
-        example("Alsberg-Day", Some(1), |faults| losing(&AlsbergDay(Version::Plain), faults)),
+        example("Alsberg-Day", Some(1), |faults| with_losses(&AlsbergDay(Version::Plain), faults)),
         example("Alsberg-Day with one retry", Some(1), |faults| {
-            losing(&AlsbergDay(Version::OneRetry), faults)
+            with_losses(&AlsbergDay(Version::OneRetry), faults)
         }),
         example("Alsberg-Day with retries that go on", Some(1), |faults| {
-            losing(&AlsbergDay(Version::EndlessRetries), faults)
+            with_losses(&AlsbergDay(Version::EndlessRetries), faults)
         }),
         example("Alsberg-Day with numbered writes", None, |faults| {
-            losing(&AlsbergDay(Version::Numbered), faults)
+            with_losses(&AlsbergDay(Version::Numbered), faults)
         }),
-        example("direct mail", Some(1), |faults| losing(&Mail(Kind::Direct), faults)),
+        example("direct mail", Some(1), |faults| with_losses(&Mail(Kind::Direct), faults)),
         example("acknowledged direct mail", Some(2), |faults| {
             with_faults(&Mail(Kind::Acknowledged), faults, &[Fault::Loss, Fault::Crash])
         }),
-        example("rumor mongering", Some(2), |faults| losing(&Mail(Kind::Rumor), faults)),
-        example("anti-entropy", None, |faults| losing(&Mail(Kind::AntiEntropy), faults)),
+        example("rumor mongering", Some(2), |faults| with_losses(&Mail(Kind::Rumor), faults)),
+        example("anti-entropy", None, |faults| with_losses(&Mail(Kind::AntiEntropy), faults)),
         example("replicated log without votes", Some(2), |faults| {
             with_faults(&ReplicatedLog { votes: false }, faults, &[Fault::Loss, Fault::Crash])
         }),
@@ -119,8 +119,8 @@ pub fn examples() -> Vec<Example> {
     ]
 }
 
-/// What a commit protocol promises: all nodes have the value, or none has it, as the client was told.
-fn atomic(answer: Option<bool>, has_value: &[bool]) -> Result<(), String> {
+/// Checks atomicity: all nodes commit or none does, in agreement with the reply to the client.
+fn check_atomicity(answer: Option<bool>, has_value: &[bool]) -> Result<(), String> {
     match answer {
         Some(true) if has_value.contains(&false) => {
             Err(format!("the client was told that all have the value, but {has_value:?}"))

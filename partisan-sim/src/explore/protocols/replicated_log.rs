@@ -4,10 +4,10 @@ use partisan_proto::Duration;
 
 use crate::explore::{Machine, Nodes, Output};
 
-/// Node 0 leads three nodes and appends one entry. Node 1 takes over when it hears no answer.
+/// Node 0 leads three nodes and appends one entry. Node 1 takes over if its ping gets no reply.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicatedLog {
-    /// Whether the new leader first asks the others for their logs. Otherwise its own counts.
+    /// Whether the new leader first collects the logs of the others. Otherwise it imposes its own.
     pub votes: bool,
 }
 
@@ -15,32 +15,32 @@ pub struct ReplicatedLog {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
     log: Vec<u8>,
-    /// Whether a client was told that the entry is stored for good.
-    promised: bool,
-    /// Whether the node has heard of the leader, or leads.
-    is_calm: bool,
+    /// Whether the entry was acknowledged to a client as committed.
+    is_committed: bool,
+    /// Whether the node has received a pong from the leader, or is the leader.
+    has_leader: bool,
 }
 
-/// What the nodes of [`ReplicatedLog`] say.
+/// The messages of [`ReplicatedLog`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
     /// The leader has a new entry.
     Append(u8),
-    /// It is stored.
+    /// A follower acknowledges the entry.
     Stored,
-    /// It is time to look for the leader.
+    /// The timer for checking the leader's liveness.
     Look,
-    /// Does the leader live?
+    /// A liveness probe to the leader.
     Ping,
-    /// It does.
+    /// The leader's reply to a ping.
     Pong,
-    /// It is time to take over.
+    /// The failover timer.
     TakeOver,
-    /// The new leader asks for a log.
+    /// The new leader requests a node's log.
     Ask,
     /// The log of a node.
     Log(Vec<u8>),
-    /// The new leader says which log counts.
+    /// The new leader replaces the receiver's log with this one.
     Follow(Vec<u8>),
 }
 
@@ -77,19 +77,19 @@ impl Machine for ReplicatedLog {
                 node.log.push(entry);
                 out.send(from, Message::Stored);
             }
-            // With the leader itself, these are two of three.
-            Message::Stored => node.promised = true,
+            // The leader and one follower are a majority of three.
+            Message::Stored => node.is_committed = true,
             Message::Look => {
                 out.send(0, Message::Ping);
                 out.after(Duration::from_secs(1), Message::TakeOver);
             }
             Message::Ping => out.send(from, Message::Pong),
-            Message::Pong => node.is_calm = true,
-            Message::TakeOver if node.is_calm => {}
+            Message::Pong => node.has_leader = true,
+            Message::TakeOver if node.has_leader => {}
             Message::TakeOver if self.votes => out.send_all([0, 2], Message::Ask),
             Message::TakeOver => lead(node, out),
             Message::Ask => out.send(from, Message::Log(node.log.clone())),
-            Message::Log(log) if !node.is_calm => {
+            Message::Log(log) if !node.has_leader => {
                 if log.len() > node.log.len() {
                     node.log = log;
                 }
@@ -100,19 +100,19 @@ impl Machine for ReplicatedLog {
         }
     }
 
-    /// A node that returns finds its log.
+    /// The log is persistent, so a restart changes nothing.
     fn on_restart(&self, _: &mut Node, _: &mut Output<Message>) {}
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
-        let has_it = nodes.all().filter(|(_, node)| node.log.contains(&1)).count();
-        if nodes.get(0).promised && has_it < 2 {
-            return Err(format!("the entry is promised, but only {has_it} of 3 nodes have it"));
+        let copies = nodes.all().filter(|(_, node)| node.log.contains(&1)).count();
+        if nodes.get(0).is_committed && copies < 2 {
+            return Err(format!("the entry is promised, but only {copies} of 3 nodes have it"));
         }
         Ok(())
     }
 }
 
 fn lead(node: &mut Node, out: &mut Output<Message>) {
-    node.is_calm = true;
+    node.has_leader = true;
     out.send_all([0, 2], Message::Follow(node.log.clone()));
 }

@@ -1,26 +1,26 @@
-//! Two-phase commit whose participants ask each other when they hear no decision: the cooperative
-//! termination protocol (Bernstein, Hadzilacos and Goodman 1987), as Partisan's tests have it.
+//! Two-phase commit with the cooperative termination protocol (Bernstein, Hadzilacos and Goodman
+//! 1987), as in the tests of Erlang's Partisan.
 
 use partisan_proto::Duration;
 use partisan_proto::types::ordered::OrderedSet;
 
-use super::atomic;
+use super::check_atomicity;
 use crate::explore::{Machine, Nodes, Output};
 
-/// Node 0 asks three others whether they can take a value. A node that hears no decision asks all
-/// others, once.
+/// Node 0 coordinates three participants. A participant that times out without a decision requests
+/// it from all other nodes, once.
 #[derive(Clone, Copy, Debug)]
 pub struct TerminationProtocol;
 
 /// A node of [`TerminationProtocol`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
-    /// What the node knows of the decision.
+    /// The decision, if this node knows it: `true` to commit.
     decision: Option<bool>,
     prepared: OrderedSet<usize>,
 }
 
-/// What the nodes of [`TerminationProtocol`] say.
+/// The messages of [`TerminationProtocol`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "the names are those of the book")]
 pub enum Message {
@@ -41,7 +41,7 @@ impl Machine for TerminationProtocol {
 
     fn start(&self, out: &mut Output<Message>) -> Node {
         if out.me() == 0 {
-            tell_others(Message::Prepare, out);
+            send_to_others(Message::Prepare, out);
             out.after(Duration::from_secs(1), Message::Timeout);
         }
         Node::default()
@@ -63,7 +63,7 @@ impl Machine for TerminationProtocol {
                 node.prepared.insert(from);
                 if node.prepared.len() == 3 && node.decision.is_none() {
                     node.decision = Some(true);
-                    tell_others(Message::Decision(true), out);
+                    send_to_others(Message::Decision(true), out);
                 }
             }
             Message::Decision(decision) => node.decision = Some(decision),
@@ -75,19 +75,19 @@ impl Machine for TerminationProtocol {
             Message::Timeout if node.decision.is_some() => {}
             Message::Timeout if out.me() == 0 => {
                 node.decision = Some(false);
-                tell_others(Message::Decision(false), out);
+                send_to_others(Message::Decision(false), out);
             }
-            Message::Timeout => tell_others(Message::DecisionRequest, out),
+            Message::Timeout => send_to_others(Message::DecisionRequest, out),
         }
     }
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
         let has_value = nodes.all().map(|(_, node)| node.decision == Some(true));
-        atomic(nodes.get(0).decision, &has_value.collect::<Vec<_>>())
+        check_atomicity(nodes.get(0).decision, &has_value.collect::<Vec<_>>())
     }
 }
 
-fn tell_others(message: Message, out: &mut Output<Message>) {
+fn send_to_others(message: Message, out: &mut Output<Message>) {
     let me = out.me();
     out.send_all((0..4).filter(|other| *other != me), message);
 }

@@ -1,17 +1,17 @@
-//! Three-phase commit (Skeen 1981), as Partisan's tests have it.
+//! Three-phase commit (Skeen 1981), as in the tests of Erlang's Partisan.
 
 use partisan_proto::Duration;
 use partisan_proto::types::ordered::OrderedSet;
 
-use super::atomic;
+use super::check_atomicity;
 use crate::explore::{Machine, Nodes, Output};
 
-/// Node 0 asks three others whether they can take a value, tells them that all can, and then to take
-/// it. A node that hears nothing more takes the value if it knows that all can.
+/// Node 0 takes three participants through prepare, precommit and commit. A participant that times
+/// out commits if it has precommitted, and aborts otherwise.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreePhaseCommit;
 
-/// How far a node of [`ThreePhaseCommit`] is.
+/// The protocol phase of a node of [`ThreePhaseCommit`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Stage {
     #[default]
@@ -26,13 +26,13 @@ enum Stage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Node {
     stage: Stage,
-    /// The nodes that have answered in this phase.
+    /// The participants that have replied in this phase.
     answers: OrderedSet<usize>,
-    /// What the client was told.
+    /// The outcome that was reported to the client.
     answer: Option<bool>,
 }
 
-/// What the nodes of [`ThreePhaseCommit`] say.
+/// The messages of [`ThreePhaseCommit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "the names are those of the paper")]
 pub enum Message {
@@ -110,6 +110,6 @@ impl Machine for ThreePhaseCommit {
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
         let has_value: Vec<_> = nodes.all().map(|(_, one)| one.stage == Stage::Committed).collect();
-        atomic(nodes.get(0).answer, &has_value)
+        check_atomicity(nodes.get(0).answer, &has_value)
     }
 }

@@ -1,17 +1,17 @@
-//! Two-phase commit (Lampson and Sturgis 1979), as Partisan's tests have it.
+//! Two-phase commit (Lampson and Sturgis 1979), as in the tests of Erlang's Partisan.
 
 use partisan_proto::Duration;
 use partisan_proto::types::ordered::OrderedSet;
 
-use super::atomic;
+use super::check_atomicity;
 use crate::explore::{Machine, Nodes, Output};
 
-/// Node 0 asks three others whether they can take a value, and then tells them its decision.
+/// Node 0, the coordinator, collects the votes of three participants and sends them its decision.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TwoPhaseCommit {
-    /// Whether node 0 repeats its decision until everybody has acknowledged it.
+    /// Whether node 0 retransmits its decision until all participants have acknowledged it.
     pub repeats: bool,
-    /// Whether node 0 also counts votes that arrive after it has decided, as Partisan's version does.
+    /// Whether node 0 counts votes that arrive after it has decided, as the Erlang version does.
     pub counts_late_votes: bool,
 }
 
@@ -21,11 +21,11 @@ pub struct Node {
     has_value: bool,
     prepared: OrderedSet<usize>,
     acknowledged: OrderedSet<usize>,
-    /// What the client was told.
+    /// The outcome that was reported to the client.
     answer: Option<bool>,
 }
 
-/// What the nodes of [`TwoPhaseCommit`] say.
+/// The messages of [`TwoPhaseCommit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs, reason = "the names are those of the paper")]
 pub enum Message {
@@ -89,12 +89,12 @@ impl Machine for TwoPhaseCommit {
 
     fn check_end(&self, nodes: &Nodes<'_, Node>) -> Result<(), String> {
         let has_value: Vec<_> = nodes.all().map(|(_, node)| node.has_value).collect();
-        atomic(nodes.get(0).answer, &has_value)
+        check_atomicity(nodes.get(0).answer, &has_value)
     }
 }
 
 impl TwoPhaseCommit {
-    /// Tells the decision to all who have not acknowledged it.
+    /// Sends the decision to all participants that have not acknowledged it.
     fn decide(self, node: &mut Node, commit: bool, out: &mut Output<Message>) {
         node.answer.get_or_insert(commit);
         let missing = OTHERS.into_iter().filter(|other| !node.acknowledged.contains(other));

@@ -10,14 +10,14 @@ use partisan_proto::wire::{self, ControlMessage, Frame, PlumtreeMessage};
 use crate::network::rules::Verdict;
 use crate::world::World;
 
-/// What a frame is for.
+/// The purpose of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Handshakes,
     Overlay,
     Broadcasts,
     Announcements,
-    /// Heartbeats, grafts, prunes and comparisons of caches.
+    /// Plumtree heartbeats, grafts, prunes and anti-entropy.
     Trees,
     /// Messages of group servers to their peers.
     Groups,
@@ -30,7 +30,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// `None` for the frames of keep-alive.
+    /// Classifies a frame. Returns `None` for pings and pongs, which are not counted.
     fn of(frame: &Frame) -> Option<Self> {
         Some(match frame {
             Frame::Control(message) => match message {
@@ -101,11 +101,11 @@ impl Traffic {
     }
 }
 
-/// Sees every frame of a world.
+/// Observes and counts every frame in a world.
 #[derive(Debug)]
 pub(super) struct Meter {
     traffic: Rc<RefCell<Traffic>>,
-    /// If there is one, only the frames from and to this node count.
+    /// If set, only the frames from and to this node are counted.
     pub(super) node: Rc<Cell<Option<usize>>>,
 }
 
@@ -128,7 +128,7 @@ impl Meter {
         Self { traffic, node }
     }
 
-    /// The traffic since the last call.
+    /// Returns the traffic since the last call, and resets the counts.
     pub(super) fn take(&self) -> Traffic {
         self.traffic.take()
     }

@@ -1,8 +1,8 @@
-//! What groups, presence and topics cost: the frames of the whole cluster for one event.
+//! The message cost of groups, presence and topics: how many frames one event causes cluster-wide.
 //!
-//! This is not from a paper. Each node runs the real servers and one process. That process is a member
-//! of a group with a value, and subscribes to a topic of all nodes and to one of its own. An event lasts
-//! until the broadcast trees are at rest again. Pings are left out, and so is the mean traffic at rest.
+//! This is not from a paper. Each node runs the real servers and one process, which joins a group
+//! with a value, and subscribes to a shared topic and to a topic of its own. An event is measured
+//! until the broadcast trees are idle again. Pings and the mean background traffic are excluded.
 
 mod meter;
 mod users;
@@ -19,14 +19,14 @@ use crate::run::workload::Bootstrap;
 /// Each frame takes 1 to 5 ms.
 const LATENCY: Latency = Latency::Uniform(1_000_000, 5_000_000);
 /// The time between the joins of two nodes, and between the starts of their services.
-const PAUSE: Duration = Duration::from_millis(50);
-/// The period of the traffic at rest. Each measurement lasts a multiple of it.
+const START_INTERVAL: Duration = Duration::from_millis(50);
+/// The period of the background traffic. Each measurement lasts a multiple of it.
 const PERIOD: Duration = Duration::from_secs(10);
 /// An event lasts at most this many periods.
-const PERIODS_MAX: u32 = 30;
-/// The number of nodes that subscribe to the topic of few.
-const FEW: usize = 5;
-/// Frames are sums of fractions, so a cost that equals its aim may come out slightly above it.
+const MAX_PERIODS: u32 = 30;
+/// The number of nodes that subscribe to the topic `few`.
+const FEW_SUBSCRIBERS: usize = 5;
+/// The tolerance for floating-point error when a cost is compared with its target.
 const ROUNDING_ERROR: f64 = 1e-9;
 
 /// One measurement of all events.
@@ -47,24 +47,26 @@ pub struct Costs {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Cost {
-    /// What happens.
+    /// A description of the event.
     pub event: &'static str,
-    /// What the figures are multiples of: `n` for the nodes of the cluster, `k` for those with a subscriber.
+    /// The unit of the figures: `n` means per node of the cluster, and `k` per node with a
+    /// subscriber.
     pub unit: &'static str,
     /// The frames of all nodes.
     pub frames: f64,
     /// Their bytes.
     pub bytes: f64,
-    /// The most frames that the event should cost, if there is an aim.
+    /// The target: the maximum number of frames that the event should cost, if there is one.
+    #[doc(alias = "target")]
     pub aim: Option<f64>,
     /// The frames by kind, the most frequent first.
     pub kinds: Vec<(&'static str, f64)>,
-    /// Whether each node has the right members and values afterward, and all publications have arrived.
+    /// Whether afterward each node has the right members and values, and all publications arrived.
     pub is_complete: bool,
 }
 
 impl Cost {
-    /// Whether the event had its effect, within its aim.
+    /// Whether the event took effect, and its cost met the target.
     #[must_use]
     pub fn is_met(&self) -> bool {
         self.is_complete && self.aim.is_none_or(|aim| self.frames <= aim + ROUNDING_ERROR)
@@ -73,7 +75,7 @@ impl Cost {
 
 impl Costs {
     /// The smallest cluster that has a node for each role.
-    pub const NODES_MIN: usize = 2 * FEW + 2;
+    pub const NODES_MIN: usize = 2 * FEW_SUBSCRIBERS + 2;
 
     /// A measurement with topics and seed 1.
     #[must_use]
@@ -81,7 +83,7 @@ impl Costs {
         Self { seed: 1, nodes, config, has_topics: true }
     }
 
-    /// Forms a cluster, and lets the events happen in it one after the other.
+    /// Forms a cluster, and measures each event in it in turn.
     ///
     /// # Panics
     /// If there are fewer than [`Costs::NODES_MIN`] nodes.
@@ -94,14 +96,14 @@ impl Costs {
         let actor = nodes / 2;
         run.event("all nodes start the services, for each node", ("n", nodes * nodes), 30, |run| {
             for node in 0..nodes {
-                run.users.start(&mut run.lab.world, node, node < FEW);
-                run.lab.run_for(PAUSE);
+                run.users.start(&mut run.lab.world, node, node < FEW_SUBSCRIBERS);
+                run.lab.run_for(START_INTERVAL);
             }
         });
-        // Newcomers would get the broadcasts of the start from the caches.
+        // Wait for the caches to expire, or a joining node would fetch the startup broadcasts.
         run.lab.run_for(self.config.broadcast.cache.age);
-        run.rest();
-        run.add("10 s at rest", each, None, &run.rest.times(1.0));
+        run.measure_background();
+        run.add("10 s at rest", each, None, &run.background.times(1.0));
         if self.has_topics {
             run.topics(actor);
         }
@@ -124,9 +126,9 @@ struct Run {
     lab: Lab,
     meter: Meter,
     users: Users,
-    /// The traffic of one period at rest.
-    rest: Traffic,
-    /// Whether the frames of a kind count.
+    /// The background traffic of one idle period.
+    background: Traffic,
+    /// Selects the kinds of frames to count.
     counts: fn(Kind) -> bool,
     costs: Vec<Cost>,
 }
@@ -135,7 +137,7 @@ impl Run {
     fn new(Costs { seed, nodes, config, has_topics }: &Costs) -> Self {
         let mut lab = Lab::new(*seed, *nodes, config.clone(), LATENCY, PERIOD);
         lab.world.hasten_processes();
-        lab.join(Bootstrap::Random, PAUSE);
+        lab.join(Bootstrap::Random, START_INTERVAL);
         lab.cycles(2);
         let meter = Meter::attach(&mut lab.world);
         let users = Users::new(*has_topics);
@@ -143,21 +145,22 @@ impl Run {
             lab,
             meter,
             users,
-            rest: Traffic::default(),
+            background: Traffic::default(),
             counts: |_| true,
             costs: Vec::new(),
         };
-        run.rest();
+        run.measure_background();
         run
     }
 
-    fn rest(&mut self) {
+    fn measure_background(&mut self) {
         self.meter.take();
         self.lab.cycles(3);
-        self.rest = self.meter.take().times(1.0 / 3.0);
+        self.background = self.meter.take().times(1.0 / 3.0);
     }
 
-    /// The events of topics. They cost less than the traffic at rest varies, so its kinds are ignored.
+    /// Measures the topic events. They cost less than the variation in the background traffic, so
+    /// overlay and group frames are ignored.
     fn topics(&mut self, actor: usize) {
         let nodes = self.lab.world.hosts().len();
         self.counts = |kind| !matches!(kind, Kind::Overlay | Kind::Groups);
@@ -167,22 +170,27 @@ impl Run {
         self.event("a publication to all, with its tallies", ("n", nodes), None, |run| {
             run.users.publish(&mut run.lab.world, actor, "all", nodes);
         });
-        // So few frames would vanish in the traffic of the other nodes.
+        // Count only the publisher's frames, because so few would be lost in the noise of the rest.
         self.counts = |kind| matches!(kind, Kind::Topics | Kind::TopicsRelayed);
         self.meter.node.set(Some(actor));
-        let rest = std::mem::take(&mut self.rest);
+        let background = std::mem::take(&mut self.background);
         let aim = (!self.lab.world.config().manager.is_full_mesh()).then_some(3);
-        self.event("a publication to k nodes, on open sessions", ("k", FEW), aim, |run| {
-            run.users.publish(&mut run.lab.world, actor, "few", FEW);
-            run.lab.run_for(PERIOD / 2);
-            run.meter.take();
-            run.users.publish(&mut run.lab.world, actor, "few", FEW);
-        });
+        self.event(
+            "a publication to k nodes, on open sessions",
+            ("k", FEW_SUBSCRIBERS),
+            aim,
+            |run| {
+                run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
+                run.lab.run_for(PERIOD / 2);
+                run.meter.take();
+                run.users.publish(&mut run.lab.world, actor, "few", FEW_SUBSCRIBERS);
+            },
+        );
         self.meter.node.set(None);
-        (self.rest, self.counts) = (rest, |_| true);
+        (self.background, self.counts) = (background, |_| true);
     }
 
-    /// Measures what `cause` does, until a period passes without a frame of the broadcast trees.
+    /// Measures the traffic that `cause` triggers, until a period passes without broadcast traffic.
     fn event(
         &mut self,
         event: &'static str,
@@ -201,11 +209,11 @@ impl Run {
             periods += 1;
             let last = self.meter.take();
             traffic.add(&last);
-            if !last.has_broadcasts() || periods >= PERIODS_MAX {
+            if !last.has_broadcasts() || periods >= MAX_PERIODS {
                 break;
             }
         }
-        traffic.add(&self.rest.times(-f64::from(periods)));
+        traffic.add(&self.background.times(-f64::from(periods)));
         self.add(event, unit, aim.into(), &traffic);
     }
 

@@ -14,7 +14,7 @@ use partisan_proto::{ChannelId, Duration, ProcessId, ProcessName};
 
 use crate::world::World;
 
-/// The processes, and what they must have got.
+/// The user processes, and what they are expected to receive.
 #[derive(Debug)]
 pub(super) struct Users {
     has_topics: bool,
@@ -30,8 +30,8 @@ impl Users {
         Self { has_topics, all: OrderedMap::new(), expected: 0, arrived: Arc::default() }
     }
 
-    /// Starts the services of a node and its process, which subscribes to one topic after the other.
-    pub(super) fn start(&mut self, world: &mut World, node: usize, is_of_few: bool) {
+    /// Starts a node's services and its process, which subscribes to its topics one at a time.
+    pub(super) fn start(&mut self, world: &mut World, node: usize, subscribes_to_few: bool) {
         for service in
             [Service::Groups].into_iter().chain(self.has_topics.then_some(Service::Topics))
         {
@@ -42,7 +42,7 @@ impl Users {
         self.all.insert(node, (process, value("online")));
         self.set_value(world, node, "online");
         if self.has_topics {
-            let few = is_of_few.then(|| topic("few"));
+            let few = subscribes_to_few.then(|| topic("few"));
             let topics = few.into_iter().chain([topic(&format!("own{node}")), topic("all")]);
             subscribe(world, (node, process), topics.collect());
         }
@@ -92,7 +92,7 @@ impl Users {
     }
 }
 
-/// Counts the publications that it gets.
+/// A subscriber that counts the publications it receives.
 #[derive(Debug)]
 struct Reader(Arc<AtomicUsize>);
 
@@ -106,7 +106,7 @@ impl Actor for Reader {
     }
 }
 
-/// Subscribes to the last topic, and to the others after each answer.
+/// Subscribes to the topics from last to first, waiting for each reply before the next request.
 fn subscribe(world: &mut World, (node, process): (usize, ProcessId), mut topics: Vec<TopicName>) {
     let Some(topic) = topics.pop() else { return };
     let call = TopicCall::Subscribe(topic, process, WhenFull::Miss);

@@ -1,4 +1,4 @@
-//! Pairs each reply with its request, which says what the reply means.
+//! Matches each reply with its request, because the request determines how to decode the reply.
 
 use std::time::Duration;
 
@@ -14,20 +14,20 @@ use super::processes::Receiver;
 use super::{Content, Recording};
 use crate::picture::sequence::Tone;
 
-/// The most requests without a reply that are remembered. Beyond that the older half is forgotten.
-const MAX_OPEN: usize = 1 << 14;
-/// How many bytes of a request are remembered.
-const MAX_REQUEST: usize = 512;
+/// The maximum number of pending calls to track. Beyond that, the older half is evicted.
+const MAX_PENDING: usize = 1 << 14;
+/// The maximum number of bytes that are stored of each request.
+const MAX_REQUEST_BYTES: usize = 512;
 
-/// The requests without a reply. A reply may come after its call has timed out.
+/// The calls that have no reply yet. A reply may still arrive after its call has timed out.
 #[derive(Debug, Default)]
-pub(super) struct OpenCalls {
-    open: OrderedMap<ReplyTo, OpenCall>,
+pub(super) struct PendingCalls {
+    open: OrderedMap<ReplyTo, PendingCall>,
     count: usize,
 }
 
 #[derive(Debug)]
-struct OpenCall {
+struct PendingCall {
     number: usize,
     node: NodeId,
     server: Receiver,
@@ -35,7 +35,7 @@ struct OpenCall {
     is_library: bool,
 }
 
-impl OpenCalls {
+impl PendingCalls {
     pub(super) fn on_request(
         &mut self,
         call: ReplyTo,
@@ -44,11 +44,12 @@ impl OpenCalls {
     ) -> Vec<Content> {
         let contents = server.contents(Payload::Request(request));
         let is_library = contents.iter().all(|content| content.tone == Tone::Library);
-        let request = request[..request.len().min(MAX_REQUEST)].to_vec();
+        let request = request[..request.len().min(MAX_REQUEST_BYTES)].to_vec();
         self.count += 1;
-        self.open.insert(call, OpenCall { number: self.count, node, server, request, is_library });
-        if self.open.len() > MAX_OPEN {
-            self.open.retain(|_, call| self.count - call.number < MAX_OPEN / 2);
+        self.open
+            .insert(call, PendingCall { number: self.count, node, server, request, is_library });
+        if self.open.len() > MAX_PENDING {
+            self.open.retain(|_, call| self.count - call.number < MAX_PENDING / 2);
         }
         contents
     }
@@ -69,7 +70,7 @@ impl OpenCalls {
                 Content::words(Tone::Error, format!("call {} fails: {failure}", server.name))
             }
         };
-        vec![content.of_library_if(is_library)]
+        vec![content.mark_library_if(is_library)]
     }
 }
 
@@ -86,7 +87,7 @@ impl Recording {
         self.add_local(at, *call, contents);
     }
 
-    /// Records the end of a call, unless a frame has told it.
+    /// Records the outcome of a call, unless it was already recorded from a reply frame.
     pub(super) fn on_outcome(
         &mut self,
         at: Duration,
@@ -109,7 +110,7 @@ impl Recording {
                 };
                 vec![
                     Content::words(Tone::Error, format!("{call} fails: {error}"))
-                        .of_library_if(is_library),
+                        .mark_library_if(is_library),
                 ]
             }
         };

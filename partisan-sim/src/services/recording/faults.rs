@@ -1,4 +1,4 @@
-//! Records the starts and ends of nodes, and all faults: those of a sweep and those by hand.
+//! Records node starts and stops, and all faults, whether the sweep or the test injected them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use partisan_proto::NodeId;
 use partisan_proto::types::ordered::{OrderedMap, OrderedSet};
 use partisan_tokio::{Disturbance, NodeActivity};
 
-use super::{Event, Recording, What};
+use super::{Event, EventKind, Recording};
 use crate::picture::sequence::{Condition, Tone};
 
-/// Some links, each from one node to another.
+/// Directed links, as (sender, receiver) pairs.
 pub(in crate::services) type Links = Vec<(NodeId, NodeId)>;
 
 /// What happens to a link.
@@ -23,16 +23,16 @@ pub(in crate::services) enum LinkChange {
     Reset,
 }
 
-/// The faults that last.
+/// The faults that are currently in effect.
 #[derive(Debug, Default)]
-pub(super) struct Troubles {
+pub(super) struct ActiveFaults {
     down: OrderedSet<NodeId>,
     disturbances: OrderedSet<(NodeId, Disturbance)>,
-    /// Follows from the other two.
+    /// The condition of each unhealthy node, derived from `down` and `disturbances`.
     conditions: Arc<OrderedMap<NodeId, Condition>>,
 }
 
-impl Troubles {
+impl ActiveFaults {
     pub(super) fn is_down(&self, node: NodeId) -> bool {
         self.down.contains(&node)
     }
@@ -51,7 +51,7 @@ impl Troubles {
                 _ => all.push((node, Condition::Paused)),
             }
         }
-        // The map keeps the last condition of a node, which is the worst.
+        // The map keeps the last entry for each node, so sorting makes the worst condition win.
         all.sort_unstable();
         self.conditions = Arc::new(all.into_iter().collect());
     }
@@ -62,8 +62,8 @@ impl Recording {
         match activity {
             NodeActivity::Started(incarnation, config) => {
                 self.processes.on_node_started(node, incarnation, config);
-                self.troubles.down.remove(&node);
-                self.troubles.update();
+                self.active_faults.down.remove(&node);
+                self.active_faults.update();
                 self.add_text(at, Some(node), Tone::Change, "starts".into());
             }
             NodeActivity::Stopped(incarnation) if self.processes.is_running(node, incarnation) => {
@@ -72,10 +72,10 @@ impl Recording {
             NodeActivity::LostPower => self.on_down(at, node, Tone::Fault, "loses its power"),
             NodeActivity::Killed => self.on_down(at, node, Tone::Fault, "is killed"),
             NodeActivity::Reset(other) => self.add_link(at, LinkChange::Reset, (node, other)),
-            NodeActivity::Disturbed(it) if self.troubles.disturbances.insert((node, it)) => {
+            NodeActivity::Disturbed(it) if self.active_faults.disturbances.insert((node, it)) => {
                 self.on_disturbance(at, node, it, true);
             }
-            NodeActivity::Healed(it) if self.troubles.disturbances.remove(&(node, it)) => {
+            NodeActivity::Healed(it) if self.active_faults.disturbances.remove(&(node, it)) => {
                 self.on_disturbance(at, node, it, false);
             }
             _ => {}
@@ -83,15 +83,15 @@ impl Recording {
     }
 
     fn on_down(&mut self, at: Duration, node: NodeId, tone: Tone, text: &str) {
-        if self.troubles.down.insert(node) {
-            self.troubles.update();
-            self.processes.on_node_ended(node);
+        if self.active_faults.down.insert(node) {
+            self.active_faults.update();
+            self.processes.on_node_down(node);
             self.add_text(at, Some(node), tone, text.into());
         }
     }
 
     fn on_disturbance(&mut self, at: Duration, node: NodeId, what: Disturbance, is_on: bool) {
-        self.troubles.update();
+        self.active_faults.update();
         let text = match (what, is_on) {
             (Disturbance::Cut(to), true) => return self.add_link(at, LinkChange::Cut, (node, to)),
             (Disturbance::Cut(to), false) => {
@@ -103,7 +103,7 @@ impl Recording {
             (Disturbance::Slow(to), false) => {
                 return self.add_link(at, LinkChange::Fast, (node, to));
             }
-            _ if self.troubles.is_down(node) => return,
+            _ if self.active_faults.is_down(node) => return,
             (Disturbance::ReceiverPause, true) => "does not read its mailboxes",
             (Disturbance::ReceiverPause, false) => "reads its mailboxes again",
             (_, true) => "pauses",
@@ -112,16 +112,16 @@ impl Recording {
         self.add_text(at, Some(node), if is_on { Tone::Fault } else { Tone::Change }, text.into());
     }
 
-    /// Links that change together, as in a partition, are one event.
+    /// Records a link change. Simultaneous changes, as in a partition, merge into one event.
     fn add_link(&mut self, now: Duration, change: LinkChange, link: (NodeId, NodeId)) {
         match self.events.back_mut() {
-            Some(Event { at, what: What::Links(last, links), conditions })
+            Some(Event { at, what: EventKind::Links(last, links), conditions })
                 if (*at, *last) == (now, change) =>
             {
                 links.extend((!links.contains(&link)).then_some(link));
-                *conditions = self.troubles.conditions();
+                *conditions = self.active_faults.conditions();
             }
-            _ => _ = self.add(now, What::Links(change, vec![link])),
+            _ => _ = self.add(now, EventKind::Links(change, vec![link])),
         }
     }
 }

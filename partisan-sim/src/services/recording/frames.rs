@@ -1,4 +1,4 @@
-//! Reads what frames and local messages carry for the application.
+//! Extracts the application-level content of frames and of node-local messages.
 
 use partisan_proto::processes::description::{Meaning, MessageKind, Payload};
 use partisan_proto::types::ReplyTo;
@@ -51,7 +51,8 @@ impl Recording {
         }
     }
 
-    /// What a process of the library sends is the library's, unless it names a topic or a group.
+    /// Reads a message within one node. A message from a library process counts as library
+    /// traffic, unless it names a topic or a group.
     pub(super) fn read_local_message(
         &self,
         node: NodeId,
@@ -63,7 +64,7 @@ impl Recording {
         let is_library = sender.is_some_and(|sender| sender.description.is_library());
         let Receiver { name, description } = self.processes.of_destination(node, to);
         let content = |meaning: &Meaning<'_>| {
-            Content::of(meaning, &name).of_library_if(is_library && meaning.subject.is_none())
+            Content::of(meaning, &name).mark_library_if(is_library && meaning.subject.is_none())
         };
         description.meanings(Payload::Message(payload)).iter().map(content).collect()
     }
@@ -74,10 +75,10 @@ impl Recording {
         meaning.kind = MessageKind::Broadcast;
         let origin = message.id.origin.node;
         let remark = (origin != from).then(|| format!("passed on from {origin}"));
-        Content::of(&meaning, &name).of_library_if(description.is_library()).with_remark(remark)
+        Content::of(&meaning, &name).mark_library_if(description.is_library()).with_remark(remark)
     }
 
-    /// The end of a process concerns the application if a process of the application is told of it.
+    /// Reads a signal. An exit counts as application traffic if an application process receives it.
     fn read_signal(&self, (from, to): (NodeId, NodeId), signal: &ProcessMessage) -> Content {
         let (receiver, words) = match signal {
             ProcessMessage::Down { monitor, reason } => {
@@ -94,12 +95,12 @@ impl Recording {
         };
         let content =
             Content::words(Tone::Message, format!("signal to {}: {words}", receiver.name));
-        content.of_library_if(receiver.description.is_library())
+        content.mark_library_if(receiver.description.is_library())
     }
 }
 
 impl Receiver {
-    /// What a payload for this receiver carries.
+    /// Interprets a payload that is addressed to this receiver.
     pub(super) fn contents(&self, payload: Payload<'_>) -> Vec<Content> {
         let meanings = self.description.meanings(payload);
         meanings.iter().map(|meaning| Content::of(meaning, &self.name)).collect()

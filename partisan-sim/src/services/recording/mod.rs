@@ -1,12 +1,12 @@
-//! Records the last events of a run, in the terms of the application.
+//! Records the last events of a run, in the application's terms.
 //!
-//! A sweep records nothing. It repeats a seed that has failed, and records that run. A recording
-//! only listens: it draws no random number, wakes no task, and decodes no value before the run is
-//! over. So the recorded run is the one that failed.
+//! A sweep does not record its runs. When a seed fails, it replays that seed with recording on.
+//! Recording is passive: it consumes no random numbers, wakes no task, and decodes no value until
+//! the run has finished. The replay is therefore identical to the run that failed.
 //!
-//! Messages between nodes are read from the bytes of the connections. The driver adds what happens
-//! within a node. The core says what a payload means
-//! ([`description`](partisan_proto::processes::description)), so no layout is repeated here.
+//! Messages between nodes are parsed from the bytes on the connections, and the driver reports
+//! node-local activity. The core interprets payloads
+//! ([`description`](partisan_proto::processes::description)), so this module duplicates no format.
 
 mod calls;
 mod connections;
@@ -25,31 +25,31 @@ use partisan_proto::types::ordered::OrderedMap;
 use partisan_proto::wire::Frame;
 use partisan_tokio::{NetworkEvent, NodeActivity, NodeName, SimulatedNetwork};
 
-use self::calls::OpenCalls;
+use self::calls::PendingCalls;
 use self::connections::Connections;
-use self::faults::Troubles;
+use self::faults::ActiveFaults;
 pub(super) use self::faults::{LinkChange, Links};
 use self::processes::Processes;
 pub(super) use self::values::{Content, Types};
 use crate::picture::sequence::{Condition, Tone};
 
-/// The most frames that are kept to compare two runs: the first ones.
-const MAX_COMPARED: usize = 1 << 19;
+/// The maximum number of frames that are stored to compare two runs. Later ones are ignored.
+const MAX_COMPARED_FRAMES: usize = 1 << 19;
 
-/// The most events that are kept, and the most bytes of their values: the last ones.
+/// The limits on stored events and on the bytes of their values. The oldest events are evicted.
 const MAX_EVENTS: usize = 1 << 18;
 const MAX_BYTES: usize = 256 << 20;
 
-/// What a recording keeps.
+/// Selects what a recording stores.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scope {
-    /// Whether it keeps the messages of the library.
+    /// Whether it stores the library's own messages.
     pub(super) has_library: bool,
-    /// Whether it keeps every frame, for [`Recording::first_difference`].
+    /// Whether it stores every frame, for [`Recording::first_difference`].
     pub(super) compares: bool,
 }
 
-/// The recording of a run, if there is one and the run is not over.
+/// A shared handle to the recording. It is empty if the run is not recorded or has finished.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Recorder(Arc<Mutex<Option<Recording>>>);
 
@@ -57,52 +57,52 @@ pub(super) struct Recorder(Arc<Mutex<Option<Recording>>>);
 #[derive(Debug)]
 pub(super) struct Recording {
     scope: Scope,
-    /// In the order of their first starts.
+    /// The nodes, in the order in which they first started.
     pub(super) nodes: Vec<NodeName>,
     pub(super) events: VecDeque<Event>,
     /// How many older events were dropped.
     pub(super) dropped: usize,
-    /// The bytes of the values in `events`.
+    /// The total size of the values in `events`, in bytes.
     bytes: usize,
     pub(super) types: Types,
     /// How many messages have arrived since the last event.
     arrivals: usize,
     processes: Processes,
-    calls: OpenCalls,
+    calls: PendingCalls,
     connections: Connections,
-    troubles: Troubles,
+    active_faults: ActiveFaults,
     frames: Vec<SentFrame>,
 }
 
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) at: Duration,
-    pub(super) what: What,
-    /// The nodes that are not well after the event.
+    pub(super) what: EventKind,
+    /// The nodes that are affected by a fault after the event.
     pub(super) conditions: Arc<OrderedMap<NodeId, Condition>>,
 }
 
 #[derive(Debug)]
-pub(super) enum What {
-    /// Something is sent to one node, or at once to several. A copy within a node has no arrival.
+pub(super) enum EventKind {
+    /// A message to one node, or to several at once. A node-local copy has no arrival.
     Sent { from: NodeId, content: Content, copies: Vec<(NodeId, Option<Arrival>)> },
-    /// Something happens at a node, or in the test.
+    /// An event at a node, or in the test itself if `node` is `None`.
     Happened { node: Option<NodeId>, tone: Tone, text: String },
-    /// Some links change in the same way.
+    /// Several links change in the same way.
     Links(LinkChange, Links),
 }
 
-/// When the receiving node has read a message.
+/// When the receiving node read a message.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Arrival {
     pub(super) at: Duration,
-    /// The number of the last event before it.
+    /// The number of the last event before the arrival.
     pub(super) after: usize,
-    /// How many messages arrived between that event and this one.
+    /// How many other messages arrived between that event and this arrival.
     pub(super) rank: usize,
 }
 
-/// A frame, with enough of it to tell it from any other.
+/// A sent frame, reduced to what is needed to compare it with other frames.
 #[derive(Debug)]
 pub(super) struct SentFrame {
     pub(super) at: Duration,
@@ -112,14 +112,14 @@ pub(super) struct SentFrame {
     hash: u64,
 }
 
-impl What {
-    fn kept_bytes(&self) -> usize {
-        if let Self::Sent { content, .. } = self { content.kept_bytes() } else { 0 }
+impl EventKind {
+    fn stored_bytes(&self) -> usize {
+        if let Self::Sent { content, .. } = self { content.stored_bytes() } else { 0 }
     }
 }
 
 impl Recorder {
-    /// Begins to record.
+    /// Starts recording.
     pub(super) fn begin(&self, network: &SimulatedNetwork, scope: Scope) {
         *self.0.lock().unwrap_or_else(|lock| lock.into_inner()) = Some(Recording::new(scope));
         let one = self.clone();
@@ -130,12 +130,12 @@ impl Recorder {
         });
     }
 
-    /// Uses the recording, if there is one.
+    /// Calls `act` on the recording, if one is in progress.
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut Recording) -> T) -> Option<T> {
         self.0.lock().unwrap_or_else(|lock| lock.into_inner()).as_mut().map(act)
     }
 
-    /// Ends the recording.
+    /// Stops recording, and returns the recording.
     pub(super) fn end(&self) -> Option<Recording> {
         self.0.lock().unwrap_or_else(|lock| lock.into_inner()).take()
     }
@@ -152,14 +152,14 @@ impl Recording {
             types: Types::default(),
             arrivals: 0,
             processes: Processes::default(),
-            calls: OpenCalls::default(),
+            calls: PendingCalls::default(),
             connections: Connections::default(),
-            troubles: Troubles::default(),
+            active_faults: ActiveFaults::default(),
             frames: Vec::new(),
         }
     }
 
-    /// Records what happens at a node, or in the test.
+    /// Records an event at a node, or in the test itself if `node` is `None`.
     pub(super) fn add_text(
         &mut self,
         at: Duration,
@@ -167,10 +167,11 @@ impl Recording {
         tone: Tone,
         text: String,
     ) {
-        self.add(at, What::Happened { node, tone, text });
+        self.add(at, EventKind::Happened { node, tone, text });
     }
 
-    /// The first frames in which this run and another one differ. A run may have none left.
+    /// Returns the first frame of each run at which the two diverge, or `None` for a run that has
+    /// no more frames.
     pub(super) fn first_difference<'a>(&'a self, other: &'a Self) -> [Option<&'a SentFrame>; 2] {
         let key = |frame: &SentFrame| (frame.at, frame.from, frame.to, frame.hash);
         let pairs = self.frames.iter().zip(&other.frames);
@@ -199,7 +200,7 @@ impl Recording {
         }
     }
 
-    /// Returns the numbers of the events that the frame has become.
+    /// Records a frame, and returns the numbers of the resulting events.
     fn on_frame(
         &mut self,
         at: Duration,
@@ -207,14 +208,14 @@ impl Recording {
         frame: &Frame,
     ) -> Vec<usize> {
         let contents = self.read_frame((from, to), frame);
-        if self.scope.compares && self.frames.len() < MAX_COMPARED {
+        if self.scope.compares && self.frames.len() < MAX_COMPARED_FRAMES {
             let text = contents.first().map(Content::undecoded).unwrap_or_default();
             let hash =
                 BuildHasherDefault::<DefaultHasher>::default().hash_one(format!("{frame:?}"));
             self.frames.push(SentFrame { at, from, to, text, hash });
         }
-        // The tasks of a node that was killed may still write.
-        if self.troubles.is_down(from) {
+        // Tasks of a killed node outlive it and may still write, so ignore their frames.
+        if self.active_faults.is_down(from) {
             return Vec::new();
         }
         contents.into_iter().filter_map(|content| self.add_sent(at, (from, to), content)).collect()
@@ -223,7 +224,7 @@ impl Recording {
     fn on_arrival(&mut self, at: Duration, number: usize, to: NodeId) {
         let after = (self.dropped + self.events.len()).saturating_sub(1);
         let event = number.checked_sub(self.dropped).and_then(|place| self.events.get_mut(place));
-        if let Some(Event { what: What::Sent { copies, .. }, .. }) = event
+        if let Some(Event { what: EventKind::Sent { copies, .. }, .. }) = event
             && let Some((_, arrival)) = copies.iter_mut().find(|(node, _)| *node == to)
         {
             *arrival = Some(Arrival { at, after, rank: self.arrivals });
@@ -240,11 +241,11 @@ impl Recording {
             }
             NodeActivity::Named(name, holder) => self.processes.on_named(node, name, holder),
             NodeActivity::Ended(process, reason) => {
-                if let Some((tone, text)) = self.processes.on_ended(process, reason) {
+                if let Some((tone, text)) = self.processes.on_exited(process, reason) {
                     self.add_text(at, Some(node), tone, text);
                 }
             }
-            NodeActivity::Message { from, to, payload } if !self.troubles.is_down(node) => {
+            NodeActivity::Message { from, to, payload } if !self.active_faults.is_down(node) => {
                 for content in self.read_local_message(node, from, to, payload) {
                     self.add_sent(at, (node, node), content);
                 }
@@ -257,7 +258,7 @@ impl Recording {
         }
     }
 
-    /// Returns the number of the event, unless it is left out.
+    /// Records a message. Returns its event number, or `None` if the scope excludes it.
     fn add_sent(
         &mut self,
         at: Duration,
@@ -269,11 +270,12 @@ impl Recording {
         }
         let number = self.add_copy(at, (from, to), &content);
         let copies = vec![(to, None)];
-        Some(number.unwrap_or_else(|| self.add(at, What::Sent { from, content, copies })))
+        Some(number.unwrap_or_else(|| self.add(at, EventKind::Sent { from, content, copies })))
     }
 
-    /// Adds a receiver to the event of the same message, as the copies of a publication are. Returns
-    /// its number. The copy passes no other message to its receiver, so their order stays.
+    /// Merges a copy of a message, such as one of a publication, into the event of an earlier copy
+    /// that was sent at the same time. Returns that event's number. A copy never moves ahead of
+    /// another message to the same receiver, so the order per receiver is preserved.
     fn add_copy(
         &mut self,
         at: Duration,
@@ -284,7 +286,7 @@ impl Recording {
             self.events.iter_mut().enumerate().rev().take_while(|(_, event)| event.at == at);
         let mut first = None;
         for (place, event) in recent {
-            let What::Sent { from: sender, content, copies } = &mut event.what else { break };
+            let EventKind::Sent { from: sender, content, copies } = &mut event.what else { break };
             if *sender != from {
                 continue;
             } else if copies.iter().any(|(node, _)| *node == to) {
@@ -298,13 +300,13 @@ impl Recording {
         Some(self.dropped + place)
     }
 
-    /// Returns the number of the event.
-    fn add(&mut self, at: Duration, what: What) -> usize {
-        self.bytes += what.kept_bytes();
-        self.events.push_back(Event { at, what, conditions: self.troubles.conditions() });
+    /// Appends an event, evicts the oldest ones beyond the limits, and returns the event's number.
+    fn add(&mut self, at: Duration, what: EventKind) -> usize {
+        self.bytes += what.stored_bytes();
+        self.events.push_back(Event { at, what, conditions: self.active_faults.conditions() });
         self.arrivals = 0;
         while self.events.len() > MAX_EVENTS || self.bytes > MAX_BYTES {
-            self.bytes -= self.events.pop_front().map_or(0, |event| event.what.kept_bytes());
+            self.bytes -= self.events.pop_front().map_or(0, |event| event.what.stored_bytes());
             self.dropped += 1;
         }
         self.dropped + self.events.len() - 1

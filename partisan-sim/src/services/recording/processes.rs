@@ -1,4 +1,4 @@
-//! The processes of all nodes: their names, and what their messages mean.
+//! Tracks the processes of all nodes: their names, and how to interpret their messages.
 
 use std::collections::VecDeque;
 
@@ -15,12 +15,12 @@ use partisan_proto::{
 use crate::picture::sequence::Tone;
 use crate::services::service_faults::BULK_SINK;
 
-/// How many ended processes are remembered, for the messages that are still sent to them.
-const MAX_ENDED: usize = 4_096;
+/// How many exited processes stay known, so that late messages to them can still be labeled.
+const MAX_EXITED: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(super) struct Processes {
-    /// The incarnation of each node that runs.
+    /// The incarnation of each running node.
     incarnations: OrderedMap<NodeId, Incarnation>,
     known: OrderedMap<ProcessId, Receiver>,
     names: OrderedMap<(NodeId, String), ProcessId>,
@@ -42,7 +42,7 @@ impl Receiver {
     }
 
     fn new(name: &str, description: Description) -> Self {
-        // The functions of a server of the library begin with its name.
+        // The names of a library server's functions start with the name of that server.
         let is_helper = Service::NAMES.iter().any(|server| name.starts_with(server));
         let is_library = is_service(name) || is_helper || name == BULK_SINK;
         let description = if is_library { description.of_library() } else { description };
@@ -60,19 +60,19 @@ impl Processes {
         }
     }
 
-    pub(super) fn on_node_ended(&mut self, node: NodeId) {
+    pub(super) fn on_node_down(&mut self, node: NodeId) {
         let birth = self.incarnations.remove(&node);
         let is_gone = |process: &&ProcessId| (process.node, Some(process.birth)) == (node, birth);
         let gone: Vec<_> = self.known.keys().filter(is_gone).copied().collect();
-        gone.into_iter().for_each(|process| self.forget_later(process));
+        gone.into_iter().for_each(|process| self.schedule_eviction(process));
     }
 
-    /// Whether a node runs in this incarnation.
+    /// Whether a node is running with this incarnation.
     pub(super) fn is_running(&self, node: NodeId, birth: Incarnation) -> bool {
         self.incarnations.get(&node) == Some(&birth)
     }
 
-    /// Returns the words for the start, if reports show it.
+    /// Registers a process. Returns the text of its start event, if reports show one.
     pub(super) fn on_spawned(&mut self, process: ProcessId, actor: &dyn Actor) -> Option<String> {
         if !self.is_running(process.node, process.birth) {
             return None;
@@ -96,9 +96,9 @@ impl Processes {
         }
     }
 
-    /// Returns the words for the end, if reports show it: they do if they show the start, and for
-    /// each end of the application's processes that is not orderly.
-    pub(super) fn on_ended(
+    /// Handles the exit of a process. Returns the exit event if reports show one: for a normal exit
+    /// if they showed the start, and for every abnormal exit of an application process.
+    pub(super) fn on_exited(
         &mut self,
         process: ProcessId,
         reason: &ExitReason,
@@ -108,7 +108,7 @@ impl Processes {
         }
         let Receiver { name, description } = self.of_id(process);
         if self.known.contains_key(&process) {
-            self.forget_later(process);
+            self.schedule_eviction(process);
         }
         match reason.is_orderly() {
             true => description.start().map(|_| (Tone::Change, format!("{name} ends"))),
@@ -117,7 +117,7 @@ impl Processes {
         }
     }
 
-    /// The process with this number on a node that runs.
+    /// Looks up a process by its serial number in the current incarnation of `node`.
     pub(super) fn of_serial(&self, node: NodeId, serial: Serial) -> Receiver {
         self.id(node, serial).map_or_else(|| unknown(serial), |process| self.of_id(process))
     }
@@ -162,9 +162,9 @@ impl Processes {
         Some(ProcessId { node, birth: *self.incarnations.get(&node)?, serial })
     }
 
-    fn forget_later(&mut self, process: ProcessId) {
+    fn schedule_eviction(&mut self, process: ProcessId) {
         self.ended.push_back(process);
-        if self.ended.len() > MAX_ENDED
+        if self.ended.len() > MAX_EXITED
             && let Some(oldest) = self.ended.pop_front()
             && let Some(Receiver { name, .. }) = self.known.remove(&oldest)
         {
@@ -180,7 +180,7 @@ fn unknown(serial: Serial) -> Receiver {
     Receiver::named(&format!("process#{}", serial.0))
 }
 
-/// Shortens the default label, which is the path of a type, to the type and the process's number.
+/// Shortens the default label, a full type path, to the type name and the serial number.
 fn short_label(label: &str, process: ProcessId) -> String {
     let path = label.split('<').next().unwrap_or_default();
     match path.rsplit_once("::") {

@@ -1,4 +1,4 @@
-//! What a message carries, as it is kept during the run and as text after it.
+//! The content of a message: stored as bytes during the run, and formatted as text afterward.
 
 use std::panic::catch_unwind;
 
@@ -6,34 +6,34 @@ use partisan_proto::processes::description::{Decoder, Meaning, MessageKind};
 
 use crate::picture::sequence::Tone;
 
-/// The longest value that is kept whole, in bytes. Longer ones are not decoded.
-const MAX_VALUE: usize = 16 << 10;
+/// The maximum size of a value that is stored in full, in bytes. Longer ones are not decoded.
+const MAX_VALUE_BYTES: usize = 16 << 10;
 /// How many bytes of a value of an unknown type are shown.
-const SHOWN: usize = 32;
+const MAX_SHOWN_BYTES: usize = 32;
 
-/// What one message carries.
+/// The content of one message.
 #[derive(Debug)]
 pub(in crate::services) struct Content {
     pub(in crate::services) tone: Tone,
-    /// What is done, and to which receiver.
+    /// The operation and its receiver, such as "cast to counter".
     words: String,
     value: Option<Value>,
-    /// What else the reader must know, in parentheses after the value.
+    /// Additional detail, shown in parentheses after the value.
     remark: Option<String>,
 }
 
 #[derive(Debug)]
 struct Value {
     kind: MessageKind,
-    /// The name by which a test gives its type.
+    /// The receiver's name, which is matched against the prefixes in [`Types`].
     receiver: String,
-    /// Only the first ones if the value is too long.
+    /// The encoded value, truncated if it is too long.
     bytes: Vec<u8>,
     length: usize,
     decoder: Option<Decoder>,
 }
 
-/// The types that a test has given for the receivers whose names have some prefix.
+/// The payload types that a test has registered, each for a prefix of receiver names.
 #[derive(Debug, Default)]
 pub(in crate::services) struct Types(Vec<(MessageKind, String, Decoder)>);
 
@@ -50,14 +50,14 @@ impl Content {
             _ => ("send to", Tone::Message),
         };
         let receiver = meaning.subject.unwrap_or(receiver).to_owned();
-        let kept = if value.len() > MAX_VALUE { &value[..SHOWN] } else { value };
+        let kept = if value.len() > MAX_VALUE_BYTES { &value[..MAX_SHOWN_BYTES] } else { value };
         let content =
-            Self::words(tone, format!("{verb} {receiver}")).of_library_if(meaning.is_library);
+            Self::words(tone, format!("{verb} {receiver}")).mark_library_if(meaning.is_library);
         let value = Value { kind, receiver, bytes: kept.to_vec(), length: value.len(), decoder };
         Self { value: Some(value), ..content }
     }
 
-    /// The error with which a function refuses a call. Its type is given like that of a message.
+    /// The error that a function returns for a call. It is decoded like a plain message.
     pub(super) fn refusal(error: &[u8], function: &str) -> Self {
         let content = Self::of(&Meaning::new(MessageKind::Message, error), function);
         Self { tone: Tone::Reply, words: format!("error of {function}"), ..content }
@@ -68,7 +68,7 @@ impl Content {
         Self { tone, words, value: None, remark: None }
     }
 
-    pub(super) fn of_library_if(self, is_library: bool) -> Self {
+    pub(super) fn mark_library_if(self, is_library: bool) -> Self {
         if is_library { Self { tone: Tone::Library, ..self } } else { self }
     }
 
@@ -80,12 +80,12 @@ impl Content {
         self.tone == Tone::Library && matches!(&*self.words, "Ping" | "Pong")
     }
 
-    /// How many bytes of its value it keeps.
-    pub(super) fn kept_bytes(&self) -> usize {
+    /// How many bytes of the value are stored.
+    pub(super) fn stored_bytes(&self) -> usize {
         self.value.as_ref().map_or(0, |value| value.bytes.len())
     }
 
-    /// Whether both are the same message of the application, and no call or reply.
+    /// Whether both are the same application message. Calls and replies never match.
     pub(super) fn is_same_message(&self, other: &Self) -> bool {
         let [own, others] = [self, other].map(|it| {
             (it.tone, &it.words, &it.remark, it.value.as_ref().map(|it| (it.length, &it.bytes)))
@@ -93,14 +93,14 @@ impl Content {
         self.tone == Tone::Message && own == others
     }
 
-    /// The text, with the value decoded if its type is known. This runs code of the application.
+    /// Formats the content, decoding the value if its type is known. This runs application code.
     pub(in crate::services) fn text(&self, types: &Types) -> String {
         let none = Types::default();
         let types = if self.tone == Tone::Library { &none } else { types };
         self.text_with(self.value.as_ref().and_then(|value| value.decoded(types)))
     }
 
-    /// The text, with the value as its bytes.
+    /// Formats the content without decoding the value.
     pub(super) fn undecoded(&self) -> String {
         self.text_with(None)
     }
@@ -117,13 +117,15 @@ impl Value {
     fn decoded(&self, types: &Types) -> Option<String> {
         let mut decoders = self.decoder.into_iter().chain(types.of(self.kind, &self.receiver));
         let bytes = (self.bytes.len() == self.length).then_some(&self.bytes[..])?;
-        // A type whose `Debug` panics must not cost the report.
+        // Catch panics, so that a faulty `Debug` implementation cannot destroy the report.
         decoders.find_map(|decoder| catch_unwind(|| decoder.decode(bytes)).ok().flatten())
     }
 
-    /// As a string if the bytes are one, as a byte string if most are letters, else in hexadecimal.
+    /// Formats the raw value: as a string if it decodes as one, as a byte string if most bytes are
+    /// printable, and in hexadecimal otherwise.
     fn undecoded(&self) -> Option<String> {
-        let shown = self.bytes.get(..self.length.min(SHOWN)).filter(|shown| !shown.is_empty())?;
+        let shown =
+            self.bytes.get(..self.length.min(MAX_SHOWN_BYTES)).filter(|shown| !shown.is_empty())?;
         let string = Decoder::of::<String>().decode(&self.bytes);
         if let Some(string) = string.filter(|string| self.length > 2 && !string.contains('\\')) {
             return Some(string);
@@ -135,7 +137,11 @@ impl Value {
             let bytes: Vec<_> = shown.iter().map(|byte| format!("{byte:02x}")).collect();
             format!("[{}]", bytes.join(" "))
         };
-        Some(if self.length > SHOWN { format!("{text}… {} bytes", self.length) } else { text })
+        Some(if self.length > MAX_SHOWN_BYTES {
+            format!("{text}… {} bytes", self.length)
+        } else {
+            text
+        })
     }
 }
 
