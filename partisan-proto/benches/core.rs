@@ -15,11 +15,11 @@ use partisan_proto::{
     Instant, Node, NodeName, NodeOptions, NodeSpec, Outbox, Send, Ticket, Timer,
 };
 
-/// Two nodes and the events on their way between them.
+/// Two nodes and the events in flight between them.
 struct Pair {
     nodes: [Node; 2],
     outbox: Outbox,
-    /// For each node, the identifiers of its connections at this end and at the other end.
+    /// For each node, the local and the remote identifier of each of its connections.
     links: [Vec<(ConnectionId, ConnectionId)>; 2],
     events: VecDeque<(usize, Event)>,
 }
@@ -64,8 +64,8 @@ impl Pair {
                 self.events.push_back((node, Event::Opened { connection }));
             }
             Action::Send { connection, frame } => {
-                let far = self.links[node].iter().find(|(near, _)| *near == connection);
-                let connection = far.expect("a known connection").1;
+                let link = self.links[node].iter().find(|(local, _)| *local == connection);
+                let connection = link.expect("a known connection").1;
                 self.events.push_back((other, Event::Received { connection, frame }));
             }
             _ => {}

@@ -30,8 +30,8 @@ impl Strategy for KnownPeers {
         self.me.incarnation = cx.me.instance.incarnation;
     }
 
-    /// Refuses earlier incarnations. Otherwise two nodes with the same name would replace each
-    /// other again and again.
+    /// Rejects earlier incarnations, because two nodes with the same name would otherwise keep
+    /// replacing each other.
     fn admit(
         &self,
         instance: Instance,
@@ -72,7 +72,7 @@ impl Strategy for KnownPeers {
         out.push(Outcome::Synced { node });
     }
 
-    /// Keeps the peer as a member. The node dials it again.
+    /// Keeps the peer as a member, so the node redials it.
     fn peer_down(&mut self, _cx: &mut Context<'_>, _out: &mut Outcomes, _instance: Instance) {}
 
     fn receive(
@@ -125,7 +125,7 @@ impl Strategy for KnownPeers {
     }
 
     fn saved(&self) -> Saved {
-        // A restart forgets the peers. The snapshot only records that the node is still a member.
+        // The peers are not persisted. The snapshot only records that the node is still a member.
         Saved { joined: self.me.incarnation, entries: Vec::new() }
     }
 
@@ -172,8 +172,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Gives a command to a node, and carries frames between the two until no events are left. The two
-/// ends of a connection have the same number, one as dialed and the other as accepted.
+/// Gives a command to a node, and forwards frames between the two nodes until no events are left.
+/// Both ends of a connection have the same number, one as dialed and the other as accepted.
 fn run(nodes: &mut [Node; 2], first: usize, command: Command) -> Result<(), Box<dyn Error>> {
     let mut queue = VecDeque::from([(first, Event::Command { ticket: Ticket(1), command })]);
     let other_end = |id: ConnectionId| ConnectionId::from_u64(id.as_u64() ^ 1);

@@ -1,5 +1,5 @@
-//! HyParView and Plumtree alone: 50 nodes gossip over a transport that has only names and a queue.
-//! A fifth of them crash, and a broadcast still reaches all others.
+//! Runs only HyParView and Plumtree: 50 nodes gossip over an in-memory queue, addressed by name.
+//! A fifth of them crash, and a broadcast still reaches all the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;

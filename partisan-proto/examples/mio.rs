@@ -1,13 +1,13 @@
-//! A whole node on mio: one thread, encrypted, with stored state and a supervised server.
+//! A complete node on mio: single-threaded, with TLS, persistent state and a supervised server.
 //!
 //! ```text
 //! export PARTISAN_SECRET=$(partisan secret)
 //! cargo run -p partisan-proto --features tls --example mio -- b@localhost 127.0.0.1:9002 127.0.0.1:9001
 //! ```
 //!
-//! The arguments are the name, the address to listen at, and the addresses of contacts. The node runs
-//! a counter under the name `counter`, and prints how each message of its inbox begins. After the
-//! message `pause` it takes none for four seconds: the inbox fills, and its senders wait.
+//! The arguments are the node's name, its listen address, and the addresses of its contacts. The
+//! node runs a server named `counter`, and prints the start of each message in its inbox. To
+//! demonstrate backpressure, the message `pause` makes it stop reading the inbox for four seconds.
 
 use std::collections::HashMap;
 use std::io::ErrorKind::{ConnectionRefused, Interrupted, WouldBlock};
@@ -49,7 +49,7 @@ fn main() -> Result<()> {
         driver.turn(paused_until)?;
         while let Some(event) = driver.endpoint.poll_event() {
             match event {
-                EndpointEvent::Notification(news) => eprintln!("{news}"),
+                EndpointEvent::Notification(notification) => eprintln!("{notification}"),
                 EndpointEvent::Report { report, .. } => eprintln!("{report}"),
                 _ => {}
             }
@@ -93,7 +93,7 @@ impl GenServer for Counter {
     }
 }
 
-/// The sockets, the clock and the file of an endpoint.
+/// Runs an endpoint: owns its sockets, its clock and its state file.
 pub(crate) struct Driver {
     pub(crate) endpoint: Endpoint,
     started: std::time::Instant,
@@ -134,7 +134,7 @@ impl Driver {
         Instant::ZERO + self.started.elapsed()
     }
 
-    /// Sleeps until there is something to do or until the `deadline`, and does what is due.
+    /// Runs one iteration of the event loop. Blocks until I/O, the next timer or `deadline`.
     pub(crate) fn turn(&mut self, deadline: Option<Instant>) -> io::Result<()> {
         let mut ready = Events::with_capacity(256);
         let wake_at = self.endpoint.wake_at().into_iter().chain(deadline).min();
@@ -166,7 +166,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Looking up a host name blocks the loop. If that matters, leave it to another thread.
+    /// DNS resolution blocks the event loop. If that matters, move it to another thread.
     fn connect(&mut self, id: ConnectionId, address: &Address) {
         let Some(to) = address.to_string().to_socket_addrs().ok().and_then(|mut all| all.next())
         else {
@@ -185,7 +185,7 @@ impl Driver {
 
     fn on_ready(&mut self, id: ConnectionId) {
         let (now, Some(socket)) = (self.now(), self.sockets.get(&id)) else { return };
-        // The endpoint ignores these reports unless it dials this socket.
+        // The endpoint ignores these calls unless it is still dialing on this socket.
         match socket.take_error().unwrap_or_else(Some).map(|error| error.kind()) {
             Some(ConnectionRefused) => self.endpoint.on_connect_failed(now, id, OpenError::Refused),
             Some(_) => self.endpoint.on_connect_failed(now, id, OpenError::Unreachable),

@@ -1,4 +1,5 @@
-//! Runs a node in a simple event loop: non-blocking `std::net` sockets that it polls, and no runtime.
+//! Runs a node without a runtime, in a simple event loop that polls non-blocking `std::net`
+//! sockets.
 //!
 //! Start one node in a terminal, and further nodes in other terminals:
 //!
@@ -7,9 +8,9 @@
 //! cargo run -p partisan-proto --example std_net -- b@localhost 127.0.0.1:9002 127.0.0.1:9001
 //! ```
 //!
-//! Each node greets every node that connects, and prints the messages that it gets. It stores its
-//! members in the file `NAME.state`. With `--for SECONDS` before the name, it stops in good order after
-//! that time. The example `mio` sleeps on its sockets, and encrypts.
+//! Each node greets every node that connects, and prints the messages that it receives. It stores
+//! its members in the file `NAME.state`. With `--for SECONDS` before the name, it shuts down
+//! gracefully after that time. The `mio` example adds TLS and readiness-based I/O.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -55,8 +56,8 @@ fn main() -> Result<()> {
                         println!("failed: {error}");
                     }
                 }
-                EndpointEvent::Notification(news @ Notification::NodeDown { .. }) => {
-                    println!("{news}")
+                EndpointEvent::Notification(down @ Notification::NodeDown { .. }) => {
+                    println!("{down}")
                 }
                 EndpointEvent::Reply { result: Err(error), .. } => println!("failed: {error}"),
                 _ => {}
@@ -72,14 +73,14 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// The sockets, the clock and the file of an endpoint.
+/// Runs an endpoint: owns its sockets, its clock and its state file.
 struct Driver {
     endpoint: Endpoint,
     started: std::time::Instant,
     file: String,
     listener: TcpListener,
     sockets: BTreeMap<ConnectionId, TcpStream>,
-    /// The standard library can only block while it connects, so each dial has a thread.
+    /// Each dial runs on its own thread, because `std::net` has only a blocking `connect`.
     dials: BTreeMap<ConnectionId, JoinHandle<io::Result<TcpStream>>>,
 }
 
@@ -139,7 +140,7 @@ impl Driver {
                     self.dials
                         .insert(id, thread::spawn(move || TcpStream::connect(address.to_string())));
                 }
-                // The next turn polls every socket.
+                // Nothing to do, because the next iteration polls every socket.
                 Io::Read(_) | Io::Write(_) => {}
                 Io::Shutdown(id) => {
                     _ = self.sockets.get(&id).map(|to| to.shutdown(Shutdown::Write))
@@ -162,7 +163,7 @@ impl Driver {
     }
 }
 
-/// Reads a socket if the endpoint has room, and writes until the socket would block.
+/// Reads from a socket if the endpoint has buffer space, and writes until the socket would block.
 fn serve(endpoint: &mut Endpoint, now: Instant, id: ConnectionId, socket: &mut TcpStream) {
     match endpoint.read_buffer(id).map(|buffer| socket.read(buffer)) {
         Some(Ok(count)) => endpoint.on_read(now, id, count),

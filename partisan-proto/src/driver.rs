@@ -1,19 +1,19 @@
-//! All that only a driver needs. Applications and users of an [`Endpoint`](crate::Endpoint) can skip
-//! this module.
+//! The API for writing a driver. Applications and users of an [`Endpoint`](crate::Endpoint) can
+//! skip this module.
 //!
-//! A *driver* connects a [`Node`](crate::Node) to the world. `Endpoint`, `partisan-tokio` and
-//! `partisan-sim` are drivers. Write your own only if you need frames, for example for a transport
-//! that is not a stream of bytes. The parts that only a driver with several threads needs are hidden here, and
-//! documented in the source.
+//! A *driver* connects a [`Node`](crate::Node) to a network and a clock. `Endpoint`,
+//! `partisan-tokio` and `partisan-sim` are drivers. Write your own only if you need access to
+//! frames, for example for a transport that is not a byte stream. The items that only a
+//! multi-threaded driver needs are hidden here, and documented in the source.
 //!
 //! # Driving a node
 //!
 //! 1. Call [`Node::start`](crate::Node::start), and then [`Node::handle`](crate::Node::handle) for
-//!    each [`Event`](crate::Event), with the time of a clock that never goes back.
-//! 2. After each call, perform the actions in the [`Outbox`](crate::Outbox), in their order.
-//! 3. At its time `wake_at`, call `handle` with `Event::Wake`, unless another event came before.
+//!    each [`Event`](crate::Event), with the current time from a monotonic clock.
+//! 2. After each call, perform the actions in the [`Outbox`](crate::Outbox) in FIFO order.
+//! 3. At the outbox's `wake_at`, call `handle` with `Event::Wake`, unless another event came first.
 //!
-//! Two nodes, and the simplest thing that can carry frames between them:
+//! This minimal driver forwards frames between two nodes through a queue:
 //!
 //! ```
 //! use std::collections::VecDeque;
@@ -22,13 +22,13 @@
 //! use partisan_proto::*;
 //!
 //! let config = Arc::new(Config::default());
-//! let mut queue = VecDeque::new(); // (to which node, what)
+//! let mut queue = VecDeque::new(); // (index of the node, event)
 //! let mut outboxes = [Outbox::default(), Outbox::default()];
 //! let mut nodes = Vec::new();
 //! for (port, name) in [(9000, "alice@host"), (9001, "bob@host")] {
 //!     let address: Address = format!("127.0.0.1:{port}").parse()?;
 //!     let spec = NodeSpec::new(name.parse()?, vec![address], &config.channels, vec![])?;
-//!     let incarnation = Incarnation(1); // greater at each start
+//!     let incarnation = Incarnation(1); // must increase with each restart
 //!     let seed = [port as u8; 32]; // in production: random bytes
 //!     let options = NodeOptions { spec, incarnation, seed, snapshot: None, manager: None };
 //!     let outbox = &mut outboxes[nodes.len()];
@@ -38,7 +38,7 @@
 //! let contact = Contact::at("127.0.0.1:9001".parse()?);
 //! queue.push_back((0, Event::Command { ticket: Ticket(1), command: Command::Join(contact) }));
 //!
-//! // Connection n of one end is connection n of the other: dialed here, accepted there.
+//! // Both ends of a connection have the same number. The lowest bit means dialed or accepted.
 //! let other_end = |id: ConnectionId| ConnectionId::from_u64(id.as_u64() ^ 1);
 //! while let Some((index, event)) = queue.pop_front() {
 //!     nodes[index].handle(Instant::from_secs(1), event, &mut outboxes[index]);
@@ -59,7 +59,7 @@
 //!             Action::Notify(notification) => println!("{index}: {notification}"),
 //!             Action::Deliver(_) | Action::DeliverBroadcast(_) | Action::Reply { .. } => {}
 //!             Action::Persist(_) | Action::Ask { .. } => {}
-//!             // No process lives here.
+//!             // This example runs no processes.
 //!             Action::Signal { .. } | Action::Serve(_) | Action::End { .. } => {}
 //!         }
 //!     }
@@ -69,43 +69,44 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # The duties of a driver
+//! # Responsibilities of a driver
 //!
-//! On real sockets there is more to do. The modules below hold the rules, as plain values without
-//! locks or a clock. With one thread, a [`ProcessHost`](process_host::ProcessHost) keeps the duties
-//! of processes, destinations and incarnations, and holds the mailboxes.
+//! A driver on real sockets has more to do. The modules below implement the rules as plain structs
+//! without locks or a clock. In a single-threaded driver, a
+//! [`ProcessHost`](process_host::ProcessHost) owns the mailboxes, and takes care of everything that
+//! concerns processes, destinations and incarnations.
 //!
-//! | a driver must | or else | see |
+//! | A driver must | Consequence if it does not | See |
 //! |---|---|---|
-//! | **Start** | | |
-//! | give each start a greater incarnation | peers take the node for its earlier run | [`Incarnation::at_restart`](crate::Incarnation::at_restart) |
-//! | take the seed from the operating system, and report a fresh one before each connection | nonces repeat | [`Event::Reseeded`](crate::Event::Reseeded) |
-//! | replace the stored state atomically, and pass it to the next start | the node forgets its cluster | [`Action::Persist`](crate::Action::Persist) |
+//! | **Startup** | | |
+//! | increase the incarnation on each start | peers mistake the node for its previous incarnation | [`Incarnation::at_restart`](crate::Incarnation::at_restart) |
+//! | seed the node from the operating system, and reseed it before each connection | handshake nonces repeat | [`Event::Reseeded`](crate::Event::Reseeded) |
+//! | persist the node's state atomically, and pass it to the next start | the node loses its membership on restart | [`Action::Persist`](crate::Action::Persist) |
 //! | **Connections** | | |
-//! | try the addresses of a dial in order, each for a limited time | dials hang | [`Action::Open`](crate::Action::Open) |
-//! | report the address of an accepted connection | idle connections keep peers out | [`Event::AcceptedFrom`](crate::Event::AcceptedFrom) |
-//! | decode with the small frame limit until the handshake has ended, and close on an error | strangers take memory | [`wire::decode`](crate::wire::decode) |
-//! | report long frames and messages that arrive past the node | a slow lane counts as dead | [`Event::Heard`](crate::Event::Heard) |
-//! | write control frames first, and close a connection whose control frames pile up | pings wait behind messages | [`queues::QueueGauge`] |
-//! | count each kind of frame in a queue, and report `Event::Room` | one kind of traffic starves the others | [`queues::LaneShares`] |
-//! | report a full queue at once, and when it has drained | the queue has no bound | [`Event::Congested`](crate::Event::Congested), [`Event::Drained`](crate::Event::Drained) |
-//! | compress where the channel says so | nothing is compressed | [`PeerRoutes::compresses`](crate::PeerRoutes::compresses), [`wire::compress_frame`](crate::wire::compress_frame) |
-//! | write the queue of a connection that closes with `flush`, and wait for the peer's close, within a deadline | goodbyes and last messages are lost | [`Action::Close`](crate::Action::Close) |
-//! | call `Node::encrypt` and turn connections to TLS, or tell its user that it does not | a cluster with a secret talks in plain text | `tls` |
+//! | try the addresses of a dial one after another, each with a timeout | dials hang | [`Action::Open`](crate::Action::Open) |
+//! | report the remote address of an accepted connection | idle connections can lock peers out | [`Event::AcceptedFrom`](crate::Event::AcceptedFrom) |
+//! | decode with the small frame limit until the handshake completes, and close the connection on a decode error | unauthenticated clients can exhaust memory | [`wire::decode`](crate::wire::decode) |
+//! | report activity for long frames, and for messages that bypass the node | a slow lane is declared dead | [`Event::Heard`](crate::Event::Heard) |
+//! | write control frames first, and close a connection whose control frames pile up | pings queue behind messages | [`queues::QueueGauge`] |
+//! | account for each kind of frame in a send queue, and report `Event::Room` | one kind of traffic starves the others | [`queues::LaneShares`] |
+//! | report immediately when a send queue is congested, and again when it has drained | the queue grows without bound | [`Event::Congested`](crate::Event::Congested), [`Event::Drained`](crate::Event::Drained) |
+//! | compress frames on the channels that are configured for it | nothing is compressed | [`PeerRoutes::compresses`](crate::PeerRoutes::compresses), [`wire::compress_frame`](crate::wire::compress_frame) |
+//! | drain the send queue of a connection that closes with `flush`, and wait for the peer to close, up to a deadline | goodbyes and the last messages are lost | [`Action::Close`](crate::Action::Close) |
+//! | call `Node::encrypt` and upgrade connections to TLS, or tell its user that it does not | a cluster with a secret communicates in plaintext | `tls` |
 //! | **Messages** | | |
-//! | keep a send that fails with `QueueFull` or `LaneDown`, and repeat it | messages are lost | [`Command::Send`](crate::Command::Send) |
-//! | bound each mailbox, ask its senders to wait, and stop reading beyond that | memory has no bound | [`mailbox`] |
-//! | say which destinations exist | the node acknowledges messages that nobody gets | [`Node::handle_with`](crate::Node::handle_with) |
-//! | drop a message for a process of another incarnation | a new process gets the messages of an old one | [`process_host`] |
-//! | show frames to the interposers, if it has any | they see nothing | [`messaging::interposition`](crate::messaging::interposition) |
+//! | retry a send that fails with `QueueFull` or `LaneDown` | messages are lost | [`Command::Send`](crate::Command::Send) |
+//! | bound each mailbox, apply backpressure to its senders, and stop reading if it still overflows | memory use is unbounded | [`mailbox`] |
+//! | tell the node which destinations exist | the node acknowledges messages that nobody receives | [`Node::handle_with`](crate::Node::handle_with) |
+//! | drop messages for processes of another incarnation | a new process receives the messages of an old one | [`process_host`] |
+//! | pass frames to its interposers, if it has any | the interposers see no traffic | [`messaging::interposition`](crate::messaging::interposition) |
 //! | **Processes** | | |
-//! | run actors, let their output wait for slow receivers, and never drop a signal | messages are lost, monitors never fire | [`process_host`] |
-//! | answer each request, those for built-in functions too | `spawn_on` and `whereis_on` of peers time out | [`Action::Serve`](crate::Action::Serve), [`built_in`] |
-//! | hand over the shards, and end the processes in order before `Command::Stop` | servers do not terminate, leases are not given back | [`Command::HandOver`](crate::Command::HandOver), then [`host::Stop`] |
+//! | run actors, buffer their output while a receiver applies backpressure, and never drop a signal | messages are lost, and monitors never fire | [`process_host`] |
+//! | reply to each request, including those for built-in functions | peers time out in `spawn_on` and `whereis_on` | [`Action::Serve`](crate::Action::Serve), [`built_in`] |
+//! | hand off the shards and shut the processes down gracefully before `Command::Stop` | servers do not run `terminate`, and leases are not released | [`Command::HandOver`](crate::Command::HandOver), then [`host::Stop`] |
 //! | **Cluster** | | |
-//! | answer the questions of broadcast stores and cost oracles, if it has any | each waits for its deadline | [`Action::Ask`](crate::Action::Ask) |
-//! | follow the policy of discovery, if it looks for nodes | nodes that start together form several clusters | [`discovery`] |
-//! | pass notifications and findings to the rule of readiness, if it answers probes | a node that is alone gets traffic | [`readiness`] |
+//! | respond to the queries for its broadcast stores and cost oracles, if it has any | each query times out | [`Action::Ask`](crate::Action::Ask) |
+//! | follow the discovery policy, if it discovers nodes | nodes that start together form several clusters | [`discovery`] |
+//! | pass notifications and discovery results to the readiness check, if it serves health probes | an isolated node receives traffic | [`readiness`] |
 
 #[cfg(feature = "tls")]
 #[doc(inline)]
@@ -120,7 +121,7 @@ pub use crate::{
 };
 
 pub mod queues {
-    //! The queue of a connection, and the senders that wait for it.
+    //! The send queue of a connection, and backpressure on its senders.
 
     #[doc(inline)]
     pub use crate::{

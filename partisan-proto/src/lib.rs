@@ -1,8 +1,9 @@
 //! A Partisan node for your own event loop: membership, messages, topics, leases and keyed servers,
 //! with no I/O, clock, threads or randomness of its own. On tokio, use `partisan-tokio`.
 //!
-//! An [`Endpoint`] is a whole node. It takes bytes and time, and gives bytes, messages and events.
-//! Here a [`Network`](endpoint::Network) in memory stands in for your loop and its sockets:
+//! An [`Endpoint`] is a complete node. You feed it bytes and the current time, and it produces
+//! bytes, messages and events. In this example, an in-memory [`Network`](endpoint::Network)
+//! replaces your event loop and its sockets:
 //!
 //! ```
 //! use partisan_proto::Duration;
@@ -23,28 +24,28 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What is where
+//! # Where to start
 //!
-//! | to | use |
+//! | Task | Module |
 //! |---|---|
 //! | run a node in your own event loop, in a test or under a fuzzer | [`endpoint`] |
-//! | use topics, groups, leases and keys there | [`processes::client`] |
+//! | use topics, groups, leases and keyed servers on an `Endpoint` | [`processes::client`] |
 //! | write servers, state machines and supervisors | [`processes::behaviour`] |
 //! | configure a node | [`Config`], [`config`] |
-//! | read what is promised | [`processes`], [`messaging`], [`membership`], [`connections`] |
+//! | read about the guarantees | [`processes`], [`messaging`], [`membership`], [`connections`] |
 //! | write a membership manager, or a strategy for the built-in one | [`membership`] |
 //! | run only a membership manager and Plumtree, on your own transport | [`overlay`] |
 //! | join a cluster of Erlang nodes | [`erlang`] |
 //! | write a driver around the bare state machine, [`Node`] | [`driver`] |
 //!
-//! [`types`] has identifiers and errors, [`interface`] all that a node takes and gives, and [`wire`]
-//! all that travels. The manual is the module `manual` in the documentation of `partisan-tokio`.
+//! [`types`] has the identifiers and errors, [`interface`] a node's inputs and outputs, and
+//! [`wire`] the wire format. The manual is the `manual` module of `partisan-tokio`.
 #![no_std]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
-// Only fuzzers, servers that wait, the catching of panics and TLS need more than `alloc`.
+// Only fuzzing, async servers, catching panics and TLS need more than `alloc`.
 #[cfg(any(test, feature = "arbitrary", feature = "std"))]
 extern crate std;
 
@@ -68,7 +69,7 @@ mod services;
 #[allow(deprecated)]
 pub use old_paths::*;
 
-// The root shows what most embedders name.
+// The crate root re-exports the items that most embedders use.
 #[doc(inline)]
 pub use config::{ChannelOptions, Channels, Config};
 #[doc(no_inline)]

@@ -1,15 +1,15 @@
-//! The paths of earlier releases: programs that name them keep compiling.
+//! Re-exports under the paths of earlier releases, for backward compatibility.
 //!
-//! `deprecated` on a re-export warns nobody. It tells `cargo semver-checks` to go on guarding a
-//! hidden path.
+//! `deprecated` on a re-export causes no warning. It is there to make `cargo semver-checks` keep
+//! checking these paths although they are hidden.
 
-#[deprecated(note = "it is called `NodeOptions`")]
+#[deprecated(note = "renamed to `NodeOptions`")]
 #[doc(hidden)]
 pub use crate::node::NodeOptions as Birth;
-#[deprecated(note = "it is in `driver`")]
+#[deprecated(note = "moved to `driver`")]
 #[doc(hidden)]
 pub use crate::node::readiness;
-#[deprecated(note = "it is in the module of its subject")]
+#[deprecated(note = "moved out of the crate root; see the crate's documentation")]
 #[doc(hidden)]
 pub use crate::{
     connections::{ConnectionInfo, Counters, PeerInfo, RoundTrips},
@@ -30,7 +30,7 @@ pub use crate::{
 
 macro_rules! old_paths {
     ($($old:ident => $($($new:ident)::+),+;)*) => {$(
-        #[deprecated(note = "the front page of the crate says where its items are")]
+        #[deprecated(note = "the items have moved; see the crate's documentation")]
         #[doc(hidden)]
         pub mod $old {
             $(pub use crate::$($new)::+::*;)+

@@ -10,13 +10,13 @@ use serde::ser::{Serialize, Serializer};
 
 /// A list of at most `N` items, on the wire and in memory.
 ///
-/// Decoding refuses a longer list before storing it. So a peer cannot make this node allocate more
-/// than `N` items, whatever length the peer announces.
+/// Decoding rejects a longer list before storing it, so a peer cannot make this node allocate more
+/// than `N` items, whatever length it announces.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Bounded<T, const N: usize>(Vec<T>);
 
 impl<T, const N: usize> Bounded<T, N> {
-    /// The greatest number of items in the list.
+    /// The maximum number of items in the list.
     pub const LIMIT: usize = N;
 
     /// An empty list.
@@ -124,7 +124,7 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for BoundedVisitor<T
         if items.size_hint().is_some_and(|length| length > N) {
             return Err(de::Error::invalid_length(N + 1, &self));
         }
-        // Most lists are short. A long one grows only as its items arrive.
+        // The length is untrusted and most lists are short, so grow only as items arrive.
         let mut list = Bounded(Vec::with_capacity(items.size_hint().unwrap_or(0).min(8)));
         while let Some(item) = items.next_element()? {
             if list.push(item).is_err() {
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_gives_the_item_back() {
+    fn push_returns_the_item_when_the_list_is_full() {
         let mut list: Bounded<u8, 1> = Bounded::new();
         assert_eq!(list.push(1), Ok(()));
         assert_eq!(list.push(2), Err(2));

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{ChannelId, ChannelName, ChannelSpec, ConfigError};
 
-/// The greatest number of channels of a node, including the two built-in ones.
+/// The maximum number of channels of a node, including the two built-in ones.
 pub const MAX_CHANNELS: usize = 32;
-/// The greatest number of lanes of a channel.
+/// The maximum number of lanes of a channel.
 pub const MAX_PARALLELISM: usize = 64;
 
 /// The configured channels, by name. A [`ChannelId`] is an index into this list.
@@ -28,9 +28,9 @@ pub struct ChannelOptions {
     /// The number of connections (lanes) per peer, 1 to [`MAX_PARALLELISM`]. Two nodes with
     /// different numbers use the smaller one. Default: 1, like Partisan's `parallelism`.
     pub parallelism: u8,
-    /// Whether only the newest message counts, for each destination and key. While many messages
-    /// are in transit, older ones are skipped. The last message always arrives, and an older
-    /// message never arrives after a newer one. Off by default. See
+    /// Whether newer messages supersede older ones with the same destination and ordering key.
+    /// While many messages are in flight, older ones are skipped. The last message always arrives,
+    /// and an older message never arrives after a newer one. Off by default. See
     /// [`delivery`](crate::messaging::delivery).
     pub monotonic: bool,
     /// Whether this node compresses what it sends on the channel: `"none"` (the default) or
@@ -92,8 +92,8 @@ impl Channels {
     /// Finds a channel by its name.
     #[must_use]
     pub fn id(&self, name: &str) -> Option<ChannelId> {
-        let place = self.0.iter().position(|(known, _)| known.as_str() == name)?;
-        Some(ChannelId(u8::try_from(place).ok()?))
+        let index = self.0.iter().position(|(known, _)| known.as_str() == name)?;
+        Some(ChannelId(u8::try_from(index).ok()?))
     }
 
     /// The name of a channel, or `None` if this configuration has no such channel.
@@ -108,7 +108,7 @@ impl Channels {
         self.0.get(usize::from(id.0)).map(|(_, options)| *options)
     }
 
-    /// Whether only the newest message counts on a channel. See [`ChannelOptions::monotonic`].
+    /// Whether newer messages supersede older ones on a channel. See [`ChannelOptions::monotonic`].
     #[must_use]
     pub fn is_monotonic(&self, id: ChannelId) -> bool {
         self.options(id).is_some_and(|options| options.monotonic)

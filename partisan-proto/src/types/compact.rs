@@ -1,9 +1,9 @@
 //! Lists that use little memory while they are short.
 //!
-//! A node of a partial view has short lists, and a node of a full mesh has long ones. A process
-//! that simulates a cluster holds a hundred thousand nodes, so the spare capacity of short lists
-//! counts there. A short list therefore grows in small steps and returns unused capacity. A long
-//! list grows like any [`Vec`].
+//! With a partial view, a node's lists are short; in a full mesh, they are long. A simulation can
+//! hold a hundred thousand nodes in one process, so the spare capacity of short lists adds up. A
+//! short list therefore grows in small steps and releases unused capacity. A long list grows like
+//! any [`Vec`].
 
 use alloc::vec::Vec;
 
@@ -12,14 +12,14 @@ const MAX_SHORT: usize = 32;
 /// The number of items by which the capacity of a short list grows.
 const GROWTH: usize = 2;
 
-/// Reserves room for one more item, if the list is short and full.
+/// Reserves capacity for the next item, if the list is short and full.
 pub(crate) fn make_room<T>(items: &mut Vec<T>) {
     if items.len() == items.capacity() && items.len() < MAX_SHORT {
         items.reserve_exact(GROWTH);
     }
 }
 
-/// Returns unused capacity. Call it after removing items.
+/// Releases unused capacity. Call it after removing items.
 pub(crate) fn give_back<T>(items: &mut Vec<T>) {
     let len = items.len();
     let capacity = items.capacity();
@@ -69,12 +69,12 @@ impl<K, V> Sorted<K, V> {
 }
 
 impl<K: Copy + Ord, V> Sorted<K, V> {
-    fn place(&self, key: K) -> Result<usize, usize> {
+    fn search(&self, key: K) -> Result<usize, usize> {
         self.0.binary_search_by_key(&key, |(other, _)| *other)
     }
 
     pub(crate) fn contains(&self, key: K) -> bool {
-        self.place(key).is_ok()
+        self.search(key).is_ok()
     }
 
     /// The smallest key.
@@ -83,38 +83,38 @@ impl<K: Copy + Ord, V> Sorted<K, V> {
     }
 
     pub(crate) fn get(&self, key: K) -> Option<&V> {
-        self.place(key).ok().map(|place| &self.0[place].1)
+        self.search(key).ok().map(|index| &self.0[index].1)
     }
 
     pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut V> {
-        self.place(key).ok().map(|place| &mut self.0[place].1)
+        self.search(key).ok().map(|index| &mut self.0[index].1)
     }
 
-    /// Inserts a value, and replaces the value that the key had.
+    /// Inserts a value, replacing the key's previous value.
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        match self.place(key) {
-            Ok(place) => self.0[place].1 = value,
-            Err(place) => self.insert_at(place, key, value),
+        match self.search(key) {
+            Ok(index) => self.0[index].1 = value,
+            Err(index) => self.insert_at(index, key, value),
         }
     }
 
     /// The value of the key. If there is none, inserts the result of `make`.
     pub(crate) fn get_or_insert_with(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
-        let place = self.place(key).unwrap_or_else(|place| {
-            self.insert_at(place, key, make());
-            place
+        let index = self.search(key).unwrap_or_else(|index| {
+            self.insert_at(index, key, make());
+            index
         });
-        &mut self.0[place].1
+        &mut self.0[index].1
     }
 
-    fn insert_at(&mut self, place: usize, key: K, value: V) {
+    fn insert_at(&mut self, index: usize, key: K, value: V) {
         make_room(&mut self.0);
-        self.0.insert(place, (key, value));
+        self.0.insert(index, (key, value));
     }
 
     pub(crate) fn remove(&mut self, key: K) -> Option<V> {
-        let place = self.place(key).ok()?;
-        let (_, value) = self.0.remove(place);
+        let index = self.search(key).ok()?;
+        let (_, value) = self.0.remove(index);
         give_back(&mut self.0);
         Some(value)
     }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_that_became_shorter_returns_memory() {
+    fn a_long_list_releases_memory_as_it_shrinks() {
         let mut items: Vec<_> = (0..1_000).collect();
         while items.len() > MAX_SHORT {
             items.pop();

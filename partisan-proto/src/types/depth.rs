@@ -1,23 +1,24 @@
-//! The bound on how deeply the values of an application are nested.
+//! Limits the nesting depth of application values.
 //!
-//! serde reads a recursive type by recursion, so wrong bytes could overflow the stack, which ends
-//! the program. Writers count levels as readers do, and refuse values that readers would refuse.
+//! serde deserializes a recursive type recursively, so malformed input could overflow the stack and
+//! abort the program. Serializers count levels in the same way as deserializers, so that the sender
+//! rejects a value that the receiver would reject.
 
-/// The most levels of a value. Each struct, tuple, sequence, map, `Some` and variant with fields is
+/// The maximum nesting depth. Each struct, tuple, sequence, map, `Some` and variant with fields is
 /// one level.
 pub(super) const MAX_LEVELS: u16 = 512;
 
-/// The most bytes of stack for one value: half of the stack of a Rust thread. This bound stops types
-/// whose levels are too large for [`MAX_LEVELS`] of them, such as those with long arrays.
+/// The maximum stack use for one value, in bytes: half of a Rust thread's default stack. Types with
+/// large stack frames, such as those with long arrays, would overflow before [`MAX_LEVELS`].
 const MAX_STACK: usize = 1 << 20;
 
-/// The stack is measured from this level on, so that usual values cost only a counter.
+/// Stack use is measured only from this level on, so that shallow values cost only a counter.
 const MEASURED_FROM: u16 = 16;
 
-/// The error message for a value beyond these bounds.
+/// The error message for a value that exceeds these limits.
 pub(super) const TOO_DEEP: &str = "the value is nested too deeply; make it flatter";
 
-/// The position of a reader or writer within a value.
+/// The current nesting depth of a serializer or deserializer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Depth {
     level: u16,
@@ -26,16 +27,16 @@ pub(super) struct Depth {
 }
 
 impl Depth {
-    /// The position one level further down, if that is within the bounds.
+    /// Returns the depth one level further down, or `None` if that exceeds a limit.
     #[inline]
     pub(super) fn descend(self) -> Option<Self> {
         let below = Self { level: self.level + 1, ..self };
-        if below.level < MEASURED_FROM { Some(below) } else { below.measured() }
+        if below.level < MEASURED_FROM { Some(below) } else { below.check_limits() }
     }
 
     #[cold]
     #[inline(never)]
-    fn measured(mut self) -> Option<Self> {
+    fn check_limits(mut self) -> Option<Self> {
         let here = core::ptr::from_ref(&self.level).addr();
         if self.level == MEASURED_FROM {
             self.stack_start = here;
@@ -58,7 +59,7 @@ mod tests {
     use crate::erlang::term::{Term, from_term};
     use crate::types::{NotWritten, read_whole, write_whole};
 
-    /// A type that is recursive in every way that serde knows.
+    /// A type that recurses through every kind of container in serde's data model.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     enum Tree {
         Newtype(Box<Self>),
@@ -81,11 +82,11 @@ mod tests {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Wrapped(Tree);
 
-    /// Puts a tree into another.
+    /// Wraps a tree in another tree.
     type Wrap = fn(Tree) -> Tree;
 
-    /// Each way, with the number of levels that it adds.
-    const WAYS: [(Wrap, u16); 9] = [
+    /// Each kind of nesting, with the number of levels that it adds.
+    const NESTINGS: [(Wrap, u16); 9] = [
         (|tree| Tree::Newtype(Box::new(tree)), 1),
         (|tree| Tree::Tuple(Box::new(tree), ()), 1),
         (|tree| Tree::Struct { inner: Box::new(tree) }, 1),
@@ -102,32 +103,32 @@ mod tests {
     }
 
     #[test]
-    fn writers_and_readers_have_the_same_bound() {
-        for (way, (wrap, levels)) in WAYS.into_iter().enumerate() {
-            // Mostly one of the smallest levels, so that unoptimized code stays within the stack.
-            let rest = (0..MAX_LEVELS - levels).fold(Tree::Leaf, |tree, _| WAYS[0].0(tree));
+    fn serialization_and_deserialization_have_the_same_depth_limit() {
+        for (kind, (wrap, levels)) in NESTINGS.into_iter().enumerate() {
+            // Pad with newtypes, whose stack frames are small, so that debug builds fit the stack.
+            let rest = (0..MAX_LEVELS - levels).fold(Tree::Leaf, |tree, _| NESTINGS[0].0(tree));
             let deepest = wrap(rest);
             let bytes = write_whole(&deepest).unwrap();
-            assert!(read_whole::<Tree>(&bytes).unwrap() == deepest, "{way}");
+            assert!(read_whole::<Tree>(&bytes).unwrap() == deepest, "{kind}");
 
-            let deeper = WAYS[0].0(deepest);
+            let deeper = NESTINGS[0].0(deepest);
             let error = write_whole(&deeper).unwrap_err();
             assert!(alloc::format!("{}", NotWritten(&error)).contains("nested too deeply"));
-            assert!(is_too_deep::<Tree>(&postcard::to_allocvec(&deeper).unwrap()), "{way}");
+            assert!(is_too_deep::<Tree>(&postcard::to_allocvec(&deeper).unwrap()), "{kind}");
         }
     }
 
     #[test]
-    fn endless_nesting_of_any_kind_is_an_error() {
-        for (way, (wrap, _)) in WAYS.into_iter().enumerate() {
+    fn unbounded_nesting_of_any_kind_is_an_error() {
+        for (kind, (wrap, _)) in NESTINGS.into_iter().enumerate() {
             let mut level = postcard::to_allocvec(&wrap(Tree::Leaf)).unwrap();
             level.pop();
-            assert!(is_too_deep::<Tree>(&level.repeat(200_000)), "{way}");
+            assert!(is_too_deep::<Tree>(&level.repeat(200_000)), "{kind}");
         }
     }
 
     #[test]
-    fn large_levels_do_not_overflow_the_stack() {
+    fn large_stack_frames_do_not_overflow_the_stack() {
         #[derive(Deserialize)]
         #[expect(dead_code, reason = "no value is ever read completely")]
         struct Large {
@@ -137,7 +138,7 @@ mod tests {
         assert!(is_too_deep::<Large>(&[1; 10_000]));
     }
 
-    /// `Some` and a newtype take nothing from a term, so the depth of the term does not bound them.
+    /// `Some` and newtypes consume no input, so the term's own depth does not limit the recursion.
     #[test]
     fn reading_an_erlang_term_is_bounded() {
         #[derive(Debug, Deserialize)]

@@ -1,13 +1,13 @@
-//! Errors, by their cause.
+//! The error types, grouped by cause.
 //!
-//! - Mistakes of the caller before the start: [`ConfigError`], [`NameError`], [`AddressError`] and
-//!   [`SpecError`]. The node does not start.
-//! - Mistakes of the caller later: [`CommandError`]. The node answers the command's ticket with the
-//!   error.
+//! - Invalid input at startup: [`ConfigError`], [`NameError`], [`AddressError`] and [`SpecError`].
+//!   The node does not start.
+//! - A command that cannot be executed: [`CommandError`]. The node replies to the command's ticket
+//!   with the error.
 //! - Malformed bytes: [`DecodeError`]. The driver closes that connection.
-//! - A peer that breaks a rule: [`Misbehaviour`] and [`Refusal`]. The node closes that connection,
-//!   counts the error and reports it.
-//! - The network: [`OpenError`] and [`CloseReason`]. The node dials again, as configured.
+//! - A protocol violation or a rejected handshake: [`Misbehaviour`] and [`Refusal`]. The node
+//!   closes that connection, counts the error and reports it.
+//! - Network failures: [`OpenError`] and [`CloseReason`]. The node redials, as configured.
 //!
 //! The core does not panic, whatever a peer or a caller does. A panic of the core is a bug in this
 //! crate.
@@ -43,7 +43,7 @@ pub enum NameError {
     TooLong {
         /// The length in bytes.
         bytes: usize,
-        /// The greatest length in bytes.
+        /// The maximum length in bytes.
         limit: usize,
     },
     /// The text is one of the wildcards `_` and `*`.
@@ -79,24 +79,24 @@ pub enum SpecError {
     /// The node has more addresses than its peers store.
     #[error("more than {limit} addresses; advertise fewer")]
     TooManyAddresses {
-        /// The greatest number of addresses.
+        /// The maximum number of addresses.
         limit: usize,
     },
     /// The node has more tags than its peers store.
-    #[error("more than {limit} tags; give fewer")]
+    #[error("more than {limit} tags; remove some")]
     TooManyTags {
-        /// The greatest number of tags.
+        /// The maximum number of tags.
         limit: usize,
     },
     /// Peers cannot dial an advertised address: `0.0.0.0`, `::`, port 0 or an address with a zone.
-    #[error("nobody can dial {address}; advertise a host and a port that others reach")]
+    #[error("nobody can dial {address}; advertise a host and port that peers can reach")]
     NotDialable {
         /// The address.
         address: Address,
     },
     /// A channel occurs twice, has no lanes or too many, or there are too many channels. Only the
     /// spec of a peer can have this error.
-    #[error("the spec names a channel twice, has too many, or gives one no lane or too many")]
+    #[error("the spec has a duplicate channel, too many channels, or an invalid parallelism")]
     BadChannels,
 }
 
@@ -104,7 +104,7 @@ pub enum SpecError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// A duration is zero that must be positive.
+    /// A duration that must be positive is zero.
     #[error("{key} is zero; set a positive duration")]
     Zero {
         /// The setting.
@@ -117,9 +117,9 @@ pub enum ConfigError {
         key: &'static str,
         /// The value.
         given: u64,
-        /// The smallest allowed value.
+        /// The minimum value.
         least: u64,
-        /// The greatest allowed value.
+        /// The maximum value.
         most: u64,
     },
     /// Two settings contradict each other: one must not exceed the other.
@@ -137,7 +137,7 @@ pub enum ConfigError {
         channel: ChannelName,
         /// Its parallelism.
         given: u8,
-        /// The greatest allowed parallelism.
+        /// The maximum parallelism.
         most: usize,
     },
     /// The membership channel has more than one lane. It is one ordered stream.
@@ -164,20 +164,20 @@ pub enum ConfigError {
     /// There are too many channels.
     #[error("more than {most} channels, including `membership` and `default`; remove some")]
     TooManyChannels {
-        /// The greatest number of channels.
+        /// The maximum number of channels.
         most: usize,
     },
     /// The shared secret is so short that an attacker could guess it.
     #[error("secret has fewer than {least} bytes; use a longer, random one")]
     SecretTooShort {
-        /// The smallest allowed length in bytes.
+        /// The minimum length in bytes.
         least: usize,
     },
-    /// A previous secret is set, but no present one.
+    /// A previous secret is set without a current one.
     #[error("`previous_secret` is set without `secret`; set the new secret as `secret`")]
     NoPresentSecret,
-    /// The node's spec was built from other channels than those of the configuration.
-    #[error("the node's spec has other channels than `config.channels`; build the spec from these")]
+    /// The channels in the node's spec differ from the configured ones.
+    #[error("the channels in the node's spec differ from `config.channels`; build it from those")]
     ForeignChannels,
     /// The node has neither the tag of servers nor the tag of clients, or it has both.
     #[error("the node's tags give it no role; give it exactly one of `{server}` and `{client}`")]
@@ -188,7 +188,7 @@ pub enum ConfigError {
         client: Tag,
     },
     /// Servers and clients have the same tag.
-    #[error("servers and clients have the same tag `{tag}`; choose two")]
+    #[error("servers and clients have the same tag `{tag}`; choose two different tags")]
     SameTag {
         /// The tag.
         tag: Tag,
@@ -224,7 +224,7 @@ pub enum ConfigError {
     /// There are too many broadcast handlers.
     #[error("more than {most} broadcast handlers; remove some")]
     TooManyHandlers {
-        /// The greatest number of handlers.
+        /// The maximum number of handlers.
         most: usize,
     },
     /// The incarnation is 0, which stands for "none".
@@ -242,8 +242,8 @@ pub enum ConfigError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The bytes are not a snapshot, or their end is missing.
-    #[error("it is not a membership snapshot, or its end is missing")]
+    /// The bytes are not a snapshot, or are truncated.
+    #[error("it is not a membership snapshot, or it is truncated")]
     NotASnapshot,
     /// The snapshot has another format version.
     #[error("its format version is {found}; this program reads version {known}")]
@@ -281,8 +281,8 @@ pub enum OpenError {
     /// Nothing listens at the address.
     #[error("connection refused: nothing listens at the address")]
     Refused,
-    /// The peer did not answer in time.
-    #[error("no answer within the dial timeout")]
+    /// The dial timed out.
+    #[error("no response within the dial timeout")]
     TimedOut,
     /// There is no route to the host, or the network is down.
     #[error("the host cannot be reached")]
@@ -312,8 +312,8 @@ pub enum Refusal {
     /// The secret is missing on one side, or the two secrets differ.
     #[error("the shared secret does not match; set the same `secret` on both")]
     Secret,
-    /// Another node answers at the dialed address.
-    #[error("another node than the dialed one answers at that address")]
+    /// A different node than the expected one listens at the dialed address.
+    #[error("a different node than the expected one listens at that address")]
     UnexpectedPeer,
     /// The node dialed itself.
     #[error("the address leads back to the node itself")]
@@ -353,9 +353,9 @@ pub enum Refusal {
     NotWanted,
     /// The dialed node is not a member of the dialing node's cluster, because it left or was
     /// removed.
-    #[error("the node left the cluster (incarnations up to {0} are over); it must join again")]
+    #[error("the node left the cluster (as of incarnation {0}); it must join again")]
     NotMember(Incarnation),
-    /// The cluster has as many members as the peer accepts.
+    /// The cluster has reached the peer's limit on the number of members.
     #[error("the cluster is full; remove members that are gone, or raise `max_members` there")]
     ClusterFull,
     /// This version does not know the reason. Holds the code of the reason.
@@ -369,7 +369,7 @@ pub enum Refusal {
     Unencrypted,
 }
 
-/// How a peer broke the protocol.
+/// How a peer violated the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
@@ -383,8 +383,8 @@ pub enum Misbehaviour {
     /// The peer sent control messages on a lane for application messages.
     #[error("sent membership traffic on a channel other than `membership`")]
     WrongChannel,
-    /// The peer introduced itself with the spec of another node than in its hello.
-    #[error("sent the spec of another node than the one in its hello")]
+    /// The peer's spec and its hello name different nodes.
+    #[error("sent a spec and a hello that name different nodes")]
     WrongSpec,
     /// The peer sent a message of another membership manager.
     #[error("uses another membership manager; configure the same on both")]
@@ -394,15 +394,15 @@ pub enum Misbehaviour {
     TooMuch,
 }
 
-/// Why a connection, a session or a dial ended.
+/// Why a connection or session closed, or a dial failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum CloseReason {
-    /// The peer closed the connection, or its process ended.
+    /// The peer closed the connection, or its OS process exited.
     #[error("closed by the peer")]
     ClosedByPeer,
-    /// The network broke the connection.
+    /// A network error broke the connection.
     #[error("broken by the network")]
     Broken,
     /// The peer sent bytes that do not decode.
@@ -414,16 +414,16 @@ pub enum CloseReason {
     /// One of the nodes refused the handshake.
     #[error("refused: {0}")]
     Refused(#[from] Refusal),
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     #[error("the peer {0}")]
     Misbehaved(#[from] Misbehaviour),
-    /// The peer did not answer keep-alive pings.
+    /// The peer did not respond to keep-alive pings.
     #[error("no answer to keep-alive pings")]
     PingTimeout,
     /// A newer connection to the peer, or to a newer incarnation of it, replaced this one.
     #[error("replaced by a newer connection")]
     Replaced,
-    /// The session of the connection ended.
+    /// The connection's session has closed.
     #[error("its session ended")]
     SessionOver,
     /// The nodes already have another connection for the same purpose.
@@ -450,7 +450,7 @@ pub enum CloseReason {
     /// This node has too many connections.
     #[error("too many connections")]
     TooMany,
-    /// The connection could not be encrypted, or was changed on its way.
+    /// The TLS handshake failed, or data was modified in transit.
     #[error("encryption failed: {0}")]
     Tls(#[from] TlsError),
 }
@@ -459,8 +459,9 @@ impl CloseReason {
     /// The two nodes have different membership managers. Both sides use this reason.
     pub const OTHER_MANAGER: Self = Self::Misbehaved(Misbehaviour::OtherManager);
 
-    /// Whether one of the two nodes ended the session intentionally. If so, the queued messages are
-    /// sent before the connection closes.
+    /// Whether one of the two nodes closed the session intentionally. If so, the send queue is
+    /// flushed before the connection closes.
+    #[doc(alias = "is_graceful")]
     #[must_use]
     pub const fn is_on_purpose(self) -> bool {
         match self {

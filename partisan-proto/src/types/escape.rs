@@ -1,8 +1,7 @@
-//! Names for texts that break the rules of names.
+//! Escapes arbitrary strings so that they are valid process names.
 //!
-//! Nodes before 0.1.3 cannot decode a message with such a text in the place of a name. So the text
-//! travels as a valid name: [`PREFIX`], and then the text with `%` and two digits for each byte that
-//! is not allowed.
+//! Nodes before 0.1.3 cannot decode a message that contains an invalid name. Such a string is
+//! therefore sent as [`PREFIX`], followed by the string with its forbidden bytes percent-encoded.
 
 use alloc::format;
 use alloc::string::String;
@@ -14,12 +13,12 @@ use super::{NAME_LIMIT, NameError, ProcessName};
 
 /// Each escaped name begins with this.
 pub(crate) const PREFIX: &str = "partisan~";
-/// Precedes the digest in a name that has no room for its text. No whole text is written with it.
-const SHORTENED: &str = "%%";
+/// Precedes the digest in a truncated name. Percent-encoding never produces this sequence.
+const TRUNCATION_MARK: &str = "%%";
 
 impl ProcessName {
-    /// Returns the name for any text of at most [`NAME_LIMIT`] bytes. Different texts have different
-    /// names. A valid name stands for itself, unless it begins with `partisan~`.
+    /// Escapes any string of at most [`NAME_LIMIT`] bytes into a name. Different strings get
+    /// different names. A valid name is returned unchanged, unless it begins with `partisan~`.
     ///
     /// ```
     /// use partisan_proto::ProcessName;
@@ -41,8 +40,8 @@ impl ProcessName {
         }
     }
 
-    /// Returns the text for which [`ProcessName::escape`] gives this name. `None` if there is no such
-    /// text, or if it was so long that the name has only its beginning and a digest.
+    /// Reverses [`ProcessName::escape`]. Returns `None` if no string escapes to this name, or if
+    /// the string was so long that the name holds only its beginning and a digest.
     #[must_use]
     pub fn unescape(&self) -> Option<String> {
         let text = decode(self).unwrap_or_else(|| self.as_str().into());
@@ -50,7 +49,7 @@ impl ProcessName {
     }
 }
 
-/// Escapes a text, also one that is a valid name.
+/// Escapes a string, even if it is already a valid name.
 pub(crate) fn encode(text: &str) -> ProcessName {
     let mut name = String::from(PREFIX);
     for character in text.chars() {
@@ -63,15 +62,15 @@ pub(crate) fn encode(text: &str) -> ProcessName {
     }
     if name.len() > NAME_LIMIT {
         let digest: String = Sha256::digest(text).iter().map(|it| format!("{it:02x}")).collect();
-        while name.len() + SHORTENED.len() + digest.len() > NAME_LIMIT {
+        while name.len() + TRUNCATION_MARK.len() + digest.len() > NAME_LIMIT {
             name.pop();
         }
-        name.extend([SHORTENED, &digest]);
+        name.extend([TRUNCATION_MARK, &digest]);
     }
     ProcessName::new(&name).expect("the name is short, and has no forbidden character")
 }
 
-/// Reverses [`encode`]. `None` for a name that is not escaped, or is shortened.
+/// Reverses [`encode`]. Returns `None` for a name that is not escaped, or is truncated.
 pub(crate) fn decode(name: &ProcessName) -> Option<String> {
     let mut parts = name.as_str().strip_prefix(PREFIX)?.split('%');
     let mut text = Vec::from(parts.next()?);
@@ -95,7 +94,7 @@ mod tests {
 
     /// Nodes of different releases must agree on these.
     #[test]
-    fn the_names_of_texts_never_change() {
+    fn the_escaped_form_is_stable() {
         for (text, name) in [
             ("50%", "50%"),
             ("partisan.fans", "partisan.fans"),
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn each_text_has_its_own_name_which_tells_the_text() {
+    fn escaping_round_trips() {
         let parts = ["", " ", "%", "20", "%20", "_", "\n", "\u{20ac}", PREFIX];
         let pairs = parts.iter().flat_map(|one| parts.map(|two| [one, two].concat()));
         let texts: BTreeSet<_> = pairs.flat_map(|it| parts.map(|end| it.clone() + end)).collect();

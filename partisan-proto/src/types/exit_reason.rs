@@ -1,4 +1,4 @@
-//! Why a process ended.
+//! Why a process exited.
 
 use alloc::string::String;
 use core::fmt;
@@ -7,38 +7,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::Bounded;
 
-/// The greatest length of [`ReasonBytes`] and of a panic text, in bytes.
+/// The maximum length of [`ReasonBytes`] and of a panic text, in bytes.
 pub const MAX_REASON: usize = 32 << 10;
 
-/// Why a process ended, or why it shall end (Erlang's exit reasons).
+/// Why a process exited, or why it is asked to exit (Erlang's exit reasons).
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub enum ExitReason {
     /// The process finished its work (`normal`). Linked processes continue.
     Normal,
-    /// The process was asked to end in an orderly way (`shutdown`).
+    /// The process was asked to shut down gracefully (`shutdown`).
     Shutdown,
-    /// Like [`ExitReason::Shutdown`], with bytes of the application (`{shutdown, Term}`).
+    /// Like [`ExitReason::Shutdown`], with an application-defined payload (`{shutdown, Term}`).
     ShutdownWith(ReasonBytes),
-    /// In an exit signal from one process to another: end at once, even if the process traps exits
-    /// (`kill`).
+    /// In an exit signal: the receiver must exit immediately, even if it traps exits (`kill`).
     Kill,
-    /// The process was ended by [`ExitReason::Kill`] (`killed`).
+    /// The process was terminated by [`ExitReason::Kill`] (`killed`).
     Killed,
     /// There is no such process (`noproc`).
     NoProcess,
-    /// The session with the node of the process ended, so its state is unknown (`noconnection`).
+    /// The session with the process's node closed, so its state is unknown (`noconnection`).
     NoConnection,
     /// A limit of the process's node was reached, for example on its links, monitors or timers
     /// (`system_limit`).
     SystemLimit,
-    /// The process panicked. Holds the text of the panic, cut to [`MAX_REASON`].
+    /// The process panicked. Holds the panic message, truncated to [`MAX_REASON`] bytes.
     Panicked(ReasonText),
-    /// Any other reason, as bytes of the application.
+    /// Any other reason, as an application-defined payload.
     Other(ReasonBytes),
 }
 
-/// Bytes with which an application describes a reason, at most [`MAX_REASON`].
+/// The application-defined payload of an exit reason, at most [`MAX_REASON`] bytes.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReasonBytes(Bounded<u8, MAX_REASON>);
 
@@ -47,25 +46,25 @@ pub struct ReasonBytes(Bounded<u8, MAX_REASON>);
 pub struct ReasonText(Bounded<u8, MAX_REASON>);
 
 impl ExitReason {
-    /// A reason of the application, or `None` if it is longer than [`MAX_REASON`].
+    /// Creates an application-defined reason, or `None` if it is longer than [`MAX_REASON`].
     #[must_use]
     pub fn other(bytes: &[u8]) -> Option<Self> {
         ReasonBytes::new(bytes).map(Self::Other)
     }
 
-    /// A reason of the application with this text, cut to [`MAX_REASON`] bytes.
+    /// Creates an application-defined reason from a string, truncated to [`MAX_REASON`] bytes.
     #[must_use]
     pub fn from_text(text: &str) -> Self {
         Self::Other(ReasonBytes(Bounded::from_first(text.bytes())))
     }
 
-    /// A shutdown with bytes of the application, or `None` if they are longer than [`MAX_REASON`].
+    /// Creates a shutdown reason with a payload, or `None` if that is longer than [`MAX_REASON`].
     #[must_use]
     pub fn shutdown_with(bytes: &[u8]) -> Option<Self> {
         ReasonBytes::new(bytes).map(Self::ShutdownWith)
     }
 
-    /// A panic with this text. A text longer than [`MAX_REASON`] is cut.
+    /// Creates the reason for a panic, with its message truncated to [`MAX_REASON`] bytes.
     #[must_use]
     pub fn panicked(text: &str) -> Self {
         let mut end = text.len().min(MAX_REASON);
@@ -75,7 +74,7 @@ impl ExitReason {
         Self::Panicked(ReasonText(Bounded::from_first(text[..end].bytes())))
     }
 
-    /// The number of bytes of the application's reason or of the panic text; 0 for other reasons.
+    /// The length of the payload or panic message, in bytes. It is 0 for other reasons.
     #[must_use]
     pub fn payload_len(&self) -> usize {
         match self {
@@ -85,14 +84,15 @@ impl ExitReason {
         }
     }
 
-    /// Whether the process ended normally, so that linked processes continue.
+    /// Whether the process exited normally, so that linked processes continue.
     #[must_use]
     pub const fn is_normal(&self) -> bool {
         matches!(self, Self::Normal)
     }
 
-    /// Whether the process ended in an orderly way (`normal`, `shutdown`, `{shutdown, _}`). Such an
-    /// end is not logged, and a supervisor does not restart a transient child after it.
+    /// Whether the process exited gracefully (`normal`, `shutdown`, `{shutdown, _}`). Such an exit
+    /// is not logged, and a supervisor does not restart a transient child after it.
+    #[doc(alias = "is_graceful")]
     #[must_use]
     pub const fn is_orderly(&self) -> bool {
         matches!(self, Self::Normal | Self::Shutdown | Self::ShutdownWith(_))
@@ -126,8 +126,8 @@ impl ReasonBytes {
     /// The bytes as text, if they are UTF-8 without control characters other than white space.
     fn text(&self) -> Option<&str> {
         let text = core::str::from_utf8(&self.0).ok()?;
-        let odd = |character: char| character.is_control() && !character.is_whitespace();
-        (!text.contains(odd)).then_some(text)
+        let is_unprintable = |character: char| character.is_control() && !character.is_whitespace();
+        (!text.contains(is_unprintable)).then_some(text)
     }
 }
 
@@ -202,10 +202,10 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn a_reason_of_the_application_is_never_cut() {
-        let most = vec![7; MAX_REASON];
-        match ExitReason::other(&most) {
-            Some(ExitReason::Other(bytes)) => assert_eq!(bytes.as_bytes(), most),
+    fn an_oversized_payload_is_rejected_instead_of_truncated() {
+        let max = vec![7; MAX_REASON];
+        match ExitReason::other(&max) {
+            Some(ExitReason::Other(bytes)) => assert_eq!(bytes.as_bytes(), max),
             other => panic!("{other:?}"),
         }
         assert_eq!(ExitReason::other(&vec![7; MAX_REASON + 1]), None);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_text_is_cut_between_characters() {
+    fn a_panic_message_is_truncated_at_a_character_boundary() {
         let text = format!("{}ä", "x".repeat(MAX_REASON - 1));
         match ExitReason::panicked(&text) {
             ExitReason::Panicked(kept) => assert_eq!(kept.text(), "x".repeat(MAX_REASON - 1)),
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn normal_and_shutdown_are_orderly_and_only_normal_is_normal() {
+    fn normal_and_shutdown_are_graceful_but_shutdown_is_not_normal() {
         let shutdown = ExitReason::shutdown_with(b"x").unwrap();
         assert!(ExitReason::Normal.is_orderly() && ExitReason::Normal.is_normal());
         assert!(shutdown.is_orderly() && !shutdown.is_normal());

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 
 use crate::types::NameError;
 
-/// The greatest length of a name, in bytes of UTF-8.
+/// The maximum length of a name, in bytes of UTF-8.
 pub const NAME_LIMIT: usize = 255;
 
 /// The name of a node, by convention `name@host`. It is unique in its cluster.
@@ -107,7 +107,7 @@ macro_rules! name_type {
 
 name_type!(NodeName);
 
-/// A name without further fields.
+/// Defines a name type that only wraps a string.
 macro_rules! plain_name {
     ($(#[$docs:meta])* $type:ident) => {
         $(#[$docs])*
@@ -185,7 +185,7 @@ plain_name! {
     Tag
 }
 
-// Comparing the text is enough for order and hash, since the identifier is computed from it.
+// `Ord` and `Hash` use only the text, because the identifier is derived from it.
 
 impl PartialEq for NodeName {
     fn eq(&self, other: &Self) -> bool {
@@ -215,7 +215,7 @@ impl Hash for NodeName {
 
 impl NodeName {
     fn of(text: Arc<str>) -> Self {
-        let id = NodeId(first_bits(&text));
+        let id = NodeId(hash_name(&text));
         Self { text, id }
     }
 
@@ -239,7 +239,7 @@ impl NodeName {
 }
 
 /// The first 64 bits of the SHA-256 hash of a name.
-fn first_bits(text: &str) -> u64 {
+fn hash_name(text: &str) -> u64 {
     let digest = Sha256::digest(text.as_bytes());
     let mut first = [0; 8];
     first.copy_from_slice(&digest[..8]);
@@ -297,7 +297,7 @@ macro_rules! hashed_name {
             /// The identifier that belongs to a name.
             #[must_use]
             pub fn of(name: &$name) -> Self {
-                Self(first_bits(name.as_str()))
+                Self(hash_name(name.as_str()))
             }
 
             /// Creates an identifier from its number. `of` is the usual way to get one.
@@ -341,7 +341,7 @@ hashed_name! {
 }
 
 impl HandlerId {
-    /// The identifier of a handler of the library.
+    /// The identifier of a built-in handler.
     pub(crate) fn of_library(name: &'static str) -> Self {
         Self::of(&HandlerName::new(name).expect("the constant name is valid"))
     }
@@ -354,8 +354,8 @@ hashed_name! {
 
 /// The restart counter of a node (Erlang's *creation*).
 ///
-/// The incarnation increases at each start, and after each leave or removal. So state of an earlier
-/// incarnation is never mistaken for state of the current one.
+/// The incarnation increases on each start, and after each leave or removal, so that stale state
+/// from an earlier incarnation is never mistaken for current state.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -367,27 +367,27 @@ impl Incarnation {
     /// Smaller than every real incarnation.
     pub const NONE: Self = Self(0);
 
-    /// The greatest incarnation. Decoders refuse a greater one.
+    /// The maximum incarnation. Decoders reject a greater one.
     ///
-    /// No node reaches it by counting. A node gets there only if a peer with the shared secret
-    /// claims false incarnations for it.
+    /// Restarts alone never reach it. A node gets there only if a peer that has the shared secret
+    /// forges incarnations for it.
     pub const MAX: Self = Self(1 << 62);
 
     /// The old name of [`Self::MAX`].
-    #[deprecated(note = "it is called `MAX`")]
+    #[deprecated(note = "renamed to `MAX`")]
     #[doc(hidden)]
     pub const MOST: Self = Self::MAX;
 
-    /// The incarnation after this one. After [`Incarnation::MAX`] comes [`Incarnation::MAX`]
-    /// again, because no peer could decode a greater one, nor could the node read it from its own
-    /// snapshot.
+    /// Returns the next incarnation. It saturates at [`Incarnation::MAX`], because peers could not
+    /// decode a greater one, and the node could not read it from its own snapshot.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1)).min(Self::MAX)
     }
 
-    /// The incarnation for a start, if this one was stored: the milliseconds since 1970, or the next
-    /// incarnation if the clock was set back. Without stored state, call it on [`Self::NONE`].
+    /// Returns the incarnation for a restart, given that `self` was the persisted one. This is the
+    /// Unix time in milliseconds, or the next incarnation if the clock was set back. Without
+    /// persisted state, call it on [`Self::NONE`].
     #[must_use]
     pub fn at_restart(self, since_1970: core::time::Duration) -> Self {
         Self(u64::try_from(since_1970.as_millis()).unwrap_or(0)).max(self.next())
@@ -399,7 +399,7 @@ impl TryFrom<u64> for Incarnation {
 
     fn try_from(number: u64) -> Result<Self, Self::Error> {
         if number > Self::MAX.0 {
-            return Err("an incarnation beyond any that counts restarts or milliseconds");
+            return Err("the incarnation exceeds the maximum");
         }
         Ok(Self(number))
     }
@@ -438,7 +438,7 @@ pub struct Instance {
 pub struct MessageId {
     /// The sender, with its incarnation.
     pub origin: Instance,
-    /// The number of the message among the broadcasts of that incarnation, counted from 1.
+    /// The sequence number among the broadcasts of that incarnation, starting at 1.
     pub sequence: u64,
 }
 
@@ -449,9 +449,9 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// The number of a session between two nodes. Each later session has a greater number.
+/// The sequence number of a session between two nodes. It increases with each new session.
 ///
-/// State that belongs to a session is synchronized again, or fails, when the epoch changes.
+/// When the epoch changes, per-session state is resynchronized or fails.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -459,14 +459,14 @@ impl fmt::Display for MessageId {
 pub struct Epoch(pub u64);
 
 impl Epoch {
-    /// The greatest epoch. Decoders refuse a greater one.
+    /// The maximum epoch. Decoders reject a greater one.
     ///
     /// No session can follow one with this epoch. So a peer that claims this epoch locks itself
     /// out, and two sessions never have the same epoch.
     pub const MAX: Self = Self(1 << 62);
 
     /// The old name of [`Self::MAX`].
-    #[deprecated(note = "it is called `MAX`")]
+    #[deprecated(note = "renamed to `MAX`")]
     #[doc(hidden)]
     pub const MOST: Self = Self::MAX;
 
@@ -482,7 +482,7 @@ impl TryFrom<u64> for Epoch {
 
     fn try_from(number: u64) -> Result<Self, Self::Error> {
         if number > Self::MAX.0 {
-            return Err("an epoch beyond any that counts sessions");
+            return Err("the epoch exceeds the maximum");
         }
         Ok(Self(number))
     }
@@ -499,7 +499,7 @@ impl<'a> arbitrary::Arbitrary<'a> for Epoch {
 
 /// A channel, as its index in the [`Channels`](crate::types::Channels) of this node.
 ///
-/// The index has a meaning on this node only. On the wire, a channel is identified by its name.
+/// The index is local to this node. On the wire, a channel is identified by its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ChannelId(pub u8);
@@ -511,21 +511,22 @@ impl ChannelId {
     pub const DEFAULT: Self = Self(1);
 }
 
-/// A connection between its opening and its end, usually over TCP.
+/// Identifies a connection, usually over TCP, for as long as it is open.
 ///
-/// The core numbers the connections that it asks the driver to open. The driver numbers those that
-/// it accepts. The two kinds have different identifiers.
+/// The core numbers outbound connections, and the driver numbers inbound ones. The lowest bit tells
+/// the two kinds apart, so their identifiers never collide.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ConnectionId(u64);
 
 impl ConnectionId {
-    /// The identifier of the connection with this number among those that the core opens.
+    /// The identifier of the outbound connection with this number.
+    #[doc(alias = "dialed")]
     #[must_use]
     pub const fn dialled(number: u64) -> Self {
         Self(number << 1)
     }
 
-    /// The identifier of the connection with this number among those that the driver accepts.
+    /// The identifier of the inbound connection with this number.
     #[must_use]
     pub const fn accepted(number: u64) -> Self {
         Self((number << 1) | 1)
@@ -538,6 +539,7 @@ impl ConnectionId {
     }
 
     /// Whether this node opened the connection.
+    #[doc(alias = "is_dialed")]
     #[must_use]
     pub const fn is_dialled(self) -> bool {
         self.0 & 1 == 0
@@ -564,8 +566,8 @@ impl<'a> arbitrary::Arbitrary<'a> for ConnectionId {
     }
 }
 
-/// Identifies a command, so that the driver can match the answer to it. The driver chooses the
-/// ticket. Each ticket gets exactly one answer, and the driver may reuse the ticket after that.
+/// Correlates a command with its reply. The driver chooses the ticket. Each ticket gets exactly one
+/// reply, after which the driver may reuse it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,7 +1,7 @@
-//! Reads the values of an application within the bound on their [`Depth`], from any format.
+//! A deserializer adapter that limits the nesting [`Depth`] of application values, in any format.
 //!
-//! Wrong bytes for a recursive type would otherwise overflow the stack. The protocol's own types
-//! are not recursive, and skip this.
+//! Malformed input for a recursive type could otherwise overflow the stack. The protocol's own
+//! types are not recursive, so they bypass the adapter.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -25,15 +25,15 @@ impl<T> Limited<T> {
         Self { inner, depth: Depth::default() }
     }
 
-    /// Wraps something else at the same level.
+    /// Wraps `inner` at the current depth.
     #[inline]
-    fn beside<U>(&self, inner: U) -> Limited<U> {
+    fn wrap<U>(&self, inner: U) -> Limited<U> {
         Limited { inner, depth: self.depth }
     }
 
-    /// Wraps something else one level further down.
+    /// Wraps `inner` one level deeper, or fails if that exceeds the limit.
     #[inline]
-    fn below<U, E: Error>(&self, inner: U) -> Result<Limited<U>, E> {
+    fn wrap_nested<U, E: Error>(&self, inner: U) -> Result<Limited<U>, E> {
         match self.depth.descend() {
             Some(depth) => Ok(Limited { inner, depth }),
             None => Err(E::custom(TOO_DEEP)),
@@ -41,7 +41,7 @@ impl<T> Limited<T> {
     }
 }
 
-/// Methods for values that contain no others. For ignored values, the format bounds the depth.
+/// Forwards the methods for scalars. For ignored values, the format itself limits the depth.
 macro_rules! leaves {
     ($($method:ident)*) => {
         $(#[inline]
@@ -59,7 +59,7 @@ macro_rules! containers {
             $($name: $type,)*
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
-            let visitor = self.beside(Visit(visitor));
+            let visitor = self.wrap(Visit(visitor));
             self.inner.$method($($name,)* visitor)
         })*
     };
@@ -95,7 +95,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<D> {
     }
 }
 
-/// Tells a visitor from the other things that [`Limited`] wraps.
+/// Distinguishes a visitor from the other types that [`Limited`] wraps.
 struct Visit<V>(V);
 
 macro_rules! visits {
@@ -134,31 +134,31 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Limited<Visit<V>> {
 
     #[inline]
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        let from = self.below(from)?;
+        let from = self.wrap_nested(from)?;
         self.inner.0.visit_some(from)
     }
 
     #[inline]
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        let from = self.below(from)?;
+        let from = self.wrap_nested(from)?;
         self.inner.0.visit_newtype_struct(from)
     }
 
     #[inline]
     fn visit_seq<A: SeqAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        let access = self.below(access)?;
+        let access = self.wrap_nested(access)?;
         self.inner.0.visit_seq(access)
     }
 
     #[inline]
     fn visit_map<A: MapAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        let access = self.below(access)?;
+        let access = self.wrap_nested(access)?;
         self.inner.0.visit_map(access)
     }
 
     #[inline]
     fn visit_enum<A: EnumAccess<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-        let access = self.beside(access);
+        let access = self.wrap(access);
         self.inner.0.visit_enum(access)
     }
 }
@@ -168,7 +168,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Limited<S> {
 
     #[inline]
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<S::Value, D::Error> {
-        let from = self.beside(from);
+        let from = self.wrap(from);
         self.inner.deserialize(from)
     }
 }
@@ -181,7 +181,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Limited<A> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        let seed = self.beside(seed);
+        let seed = self.wrap(seed);
         self.inner.next_element_seed(seed)
     }
 
@@ -199,13 +199,13 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Limited<A> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        let seed = self.beside(seed);
+        let seed = self.wrap(seed);
         self.inner.next_key_seed(seed)
     }
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        let seed = self.beside(seed);
+        let seed = self.wrap(seed);
         self.inner.next_value_seed(seed)
     }
 
@@ -245,7 +245,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Limited<A> {
 
     #[inline]
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        let seed = self.below(seed)?;
+        let seed = self.wrap_nested(seed)?;
         self.inner.newtype_variant_seed(seed)
     }
 }

@@ -1,4 +1,4 @@
-//! Types that every part of a node uses: identifiers, addresses, time, randomness and errors.
+//! Types that all components use: identifiers, addresses, time, randomness and errors.
 
 mod bounded;
 mod channels;

@@ -1,49 +1,49 @@
-//! Bugs that tests plant in the protocol, to show that the simulator finds them.
+//! Bugs that tests inject into the protocol, to verify that the simulator finds them.
 //!
-//! The switch exists only with the feature `unstable-planted-bugs`, which the tests of
-//! this project enable. Without it `Bug::is_planted` is the constant `false`, and the compiler
-//! removes the bugs.
+//! The switch exists only with the feature `unstable-planted-bugs`, which this project's tests
+//! enable. Without it, `Bug::is_planted` is the constant `false`, and the compiler removes the
+//! bugs.
 
-/// A wrong rule of the protocol.
+/// A deliberate bug in the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// Old news of a member overwrites its removal.
+    /// Stale gossip about a member overwrites its removal.
     MergeIgnoresRemovals,
     /// A removal reaches only the members that are connected at that time.
     RemovalMissesAbsentMembers,
-    /// A HyParView node with a full view takes a neighbor and drops none.
+    /// A HyParView node with a full active view accepts a neighbor without evicting one.
     FullViewAccepts,
-    /// A HyParView node asks no node of its passive view to replace a neighbor.
+    /// A HyParView node never promotes a node from its passive view to replace a neighbor.
     NoPromotion,
     /// A node requests a missing broadcast only once.
     GraftsOnce,
     /// A node that gets a heartbeat twice prunes the link that delivered it first.
     PrunesParent,
-    /// A receiver recognizes repeated messages by their content.
+    /// A receiver detects duplicates by their content.
     ComparesContents,
-    /// A receiver recognizes repeated messages by their number, even if the sender has restarted.
+    /// A receiver detects duplicates by sequence number alone, even if the sender has restarted.
     IgnoresIncarnations,
-    /// A node does not pass on which messages precede those that it got.
+    /// A node does not propagate the causal dependencies of the messages that it received.
     ForgetsCausalPast,
-    /// A key selects among the open lanes, so it moves when a lane closes.
+    /// An ordering key maps only to open lanes, so its lane changes when a lane closes.
     KeyAmongOpenLanes,
-    /// A message takes the default channel while its own lane is closed.
+    /// A message falls back to the default channel while its own lane is closed.
     FallsBackToDefault,
-    /// A node never gives up a connection on which its pings get no answer.
+    /// A node never closes a connection whose pings go unanswered.
     PingsForever,
-    /// A node forgets a monitor before the watcher has learned that the process ended.
+    /// A node removes a monitor before the watcher has been notified of the exit.
     ForgetsMonitorEarly,
-    /// An answer for a call that has ended is taken for that of another call of its process.
+    /// A late reply to a completed call is mistaken for the reply to another call of that process.
     LateAnswerEndsNextCall,
-    /// The wait between two dials does not grow.
+    /// The delay between dial attempts does not grow.
     NoBackOff,
     /// A node sends on a connection whose send queue is full.
     IgnoresFullQueue,
-    /// The timer of a connection stays when the connection ends, for example at a leave.
+    /// A connection's timer is not canceled when the connection closes, for example on a leave.
     KeepsTimers,
-    /// A node sends news to its peers in the order of a hash table with a random state.
+    /// A node sends updates to its peers in the iteration order of a randomly seeded hash table.
     HashOrder,
-    /// A mailbox that has room again does not tell the peers that it asked to wait.
+    /// A mailbox that has drained does not tell its paused senders to resume.
     NeverResumes,
 }
 
@@ -77,7 +77,7 @@ mod switch {
     }
 
     impl Bug {
-        /// Calls `run`. Meanwhile, every node that runs on this thread has the bug.
+        /// Calls `run`, during which every node on this thread has the bug.
         pub fn plant<T>(self, run: impl FnOnce() -> T) -> T {
             let _planted = self.plant_until_dropped();
             run()
@@ -93,7 +93,7 @@ mod switch {
             PLANTED.get() == Some(self)
         }
 
-        /// If the bug is planted, puts the items into an order that no seed determines.
+        /// If the bug is planted, shuffles the items nondeterministically.
         pub(crate) fn reorder<T: Hash>(self, items: &mut [T]) {
             if self.is_planted() {
                 let state = std::hash::RandomState::new();

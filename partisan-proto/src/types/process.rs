@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Incarnation, NodeId, ProcessName};
 
-/// The number of a process on its node. No other process of the same run of the node has it.
+/// The serial number of a process. It is unique on its node until the node restarts.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -14,9 +14,9 @@ use super::{Incarnation, NodeId, ProcessName};
 pub struct Serial(pub u64);
 
 impl Serial {
-    /// The number of the node itself. The driver uses it when code outside of any process makes a
-    /// call or sets a monitor. The driver spawns it like a process, but exit signals do not reach
-    /// it.
+    /// The serial number of the node itself. The driver uses it when code outside of any process
+    /// makes a call or sets a monitor. The driver spawns it like a process, but exit signals do not
+    /// reach it.
     pub const NODE: Self = Self(0);
 }
 
@@ -32,8 +32,9 @@ pub struct ProcessId {
     /// The node on which the process runs.
     pub node: NodeId,
     /// The incarnation with which that node was started.
+    #[doc(alias = "incarnation")]
     pub birth: Incarnation,
-    /// The number of the process on that node.
+    /// The serial number of the process on that node.
     pub serial: Serial,
 }
 
@@ -45,7 +46,7 @@ impl fmt::Debug for ProcessId {
 
 /// Identifies a monitor. No two monitors of a node have the same identifier.
 ///
-/// The watching process creates the identifier, so it knows the identifier before any news about
+/// The watching process creates the identifier, so it knows the identifier before any signal from
 /// the monitor arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
@@ -66,7 +67,7 @@ pub struct RequestId {
     pub number: u64,
 }
 
-/// Identifies a message that is sent later. No two timers of a node have the same identifier.
+/// Identifies a timer, which sends a message after a delay. It is unique on its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct TimerId {
@@ -76,9 +77,9 @@ pub struct TimerId {
     pub number: u64,
 }
 
-/// The address for the answer to a request (the `From` of a gen_server's call).
+/// The reply address of a request (the `From` of a `gen_server` call).
 ///
-/// A server may keep it, send it to another process or node, and answer from there.
+/// A server may store it, or send it to another process or node that replies instead.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 pub struct ReplyTo {
@@ -86,7 +87,7 @@ pub struct ReplyTo {
     pub node: NodeId,
     /// The incarnation with which that node was started.
     pub birth: Incarnation,
-    /// The request to answer.
+    /// The request to reply to.
     pub request: RequestId,
 }
 

@@ -1,4 +1,4 @@
-//! Deterministic randomness: one seed per node, and one independent stream for each part of it.
+//! Deterministic randomness: one seed per node, and an independent stream for each component.
 
 use core::convert::Infallible;
 use core::time::Duration;
@@ -7,7 +7,7 @@ use rand_core::{Rng, SeedableRng, TryRng};
 use rand_pcg::Pcg32;
 use sha2::{Digest, Sha256};
 
-/// The seed of a node. All random decisions of the node follow from it.
+/// The seed of a node. It determines all of the node's random decisions.
 ///
 /// Drivers fill it from the operating system. Simulators derive it from the seed of the run. If the
 /// cluster has a shared secret, peers must not be able to predict the seed, because the nonces of
@@ -16,8 +16,8 @@ pub type Seed = [u8; 32];
 
 /// A stream of random numbers (PCG32), derived from a [`Seed`] and a name.
 ///
-/// Each part of a node has its own stream. So an additional draw in one part does not change the
-/// behavior of another. Do not use it for secrets: see [`Nonces`].
+/// Each component has its own stream, so drawing one more number in one component does not change
+/// the behavior of another. Do not use it for secrets: see [`Nonces`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Random(Pcg32);
 
@@ -39,9 +39,9 @@ impl Random {
         (product >> 32) as usize
     }
 
-    /// A uniform duration from zero to `most`.
-    pub fn up_to(&mut self, most: Duration) -> Duration {
-        let nanos = u64::try_from(most.as_nanos()).unwrap_or(u64::MAX);
+    /// A uniformly distributed duration from zero to `max`, inclusive.
+    pub fn up_to(&mut self, max: Duration) -> Duration {
+        let nanos = u64::try_from(max.as_nanos()).unwrap_or(u64::MAX);
         let product = u128::from(self.0.next_u64()) * (u128::from(nanos) + 1);
         Duration::from_nanos((product >> 64) as u64)
     }
@@ -136,11 +136,11 @@ mod tests {
     fn draws_respect_their_bounds() {
         let mut random = Random::fork(&[1; 32], "bounds");
         assert_eq!(random.below(0), 0);
-        let most = Duration::from_millis(10);
+        let max = Duration::from_millis(10);
         let mut seen = [false; 5];
         for _ in 0..1_000 {
             seen[random.below(5)] = true;
-            assert!(random.up_to(most) <= most);
+            assert!(random.up_to(max) <= max);
         }
         assert_eq!(seen, [true; 5]);
         assert!(!random.chance(0.0));

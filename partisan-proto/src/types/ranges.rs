@@ -1,7 +1,8 @@
-//! Sets of message numbers, kept as ranges (`partisan_interval_sets`).
+//! Interval sets of sequence numbers (Erlang's `partisan_interval_sets`).
 //!
-//! A run of consecutive numbers costs one range, however long it is. Each gap costs one more. New
-//! numbers come at the high end and gaps close at the low end, so the ranges stand in a queue.
+//! Consecutive numbers take one range, however many there are, and each gap adds another range. The
+//! ranges are stored in a deque, because new numbers arrive at the high end and gaps close at the
+//! low end.
 
 use alloc::collections::VecDeque;
 
@@ -18,12 +19,12 @@ impl Ranges {
 
     /// Whether the number is in the set.
     pub(crate) fn contains(&self, number: u64) -> bool {
-        self.ranges.get(self.place(number)).is_some_and(|(first, _)| *first <= number)
+        self.ranges.get(self.search(number)).is_some_and(|(first, _)| *first <= number)
     }
 
     /// The index of the first range that does not end before `number`.
-    fn place(&self, number: u64) -> usize {
-        // Most calls ask about the highest numbers.
+    fn search(&self, number: u64) -> usize {
+        // Fast path: most lookups are for the highest numbers.
         match self.ranges.back() {
             Some((_, last)) if *last < number => self.ranges.len(),
             Some((first, _)) if *first <= number => self.ranges.len() - 1,
@@ -40,20 +41,20 @@ impl Ranges {
         is_new
     }
 
-    /// Adds the numbers from `first` to `last`, which is not less.
+    /// Adds all numbers in `first..=last`, which must not be empty.
     pub(crate) fn insert_range(&mut self, first: u64, mut last: u64) {
         let touches = |range: &(u64, u64), last: u64| range.0 <= last.saturating_add(1);
-        let place = self.place(first.saturating_sub(1));
-        let Some(&(begin, end)) = self.ranges.get(place).filter(|range| touches(range, last))
+        let index = self.search(first.saturating_sub(1));
+        let Some(&(begin, end)) = self.ranges.get(index).filter(|range| touches(range, last))
         else {
-            return self.ranges.insert(place, (first, last));
+            return self.ranges.insert(index, (first, last));
         };
         last = last.max(end);
-        while let Some(&(_, end)) = self.ranges.get(place + 1).filter(|next| touches(next, last)) {
+        while let Some(&(_, end)) = self.ranges.get(index + 1).filter(|next| touches(next, last)) {
             last = last.max(end);
-            self.ranges.remove(place + 1);
+            self.ranges.remove(index + 1);
         }
-        self.ranges[place] = (first.min(begin), last);
+        self.ranges[index] = (first.min(begin), last);
     }
 
     /// The first and the last number of each range, ascending.
@@ -76,7 +77,7 @@ impl Ranges {
         self.ranges.back().map(|(_, last)| *last)
     }
 
-    /// The greatest number for which the set holds all from 1 up to it, or else 0.
+    /// The cumulative high-water mark: the greatest `n` such that the set has all of `1..=n`, or 0.
     pub(crate) fn upto(&self) -> u64 {
         self.ranges.front().filter(|(first, _)| *first <= 1).map_or(0, |(_, last)| *last)
     }
@@ -104,20 +105,20 @@ impl Ranges {
             let end = *end.min(&last);
             if begin > end { 0 } else { (end - begin).saturating_add(1) }
         };
-        let there = self.ranges.range(self.place(first)..).map(within);
-        (last - first).saturating_add(1) - there.fold(0, u64::saturating_add)
+        let present = self.ranges.range(self.search(first)..).map(within);
+        (last - first).saturating_add(1) - present.fold(0, u64::saturating_add)
     }
 
     /// The numbers from `first` to `last` that are not in the set, ascending.
     pub(crate) fn missing(&self, first: u64, last: u64) -> impl Iterator<Item = u64> {
         let mut next = (first <= last).then_some(first);
-        let mut place = self.place(first);
+        let mut index = self.search(first);
         core::iter::from_fn(move || {
             let mut number = next?;
-            while let Some((begin, end)) = self.ranges.get(place)
+            while let Some((begin, end)) = self.ranges.get(index)
                 && *begin <= number
             {
-                place += 1;
+                index += 1;
                 number = end.checked_add(1)?;
             }
             next = number.checked_add(1);
@@ -203,8 +204,8 @@ mod tests {
             fn behaves_like_a_set(steps in proptest::collection::vec((0..40u64, 0..12u8), 0..80)) {
                 let mut ranges = Ranges::default();
     let mut naive = BTreeSet::<u64>::new();
-                for (number, dice) in steps {
-                    if dice == 0 {
+                for (number, operation) in steps {
+                    if operation == 0 {
                         ranges.fill_lowest_gap();
                         let gap = naive.iter().zip(naive.iter().skip(1)).find(|(a, b)| *a + 1 < **b);
                         if let Some((a, b)) = gap.map(|(a, b)| (*a, *b)) {

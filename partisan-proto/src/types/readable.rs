@@ -1,8 +1,8 @@
-//! Refuses to write values that could not be read back.
+//! A serializer that rejects values that the receiver could not deserialize.
 //!
-//! The postcard format holds no names and no types. A reader that misses a field, or that asks the
-//! data what comes next, fails at the receiver, where nobody can mend the type. The sender can see
-//! most of these cases from the calls that serde makes.
+//! Postcard encodes neither field names nor types. A skipped field, or a type that needs
+//! `deserialize_any`, would therefore fail at the receiver, where the mistake cannot be fixed. The
+//! sender can detect most of these cases from the calls that serde makes.
 
 use core::any::type_name;
 use core::fmt::Display;
@@ -13,7 +13,7 @@ use serde::{Serialize, Serializer, ser};
 
 use super::depth::Depth;
 
-/// Types that read whatever the data says, by the names that the compiler gives them.
+/// The `type_name`s of dynamically typed values, which need a self-describing format.
 const UNTYPED: [&str; 4] = [
     "serde_json::value::Value",
     "serde_json::number::Number",
@@ -28,7 +28,7 @@ const UNTYPED: [&str; 4] = [
 /// - values that begin with a field for the name of their type or variant (`#[serde(tag)]`)
 /// - dynamically typed values such as those of JSON
 ///
-/// It returns [`Error::SerdeSerCustom`] for values beyond the bound on their [`Depth`].
+/// It returns [`Error::SerdeSerCustom`] for values that exceed the [`Depth`] limit.
 pub(super) struct Readable<'a, F: Flavor>(&'a mut postcard::Serializer<F>, Depth);
 
 /// The elements or fields of a value.
@@ -53,19 +53,19 @@ pub(super) fn write<T: Serialize + ?Sized, F: Flavor>(
 }
 
 #[inline]
-fn below(depth: Depth) -> Result<Depth, Error> {
+fn descend(depth: Depth) -> Result<Depth, Error> {
     depth.descend().ok_or(Error::SerdeSerCustom)
 }
 
 impl<'a, F: Flavor> Elements<'a, F> {
     #[inline]
     fn new(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
-        Ok(Self { to, depth: below(above)?, is_first_field: false })
+        Ok(Self { to, depth: descend(above)?, is_first_field: false })
     }
 
     #[inline]
     fn fields(to: &'a mut postcard::Serializer<F>, above: Depth) -> Result<Self, Error> {
-        Ok(Self { to, depth: below(above)?, is_first_field: true })
+        Ok(Self { to, depth: descend(above)?, is_first_field: true })
     }
 
     #[inline]
@@ -75,8 +75,8 @@ impl<'a, F: Flavor> Elements<'a, F> {
 
     /// Writes a field of a struct.
     ///
-    /// Code that serde derives passes the tag as a bare `str` or as a type of its own. It passes
-    /// other texts as what they are: a `String` or a `&str`.
+    /// For `#[serde(tag)]`, the derived code passes the tag as a bare `str` or as a private serde
+    /// type. Ordinary string fields are passed as `String` or `&str`, so the two can be told apart.
     #[inline]
     fn write_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let is_tag = |name: &str| name == "str" || name.ends_with("::AdjacentlyTaggedEnumVariant");
@@ -136,7 +136,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
         // Postcard writes this byte, and then the value.
         self.0.serialize_u8(1)?;
-        write(self.0, below(self.1)?, value)
+        write(self.0, descend(self.1)?, value)
     }
 
     #[inline]
@@ -160,7 +160,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         _: &'static str,
         value: &T,
     ) -> Result<(), Error> {
-        write(self.0, below(self.1)?, value)
+        write(self.0, descend(self.1)?, value)
     }
 
     #[inline]
@@ -172,7 +172,7 @@ impl<'a, F: Flavor> Serializer for Readable<'a, F> {
         value: &T,
     ) -> Result<(), Error> {
         self.0.serialize_unit_variant(name, index, variant)?;
-        write(self.0, below(self.1)?, value)
+        write(self.0, descend(self.1)?, value)
     }
 
     #[inline]
@@ -362,28 +362,31 @@ mod tests {
         Tuple(String, Option<Named>),
     }
 
-    fn refused(value: &impl Serialize) {
+    fn assert_rejected(value: &impl Serialize) {
         let error = write_whole(value).unwrap_err();
-        let told = alloc::format!("{}", NotWritten(&error));
-        assert!(told.starts_with("the receiver could not read it"), "{told}");
+        let message = alloc::format!("{}", NotWritten(&error));
+        assert!(message.starts_with("the receiver could not read it"), "{message}");
     }
 
     #[test]
-    fn what_the_receiver_could_not_read_is_refused() {
-        refused(&LeftOut { first: None, second: 2 });
-        refused(&Some(vec![LeftOut { first: None, second: 2 }]));
-        refused(&Usual::Struct { name: "n".into(), left_out: LeftOut { first: None, second: 2 } });
-        refused(&Tagged::Unit);
-        refused(&Tagged::Struct { number: 1 });
-        refused(&Tagged::Inner(Named { name: "n".into() }));
-        refused(&(1, Tagged::Unit));
-        refused(&Adjacent::Unit);
-        refused(&Adjacent::Struct { name: "n".into() });
-        refused(&TaggedStruct { name: "n".into() });
+    fn values_that_the_receiver_could_not_deserialize_are_rejected() {
+        assert_rejected(&LeftOut { first: None, second: 2 });
+        assert_rejected(&Some(vec![LeftOut { first: None, second: 2 }]));
+        assert_rejected(&Usual::Struct {
+            name: "n".into(),
+            left_out: LeftOut { first: None, second: 2 },
+        });
+        assert_rejected(&Tagged::Unit);
+        assert_rejected(&Tagged::Struct { number: 1 });
+        assert_rejected(&Tagged::Inner(Named { name: "n".into() }));
+        assert_rejected(&(1, Tagged::Unit));
+        assert_rejected(&Adjacent::Unit);
+        assert_rejected(&Adjacent::Struct { name: "n".into() });
+        assert_rejected(&TaggedStruct { name: "n".into() });
     }
 
     #[test]
-    fn what_the_receiver_can_read_is_written() {
+    fn values_that_the_receiver_can_deserialize_round_trip() {
         let named = || Named { name: "n".into() };
         let left_out = LeftOut { first: Some(1), second: 2 };
         let all = vec![

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::{ProcessId, ReplyTo, RequestId, Serial, Target};
 use crate::types::{Incarnation, NodeId, NodeName, ProcessName, read_whole};
 
-/// A reference to a process, or to a request that waits for its answer, anywhere in the cluster.
+/// A reference to a process or a pending request anywhere in the cluster.
 ///
 /// A reference may be part of a payload, by serde or as [`Reference::to_bytes`], and works on every
 /// node. Equality includes the incarnation with which the node was started: after a restart of the
@@ -42,7 +42,7 @@ pub enum Reference {
         /// The name of the process.
         name: ProcessName,
     },
-    /// A request that waits for its answer.
+    /// A request that is waiting for its reply.
     Request(ReplyTo),
 }
 
@@ -54,7 +54,7 @@ pub enum ReferenceError {
     #[error("it belongs to node {0}; send to it there")]
     NotLocal(NodeId),
     /// The reference was made before this node was restarted, so its process or request is gone.
-    #[error("it is from before a restart of this node ({birth}); what it refers to is gone")]
+    #[error("it predates a restart of this node (incarnation {birth}); its target is gone")]
     Stale {
         /// The incarnation with which the node was started then.
         birth: Incarnation,
@@ -140,7 +140,7 @@ impl Reference {
         }
     }
 
-    /// The address for an answer, if the reference is to a request.
+    /// The reply address, if the reference is to a request.
     ///
     /// # Errors
     /// [`ReferenceError::WrongKind`] for a process.
@@ -192,7 +192,7 @@ impl Reference {
     /// name of the node to which the reference belongs.
     #[must_use]
     pub fn to_text(&self, node: &NodeName) -> String {
-        alloc::format!("{}", Shown { reference: self, node: Some(node) })
+        alloc::format!("{}", ReferenceText { reference: self, node: Some(node) })
     }
 }
 
@@ -217,12 +217,12 @@ impl From<ReplyTo> for Reference {
     }
 }
 
-struct Shown<'a> {
+struct ReferenceText<'a> {
     reference: &'a Reference,
     node: Option<&'a NodeName>,
 }
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for ReferenceText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.reference {
             Reference::Process(_) => "pid",
@@ -248,10 +248,10 @@ impl fmt::Display for Shown<'_> {
 }
 
 fn escape(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    for (place, character) in text.chars().enumerate() {
+    for (index, character) in text.chars().enumerate() {
         match character {
             '%' | ':' => write!(f, "%{:02x}", character as u32)?,
-            '#' if place == 0 => write!(f, "%{:02x}", character as u32)?,
+            '#' if index == 0 => write!(f, "%{:02x}", character as u32)?,
             plain => write!(f, "{plain}")?,
         }
     }
@@ -277,7 +277,7 @@ fn unescape(text: &str) -> Option<String> {
 
 impl fmt::Display for Reference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&Shown { reference: self, node: None }, f)
+        fmt::Display::fmt(&ReferenceText { reference: self, node: None }, f)
     }
 }
 
@@ -287,7 +287,7 @@ impl fmt::Display for ProcessId {
     }
 }
 
-/// The parts of a text that colons separate.
+/// Parses the colon-separated fields of a reference's text form.
 struct Parts<'a>(Split<'a, char>);
 
 impl<'a> Parts<'a> {
@@ -390,7 +390,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_and_bytes_read_back((reference, node) in any_reference()) {
+        fn text_and_binary_forms_round_trip((reference, node) in any_reference()) {
             prop_assert_eq!(&reference.to_string().parse::<Reference>().unwrap(), &reference);
             prop_assert_eq!(&reference.to_text(&node).parse::<Reference>().unwrap(), &reference);
             // The parser skips additional parts, including the padding that Partisan in Erlang
@@ -401,7 +401,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_and_no_bytes_panic(text in "(partisan:(pid|name|ref):)?[#%:a-f0-9ä+-]{0,40}") {
+        fn parsing_never_panics(text in "(partisan:(pid|name|ref):)?[#%:a-f0-9ä+-]{0,40}") {
             _ = text.parse::<Reference>();
             _ = Reference::from_bytes(text.as_bytes());
         }
@@ -411,7 +411,7 @@ mod tests {
         /// References can be keys of maps: equal references have equal hashes, and their order is
         /// total.
         #[test]
-        fn references_are_keys(all in prop::collection::vec(any_reference(), 0..20)) {
+        fn references_work_as_map_keys(all in prop::collection::vec(any_reference(), 0..20)) {
             let all: Vec<Reference> = all.into_iter().map(|(reference, _)| reference).collect();
             let sorted: alloc::collections::BTreeSet<&Reference> = all.iter().collect();
             let distinct: alloc::collections::BTreeSet<Vec<u8>> =
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reference_of_another_node_or_an_earlier_start_is_not_local() {
+    fn a_reference_of_another_node_or_an_earlier_incarnation_is_not_local() {
         let alice = node("alice").id();
         let bob = node("bob").id();
         let birth = Incarnation(5);

@@ -8,7 +8,7 @@ use core::sync::atomic::{AtomicU32, Ordering};
 
 use super::Duration;
 
-/// Longer samples count as this, which gives every derived timeout a ceiling.
+/// Samples are clamped to this value, which puts a ceiling on every derived timeout.
 const MAX_RTT: Duration = Duration::from_millis(500);
 /// The longest round trip for which [`Rtt::scale`] leaves a timeout as it is.
 const BASE_RTT: Duration = Duration::from_millis(25);
@@ -30,7 +30,7 @@ impl RttEstimator {
         let sample = sample.min(MAX_RTT).subsec_micros().max(1);
         let smoothed = match self.micros.load(Ordering::Relaxed) {
             0 => sample,
-            // It rises faster than it falls, because a timeout must suit the slower peers.
+            // Rise faster than fall, because timeouts must be long enough for the slower peers.
             old if sample > old => old + (sample - old) / 4,
             old => old - (old - sample) / 8,
         };
@@ -42,7 +42,8 @@ impl RttEstimator {
     }
 }
 
-/// The estimate at one moment. Each rule takes a `floor`: the timeout on a fast network.
+/// A snapshot of the estimate. Its methods derive a timeout from a `floor`, which is the timeout on
+/// a fast network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rtt(Duration);
 
@@ -52,26 +53,26 @@ impl Rtt {
         !self.0.is_zero()
     }
 
-    /// The timeout for a request and its reply on an open session. It stretches to at most 1 s.
+    /// The timeout for a request and its reply on an open session. It grows to at most 1 s.
     pub(crate) fn exchange(self, floor: Duration) -> Duration {
         floor.max(self.0 * 2)
     }
 
     /// The timeout for a broadcast or a relayed message and its reply, over up to eight hops each
-    /// way. It stretches to at most 4 s.
+    /// way. It grows to at most 4 s.
     pub(crate) fn overlay(self, floor: Duration) -> Duration {
         floor.max(self.0 * 8)
     }
 
     /// The timeout for an exchange that must first open a session. The membership connection and
-    /// then the lane take four round trips each, for TCP, TLS and the handshake. It stretches to at
+    /// then the lane take four round trips each, for TCP, TLS and the handshake. It grows to at
     /// most 6 s.
     pub(crate) fn dial(self, floor: Duration) -> Duration {
         floor.max(self.0 * 12)
     }
 
-    /// For timeouts that must keep their proportions, because one covers the retries of another.
-    /// Each allows one round trip for every 25 ms of its floor, and stretches to at most 12 s.
+    /// Scales a timeout linearly with the RTT: one round trip for every 25 ms of `floor`, up to
+    /// 12 s. Use it for timeouts whose ratio must not change, because one covers another's retries.
     pub(crate) fn scale(self, floor: Duration) -> Duration {
         let round_trips = (floor.as_millis() / BASE_RTT.as_millis()) as u32;
         floor.max((self.0 * round_trips).min(MAX_SCALED))
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_suits_the_slower_of_two_regions() {
+    fn the_exchange_timeout_covers_the_slower_of_two_regions() {
         assert!(timeouts_after(&[200, 1].repeat(20))[0] > 200);
     }
 }

@@ -1,6 +1,6 @@
-//! Writing values of the application in the postcard format.
+//! Serializes application values with postcard.
 //!
-//! Values that the receiver could not read are refused: see [`NotWritten`].
+//! Values that the receiver could not deserialize are rejected: see [`NotWritten`].
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,11 +12,11 @@ use serde::Serialize;
 use super::depth::Depth;
 use super::readable;
 
-/// Values up to this length are collected outside the heap.
-const SHORT: usize = 256;
+/// Values up to this many bytes are serialized into a buffer on the stack.
+const MAX_INLINE_LEN: usize = 256;
 
-/// Each byte behind a zero.
-static BEHIND_ZERO: [[u8; 2]; 256] = {
+/// The pair `[0, byte]` for every byte, so that [`copy`] can return tiny results as static slices.
+static ZERO_PREFIXED: [[u8; 2]; 256] = {
     let mut pairs = [[0; 2]; 256];
     let mut byte = 0;
     while byte < pairs.len() {
@@ -26,13 +26,14 @@ static BEHIND_ZERO: [[u8; 2]; 256] = {
     pairs
 };
 
-/// Serializes a value behind a prefix.
+/// Serializes a value after a prefix.
 ///
-/// A short result takes at most one allocation, of its own size. A growing vector would take at
-/// least two, which counts where a call within a node takes less than a microsecond.
+/// A short result takes at most one allocation, of exactly its size. A growing vector would take at
+/// least two, which matters because a local call takes less than a microsecond.
 ///
 /// # Errors
 /// The value cannot be serialized, or could not be read back.
+#[doc(alias = "serialize_with_prefix")]
 pub fn write_behind(
     prefix: &[u8],
     value: &(impl Serialize + ?Sized),
@@ -40,19 +41,19 @@ pub fn write_behind(
     write_stored(prefix, value, copy)
 }
 
-/// Copies a short result. The shortest ones need no allocation: a flag, a small number, or a variant
-/// without fields, also behind the zero with which a call begins.
+/// Copies a short result. A single byte (a flag, a small number or a unit variant) needs no
+/// allocation, even after the zero byte that begins a call.
 #[inline]
 fn copy(short: &[u8]) -> Bytes {
     match *short {
         [last] | [0, last] => {
-            Bytes::from_static(&BEHIND_ZERO[usize::from(last)][2 - short.len()..])
+            Bytes::from_static(&ZERO_PREFIXED[usize::from(last)][2 - short.len()..])
         }
         _ => Bytes::copy_from_slice(short),
     }
 }
 
-/// As [`write_behind`]; `store` copies a short result to where it will stay.
+/// Like [`write_behind`], but calls `store` to copy a short result from the stack.
 ///
 /// # Errors
 /// The value cannot be serialized, or could not be read back.
@@ -62,7 +63,7 @@ pub fn write_stored(
     value: &(impl Serialize + ?Sized),
     store: fn(&[u8]) -> Bytes,
 ) -> Result<Bytes, postcard::Error> {
-    let output = Spilling { short: &mut [0; SHORT], len: 0, long: Vec::new() };
+    let output = Spilling { short: &mut [0; MAX_INLINE_LEN], len: 0, long: Vec::new() };
     let mut serializer = postcard::Serializer { output };
     serializer.output.try_extend(prefix)?;
     readable::write(&mut serializer, Depth::default(), value)?;
@@ -74,6 +75,7 @@ pub fn write_stored(
 ///
 /// # Errors
 /// The value cannot be serialized, or could not be read back.
+#[doc(alias = "serialize")]
 pub fn write_whole(value: &(impl Serialize + ?Sized)) -> Result<Bytes, postcard::Error> {
     write_behind(&[], value)
 }
@@ -81,7 +83,7 @@ pub fn write_whole(value: &(impl Serialize + ?Sized)) -> Result<Bytes, postcard:
 /// Serializes a value to the end of a buffer.
 ///
 /// # Errors
-/// The value cannot be serialized, or could not be read back. The buffer is lost then.
+/// The value cannot be serialized, or could not be read back. The buffer is dropped in that case.
 pub fn append(
     mut buffer: Vec<u8>,
     value: &(impl Serialize + ?Sized),
@@ -120,7 +122,7 @@ impl Flavor for Appending<'_> {
     }
 }
 
-/// Appends bytes. Most tags and numbers take at most one, which is not worth a call of `memcpy`.
+/// Appends bytes. Most tags and numbers are at most one byte, which is not worth a `memcpy` call.
 #[inline]
 pub(super) fn extend(buffer: &mut Vec<u8>, bytes: &[u8]) {
     match *bytes {
@@ -130,9 +132,9 @@ pub(super) fn extend(buffer: &mut Vec<u8>, bytes: &[u8]) {
     }
 }
 
-/// Collects bytes on the stack, and moves them to the heap when they outgrow it.
+/// Collects bytes on the stack, and spills to the heap when they outgrow that buffer.
 struct Spilling<'a> {
-    short: &'a mut [u8; SHORT],
+    short: &'a mut [u8; MAX_INLINE_LEN],
     len: usize,
     /// All bytes, once they are too many for `short`.
     long: Vec<u8>,
@@ -141,8 +143,8 @@ struct Spilling<'a> {
 impl Spilling<'_> {
     #[cold]
     fn spill(&mut self, bytes: &[u8]) {
-        // The spare room keeps a few fields behind a long one from doubling the buffer.
-        self.long.reserve(self.len + bytes.len() + SHORT / 4);
+        // Reserve extra, so that a few fields after a long one do not double the buffer.
+        self.long.reserve(self.len + bytes.len() + MAX_INLINE_LEN / 4);
         self.long.extend_from_slice(&self.short[..self.len]);
         self.long.extend_from_slice(bytes);
     }
@@ -155,8 +157,8 @@ impl Flavor for Spilling<'_> {
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         if !self.long.is_empty() {
             self.long.push(byte);
-        } else if let Some(room) = self.short.get_mut(self.len) {
-            *room = byte;
+        } else if let Some(slot) = self.short.get_mut(self.len) {
+            *slot = byte;
             self.len += 1;
         } else {
             self.spill(&[byte]);
@@ -168,8 +170,8 @@ impl Flavor for Spilling<'_> {
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         if !self.long.is_empty() {
             extend(&mut self.long, bytes);
-        } else if let Some(room) = self.short.get_mut(self.len..self.len + bytes.len()) {
-            room.copy_from_slice(bytes);
+        } else if let Some(slot) = self.short.get_mut(self.len..self.len + bytes.len()) {
+            slot.copy_from_slice(bytes);
             self.len += bytes.len();
         } else {
             self.spill(bytes);
@@ -182,7 +184,7 @@ impl Flavor for Spilling<'_> {
     }
 }
 
-/// Says why a value was not written, and what to do.
+/// Displays why a value could not be serialized, and what to do about it.
 #[derive(Clone, Copy, Debug)]
 pub struct NotWritten<'a>(pub &'a postcard::Error);
 
@@ -209,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shortest_results_share_their_memory() {
+    fn single_byte_results_use_static_memory() {
         for byte in 0..=u8::MAX {
             for prefix in [&[][..], &[0], &[1]] {
                 let [one, other] = [(); 2].map(|()| write_behind(prefix, &byte).unwrap());
@@ -221,7 +223,7 @@ mod tests {
 
     #[test]
     fn values_of_every_length_are_written_as_postcard_writes_them() {
-        for length in (0..=SHORT + 1).chain([1_000]) {
+        for length in (0..=MAX_INLINE_LEN + 1).chain([1_000]) {
             let value = (7_u8, "x".repeat(length), 300_u32, true);
             let expected = postcard::to_allocvec(&value).unwrap();
             assert_eq!(write_whole(&value).unwrap(), expected, "{length}");
@@ -229,7 +231,7 @@ mod tests {
             assert_eq!(behind.strip_prefix(b"prefix"), Some(&expected[..]), "{length}");
         }
         assert_eq!(write_whole(&()).unwrap(), "");
-        let long = "y".repeat(SHORT + 1);
+        let long = "y".repeat(MAX_INLINE_LEN + 1);
         assert_eq!(write_behind(long.as_bytes(), &()).unwrap(), long);
     }
 }

@@ -1,20 +1,20 @@
-//! An ordered map whose clones share their memory.
+//! A copy-on-write ordered map whose clones share memory.
 //!
-//! A driver gives its senders a clone of the routes at each change. With 10,000 peers, a full copy would
-//! cost more than the join that has caused it. So the entries stand in short lists behind reference
-//! counts, and a change copies only its own list. Not part of the API.
+//! A driver gives its senders a clone of the routes on each change. With 10,000 peers, a deep copy
+//! would cost more than the join that caused it. The entries are therefore stored in
+//! reference-counted chunks, and a change copies only the affected chunk. Not part of the API.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::{self, Debug};
 
-/// The most entries in one chunk.
+/// The maximum number of entries in one chunk.
 const MAX_CHUNK: usize = 128;
 
 /// A map in ascending order of its keys. A clone copies one pointer for about a hundred entries.
 #[derive(Clone)]
 pub struct SharedMap<K, V> {
-    /// Each chunk with its first key. None is empty.
+    /// Each chunk with its first key. No chunk is empty.
     chunks: Vec<(K, Chunk<K, V>)>,
 }
 
@@ -56,15 +56,16 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// The value of a key, which clones of the map do not see change.
+    /// Returns the value for modification. A shared chunk is copied first, so clones are
+    /// unaffected.
     pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
-        let place = self.chunk_of(key);
-        let (_, chunk) = self.chunks.get_mut(place)?;
+        let chunk_index = self.chunk_of(key);
+        let (_, chunk) = self.chunks.get_mut(chunk_index)?;
         let index = position(chunk, key).ok()?;
         Some(&mut Arc::make_mut(chunk)[index].1)
     }
 
-    /// Inserts a value, and replaces the value that the key had.
+    /// Inserts a value, replacing the key's previous value.
     pub fn insert(&mut self, key: K, value: V) {
         match self.get_mut(key) {
             Some(known) => *known = value,
@@ -79,7 +80,7 @@ impl<K: Copy + Ord, V: Clone> SharedMap<K, V> {
         }
     }
 
-    /// The keys whose values differ in the two maps, in no order. It skips the chunks that they share.
+    /// The keys whose values differ between the two maps, unsorted. Shared chunks are skipped.
     pub fn changed_keys<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = K> + 'a
     where
         V: PartialEq,
@@ -167,7 +168,7 @@ mod tests {
 
     /// The map grows to several chunks, and then shrinks.
     #[test]
-    fn behaves_like_a_map_and_leaves_its_clones_alone() {
+    fn behaves_like_a_map_and_does_not_affect_its_clones() {
         let mut shared = SharedMap::new();
         let mut model = BTreeMap::new();
         for round in 0..60 {

@@ -15,9 +15,9 @@ use crate::types::{
     NodeId, NodeName, SpecError, Tag,
 };
 
-/// The greatest number of addresses that a node may announce.
+/// The maximum number of addresses that a node may announce.
 pub const MAX_ADDRESSES: usize = 8;
-/// The greatest number of tags of a node.
+/// The maximum number of tags of a node.
 pub const MAX_TAGS: usize = 8;
 
 /// The host of an [`Address`].
@@ -32,9 +32,9 @@ pub enum Host {
     /// It has 1 to 253 characters: letters, digits, `-`, `_` and `.`, and at least one that is
     /// neither a digit nor a dot. Decoding and [`NodeSpec::new`] refuse other names.
     ///
-    /// This variant also holds an IPv6 address with a zone, such as `fe80::1%eth0`. A zone has a
-    /// meaning on this machine only. So this node can listen at such an address and dial it, but
-    /// does not announce it to peers.
+    /// This variant also holds an IPv6 address with a zone, such as `fe80::1%eth0`. A zone is local
+    /// to this machine, so the node can listen on such an address and dial it, but does not
+    /// announce it to peers.
     Name(Box<str>),
 }
 
@@ -124,17 +124,19 @@ impl FromStr for Address {
 
 /// Whether the text is an IPv6 address with a zone. The zone is the name or number of an interface.
 fn is_zoned(host: &str) -> bool {
-    let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     host.split_once('%').is_some_and(|(ip, zone)| {
-        ip.parse::<Ipv6Addr>().is_ok() && (1..=32).contains(&zone.len()) && zone.chars().all(fine)
+        ip.parse::<Ipv6Addr>().is_ok()
+            && (1..=32).contains(&zone.len())
+            && zone.chars().all(is_allowed)
     })
 }
 
 fn check_host_name(host: &str) -> Result<&str, AddressError> {
-    let fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     // Refuse digits and dots that are not an IPv4 address: no such host name can resolve.
     let numeric = host.chars().all(|c| c.is_ascii_digit() || c == '.');
-    if host.is_empty() || host.len() > 253 || numeric || !host.chars().all(fine) {
+    if host.is_empty() || host.len() > 253 || numeric || !host.chars().all(is_allowed) {
         return Err(AddressError::BadHost);
     }
     Ok(host)
@@ -173,9 +175,8 @@ pub struct NodeSpec {
     addresses: Box<[Address]>,
     channels: Box<[ChannelSpec]>,
     tags: Box<[Tag]>,
-    /// An upper bound for the size of the spec in a message, in bytes. It is stored because a
-    /// shuffle needs it for about a dozen nodes, and computing it reads the lists from other places
-    /// in memory.
+    /// An upper bound on the encoded size of the spec, in bytes. It is cached because a shuffle
+    /// needs it for about a dozen nodes, and computing it would follow a pointer for each list.
     #[serde(skip_serializing)]
     most_bytes: u32,
 }
@@ -214,7 +215,7 @@ impl NodeSpec {
         Self::checked(name, addresses, channels.specs(), tags)
     }
 
-    /// The spec of a node that has the membership channel alone.
+    /// The spec of a node that has only the membership channel.
     pub(crate) fn with_one_lane(
         name: NodeName,
         address: Address,
@@ -245,10 +246,11 @@ impl NodeSpec {
         if tags.len() > MAX_TAGS {
             return Err(SpecError::TooManyTags { limit: MAX_TAGS });
         }
-        let twice = channels.windows(2).any(|pair| pair[0].name == pair[1].name);
+        let has_duplicate = channels.windows(2).any(|pair| pair[0].name == pair[1].name);
         let lanes = |channel: &ChannelSpec| usize::from(channel.parallelism);
-        let within = channels.iter().all(|channel| (1..=MAX_PARALLELISM).contains(&lanes(channel)));
-        if twice || !within || channels.len() > MAX_CHANNELS {
+        let is_parallelism_valid =
+            channels.iter().all(|channel| (1..=MAX_PARALLELISM).contains(&lanes(channel)));
+        if has_duplicate || !is_parallelism_valid || channels.len() > MAX_CHANNELS {
             return Err(SpecError::BadChannels);
         }
         let most_bytes = most_bytes(&name, &addresses, &channels, &tags);
@@ -258,7 +260,7 @@ impl NodeSpec {
         Ok(Self { name, addresses, channels, tags, most_bytes })
     }
 
-    /// An upper bound for the size of the spec in a message, in bytes.
+    /// An upper bound on the encoded size of the spec, in bytes.
     pub(crate) const fn most_bytes(&self) -> usize {
         self.most_bytes as usize
     }

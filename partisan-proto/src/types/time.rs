@@ -6,9 +6,9 @@ pub use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A moment, in nanoseconds since an origin that the driver chooses.
+/// A point in time, in nanoseconds since an origin that the driver chooses.
 ///
-/// The core does not read a clock. The driver of a [`Node`](crate::Node) passes the current moment
+/// The core does not read a clock. The driver of a [`Node`](crate::Node) passes the current time
 /// with each event, from a monotonic clock. Wall-clock time is not monotonic and does not work. 64
 /// bits of nanoseconds last 584 years. Arithmetic saturates at that limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -18,22 +18,22 @@ pub struct Instant(u64);
 impl Instant {
     /// The origin.
     pub const ZERO: Self = Self(0);
-    /// The greatest moment.
+    /// The latest representable instant.
     pub const FAR_FUTURE: Self = Self(u64::MAX);
 
-    /// The moment `nanoseconds` after the origin.
+    /// The instant `nanoseconds` after the origin.
     #[must_use]
     pub const fn from_nanos(nanoseconds: u64) -> Self {
         Self(nanoseconds)
     }
 
-    /// The moment `milliseconds` after the origin.
+    /// The instant `milliseconds` after the origin.
     #[must_use]
     pub const fn from_millis(milliseconds: u64) -> Self {
         Self(milliseconds.saturating_mul(1_000_000))
     }
 
-    /// The moment `seconds` after the origin.
+    /// The instant `seconds` after the origin.
     #[must_use]
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1_000_000_000))

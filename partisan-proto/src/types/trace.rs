@@ -1,4 +1,4 @@
-//! The place of a call in a distributed trace.
+//! The trace context of a call, for distributed tracing.
 
 use core::fmt;
 
@@ -23,14 +23,14 @@ impl TraceParent {
     /// The length of the binary form.
     pub(crate) const LENGTH: usize = 16 + 8 + 1;
 
-    /// Returns `None` if an identifier has only zeros, which stands for no trace.
+    /// Returns `None` if an identifier is all zeros, which means that there is no trace.
     #[must_use]
     pub fn new(trace_id: [u8; 16], span_id: [u8; 8], flags: u8) -> Option<Self> {
         (trace_id != [0; 16] && span_id != [0; 8]).then_some(Self { trace_id, span_id, flags })
     }
 
-    /// Reads the value of a `traceparent` header. `None` if it is not valid. Of a later version than 00,
-    /// only the known fields are read.
+    /// Parses the value of a `traceparent` header, or returns `None` if it is invalid. For versions
+    /// after 00, unknown trailing fields are ignored.
     #[must_use]
     pub fn parse(header: &str) -> Option<Self> {
         let mut fields = header.split('-');
@@ -106,7 +106,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_header_and_the_bytes_read_back(trace_id: [u8; 16], span_id: [u8; 8], flags: u8) {
+        fn header_and_binary_form_round_trip(trace_id: [u8; 16], span_id: [u8; 8], flags: u8) {
             let parent = TraceParent { trace_id, span_id, flags };
             let valid = TraceParent::new(trace_id, span_id, flags);
             prop_assert_eq!(TraceParent::parse(&parent.to_string()), valid);

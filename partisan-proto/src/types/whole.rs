@@ -4,14 +4,15 @@ use serde::Deserialize;
 
 use super::limited::Limited;
 
-/// Decodes a value in the postcard format that takes all of the bytes.
+/// Deserializes a postcard value, which must consume all of the bytes.
 ///
-/// The format contains no type names. So a value that was written as another type of the same shape
-/// decodes too.
+/// The format contains no type names, so a value that was written as another type of the same shape
+/// also decodes.
 ///
 /// # Errors
 /// The bytes have another shape, or bytes remain after the value. A value with more than 512 levels,
 /// or one that would take more than 1 MiB of stack, is [`postcard::Error::SerdeDeCustom`].
+#[doc(alias = "deserialize")]
 pub fn read_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     let mut from = postcard::Deserializer::from_bytes(bytes);
     let value = T::deserialize(Limited::new(&mut from))?;
@@ -21,8 +22,8 @@ pub fn read_whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard
     }
 }
 
-/// As [`read_whole`], for the protocol's own types. None of them is recursive, so they need no bound
-/// on the depth, and compile faster without it.
+/// Like [`read_whole`], for the protocol's own types. None of them is recursive, so they need no
+/// depth limit, and they compile faster without it.
 pub(crate) fn read_flat<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, postcard::Error> {
     match postcard::take_from_bytes(bytes)? {
         (value, []) => Ok(value),

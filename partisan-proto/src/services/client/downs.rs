@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_out_of_reach_is_down_for_a_while_and_the_oldest_end_is_forgotten() {
+    fn an_unreachable_process_is_down_temporarily_and_the_oldest_exit_is_evicted() {
         let mut downs = Downs::default();
         let later = || Instant::ZERO + DISCONNECTED_TIME;
         downs.on_action(Instant::ZERO, &down(1, ExitReason::Normal));

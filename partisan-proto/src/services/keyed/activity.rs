@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn the_idle_timeout_begins_anew_when_the_last_timer_fires() {
+    fn the_idle_timeout_restarts_when_the_last_timer_fires() {
         check(last_timer_fires);
     }
 
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_idle_timeout_begins_anew_when_a_long_request_is_answered() {
+    fn the_idle_timeout_restarts_when_a_long_request_completes() {
         check(|| {
             let answer = |it: &Activity| {
                 it.set_used(LATER);

@@ -28,13 +28,13 @@ pub enum KeyedError {
     /// The call timed out because no host could get the lease or the fencing token of the shard.
     #[error(
         "no majority: more than half of the voters must be connected, have run for the length of a \
-         lease, and have fencing numbers; voters that are no neighbors need `on_demand.enabled`"
+         lease, and have fencing tokens; voters that are not neighbors need `on_demand.enabled`"
     )]
     NoMajority,
     /// The call timed out because no connected node ran servers of this kind.
     #[error(
         "no connected node runs servers of this kind; start one, check the name of the kind, or set \
-         `on_demand.enabled` to reach hosts that are no neighbors"
+         `on_demand.enabled` to reach hosts that are not neighbors"
     )]
     NoHost,
     /// The call timed out while the shard of the key was moving, or the timeout was too short to find it.
@@ -60,7 +60,7 @@ pub enum KeyedError {
     #[error("{0}")]
     Failed(Failure),
     /// The request was sent, and no answer arrived in time.
-    #[error("no answer within the timeout; the server may still have processed the request")]
+    #[error("no reply within the timeout; the server may still have processed the request")]
     Timeout,
     /// The request was sent, and its connection was lost.
     #[error("the connection was lost; the server may still have processed the request")]

@@ -38,7 +38,7 @@ const STAGGER: Duration = Duration::from_millis(250);
 /// back.
 const TOMBSTONE_TTL: Duration = Duration::from_secs(300);
 
-/// What one router knows of all hosts.
+/// One router's view of all hosts.
 #[derive(Debug)]
 pub(super) struct HostList {
     name: ProcessName,
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_contradicts_the_news_of_its_death_and_a_list_without_it() {
+    fn a_host_refutes_a_report_of_its_death_and_a_list_without_it() {
         let mut me = host(1, 1);
         let mut own = host_list(me);
         let mut other = host_list(host(2, 1));
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_list_brings_no_dead_host_back_and_a_router_with_an_earlier_birth_follows_it() {
+    fn a_stale_list_revives_no_dead_host_and_a_router_with_an_earlier_incarnation_follows_it() {
         let mut me = host(1, 1);
         let dead = host(2, 9);
         let next = host(2, 5);
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn the_news_of_hosts_keep_their_bytes() {
+    fn host_announcements_keep_their_encoding() {
         let bytes = news(NewsKind::List, &[(host(5, 2), true)]);
         assert_eq!(
             &bytes[..],

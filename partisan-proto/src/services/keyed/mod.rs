@@ -348,10 +348,10 @@ impl KeyedOptions {
     /// they use a connection pool, give its size.
     ///
     /// The excess of each method waits in the order of arrival, so a burst that drains in time loses nothing. Once
-    /// a caller has waited in vain, the newest requests go first, and the others fail with
+    /// a call has timed out in the queue, the newest requests go first, and the others fail with
     /// [`Overloaded`](crate::types::Failure::Overloaded) after 1/32 of their timeout. A request
-    /// keeps waiting if its timeout is over twice as long as any caller has waited in vain. A call whose
-    /// server waits to start fails with [`KeyedError::Starting`] at its timeout.
+    /// keeps waiting if its timeout is over twice the wait of any call that has timed out. A call
+    /// whose server waits to start fails with [`KeyedError::Starting`] at its timeout.
     ///
     /// A handler counts until it ends, even after its caller has gone. So give queries a timeout.
     ///

@@ -367,7 +367,7 @@ impl Shard {
     fn perform(&mut self, cx: &mut ActorContext<'_>, task: Task) {
         match task {
             Task::CheckLease => {
-                // An unused shard gives up its lease, which saves the renewals.
+                // An unused shard releases its lease, which saves the renewals.
                 let is_used = mem::take(&mut self.was_asked) || !self.servers.is_empty();
                 if is_used { self.ask_for_lease(cx) } else { self.drain(cx) }
             }

@@ -1,4 +1,4 @@
-//! What a shard knows of one of its servers.
+//! A shard's state for one of its servers.
 
 use alloc::string::String;
 use alloc::sync::Arc;

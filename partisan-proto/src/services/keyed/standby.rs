@@ -22,7 +22,7 @@ use crate::types::{Duration, Incarnation, Instant, NodeId, ProcessId};
 const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// How many short runs in a row make a crash loop.
 const MAX_SHORT_RUNS: u32 = 2;
-/// How long after its first session a host that is not ready waits to hear of a ready one.
+/// How long after its first session a host that is not ready waits to discover a ready one.
 const DISCOVERY_TIME: Duration = Duration::from_secs(1);
 /// How often a host on standby checks whether it is ready.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -20,7 +20,7 @@ use crate::wire::LeaseMessage;
 /// The round number that marks an [`Introduction`]. Voting rounds have higher numbers.
 const INTRODUCTION: u64 = 0;
 
-/// What one lease server knows of the others.
+/// One lease server's view of the others.
 #[derive(Debug)]
 pub(super) struct Peers {
     pub(super) options: LeaseOptions,

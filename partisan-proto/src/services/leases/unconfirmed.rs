@@ -83,7 +83,7 @@ mod tests {
     use crate::types::{ProcessName, Serial};
 
     #[test]
-    fn a_round_is_kept_until_all_confirm_its_votes_expire_or_room_is_needed() {
+    fn a_round_is_kept_until_it_is_confirmed_by_all_expires_or_is_evicted() {
         let subject =
             Subject { name: ProcessName::new("a").unwrap(), process: Serial(1), attempt: 1 };
         let [a, b] = [1, 2].map(NodeId::from_u64);

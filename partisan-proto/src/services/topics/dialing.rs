@@ -37,7 +37,7 @@ pub(super) enum Dial {
     Failed(Instant),
 }
 
-/// What one server knows of sessions on demand.
+/// One server's state for sessions on demand.
 #[derive(Debug, Default)]
 pub(super) struct Dialing {
     pub(super) is_enabled: bool,

@@ -38,7 +38,7 @@ const RELAY_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of lanes that are remembered. Each dial makes a new one.
 const MAX_LANES: usize = 1 << 8;
 
-/// What a publisher knows of the progress of one node.
+/// A publisher's view of the progress of one node.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The stall of each lane. The key `None` stands for waits that only a message from the node

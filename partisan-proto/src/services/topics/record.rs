@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_gives_its_events_in_order_and_counts_those_that_are_left() {
+    fn a_run_yields_its_events_in_order_and_counts_the_remaining_ones() {
         let records = message(&[(1, 4), (1, 5), (1, 6)]);
         let (first, load) = EventRun::measure(&records).unwrap();
         let mut run = EventRun::new(records, load);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_with_a_loss_another_feed_or_a_broken_record_is_no_run() {
+    fn a_message_with_a_loss_another_feed_or_a_malformed_record_is_not_a_run() {
         let whole = message(&[(1, 4), (1, 5)]);
         let broken = whole.slice(..whole.len() - 1);
         let stamps: [&[_]; 4] =

@@ -248,7 +248,7 @@ mod tests {
 
     /// Nodes of different releases exchange these.
     #[test]
-    fn rounds_and_their_answers_never_change() {
+    fn rounds_and_their_replies_keep_their_encoding() {
         let node = NodeId::from_u64(2);
         let topic = TopicName::new("t").unwrap();
         let from = ProcessId { node, birth: Incarnation(1), serial: Serial(3) };

@@ -359,7 +359,7 @@ impl TopicServer {
             self.subscriptions.on_confirmed(cx, confirmed.unwrap_or(u64::MAX));
         }
         let is_awaited = |(server, peer): (&ProcessId, &Peer)| {
-            // Unless the peer is held, an exchange with it is under way or about to begin.
+            // Unless the peer is on hold, an exchange with it is in flight or about to begin.
             let is_next = !peer.is_held();
             let is_asked = self.rounds.has_newcomers || peer.round_state.is_asked() || is_next;
             !peer.is_known

@@ -1,4 +1,6 @@
-//! Tests of the parts, and of one server. The simulator tests many servers with faults.
+//! Tests of the components, and of one server. The simulator tests many servers with faults.
+
+mod encoding;
 
 use alloc::string::ToString;
 use alloc::vec;
@@ -55,12 +57,12 @@ impl Delivery {
     fn new(subscribers: &[WhenFull]) -> Self {
         let mut delivery = Self(Forwarder::new(process(1, 2), topic("t")), Bench::new());
         for (serial, when_full) in (7..).zip(subscribers) {
-            delivery.tell(1, &ForwarderMessage::Add(Serial(serial), *when_full));
+            delivery.send(1, &ForwarderMessage::Add(Serial(serial), *when_full));
         }
         delivery
     }
 
-    fn tell(&mut self, node: u64, message: &ForwarderMessage) {
+    fn send(&mut self, node: u64, message: &ForwarderMessage) {
         self.put(node, message.write());
     }
 
@@ -87,7 +89,7 @@ impl Delivery {
 }
 
 #[test]
-fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_missed() {
+fn a_slow_subscriber_blocks_nobody_and_learns_how_many_messages_it_missed() {
     let mut delivery = Delivery::new(&[WhenFull::Miss; 2]);
     delivery.1.full.insert(Serial(7));
     (0..3).for_each(|number| delivery.publish(1, number));
@@ -103,7 +105,7 @@ fn a_subscriber_that_does_not_read_holds_up_nobody_and_is_told_how_many_it_misse
 }
 
 #[test]
-fn a_subscriber_that_chose_so_makes_its_forwarder_wait() {
+fn a_subscriber_can_opt_into_backpressure_on_its_forwarder() {
     let mut delivery = Delivery::new(&[WhenFull::Wait]);
     delivery.publish(1, 0);
     delivery.1.full.insert(Serial(7));
@@ -118,7 +120,7 @@ fn a_subscriber_that_chose_so_makes_its_forwarder_wait() {
 }
 
 #[test]
-fn a_forwarder_goes_on_in_the_middle_of_a_run_of_publications() {
+fn a_forwarder_resumes_in_the_middle_of_a_run_of_publications() {
     let mut delivery = Delivery::new(&[WhenFull::Wait, WhenFull::Miss]);
     let run = [0, 1, 3].map(|number| publication(stamp(1, number), &number)).concat();
     assert_eq!(delivery.0.describe().meanings(Payload::Message(&run)).len(), 3);
@@ -154,11 +156,11 @@ fn a_subscriber_that_misses_publications_keeps_no_whole_message_for_one_of_them(
 }
 
 #[test]
-fn a_node_is_passed_over_after_seven_looks_without_progress() {
+fn a_node_is_skipped_after_seven_polls_without_progress() {
     let mut progress = Progress::default();
     let lane = crate::ConnectionId::dialled(1);
     let at = |millis| Instant::ZERO + Duration::from_millis(millis);
-    let mut look = |now, idle_since, when_full| {
+    let mut poll = |now, idle_since, when_full| {
         let lane = Some((lane, at(idle_since)));
         progress.poll_stall(
             at(now),
@@ -168,14 +170,14 @@ fn a_node_is_passed_over_after_seven_looks_without_progress() {
         )
     };
     let miss = Some(WhenFull::Miss);
-    assert_eq!((0..800).find(|now| look(*now, 0, miss)), Some(700));
-    assert!(!look(800, 0, Some(WhenFull::Wait)) && !look(800, 0, None));
-    assert!(!look(900, 900, miss), "the lane has written");
-    assert!(!look(60_000, 900, miss), "the publisher has stood still itself");
+    assert_eq!((0..800).find(|now| poll(*now, 0, miss)), Some(700));
+    assert!(!poll(800, 0, Some(WhenFull::Wait)) && !poll(800, 0, None));
+    assert!(!poll(900, 900, miss), "the lane has written");
+    assert!(!poll(60_000, 900, miss), "the publisher itself was stalled");
 }
 
 #[test]
-fn numbers_show_losses_and_late_publications_are_dropped() {
+fn sequence_numbers_reveal_losses_and_late_publications_are_dropped() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     for publications in [&[(1, 0), (1, 3)][..], &[(1, 2), (1, 3), (2, 1)]] {
         publications.iter().for_each(|(feed, number)| delivery.publish(*feed, *number));
@@ -185,16 +187,16 @@ fn numbers_show_losses_and_late_publications_are_dropped() {
     delivery.publish(1, 4);
     assert_eq!(delivery.events(7), [Message(0), Missed(2), Message(3), Missed(1), Message(1)]);
     for _ in 0..2 {
-        delivery.tell(2, &ForwarderMessage::Watermark(stamp(2, 6)));
+        delivery.send(2, &ForwarderMessage::Watermark(stamp(2, 6)));
     }
     delivery.1.fire(&mut delivery.0);
     assert_eq!(delivery.events(7), [Missed(4)]);
 }
 
 #[test]
-fn overtaken_publications_are_put_back_in_order_within_a_bound() {
+fn out_of_order_publications_are_reordered_in_a_bounded_buffer() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
-    delivery.tell(2, &ForwarderMessage::Watermark(stamp(1, 3)));
+    delivery.send(2, &ForwarderMessage::Watermark(stamp(1, 3)));
     [3, 1, 3, 0, 2].into_iter().for_each(|number| delivery.publish(1, number));
     assert_eq!(delivery.events(7), [0, 1, 2, 3].map(Message));
     let long = vec![0_u8; MAX_REORDER_BYTES / 3];
@@ -223,42 +225,42 @@ fn late_publications_of_a_server_that_is_gone_are_dropped_until_many_more_are_go
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     [0, 4].into_iter().for_each(|number| delivery.publish(1, number));
     delivery.1.fire(&mut delivery.0);
-    delivery.tell(1, &ForwarderMessage::Gone(Run::default()));
+    delivery.send(1, &ForwarderMessage::Gone(Run::default()));
     assert_eq!(delivery.events(7), [Message(0), Missed(3), Message(4)]);
     for run in (1..=MAX_GONE as u64).map(Run) {
-        delivery.tell(1, &ForwarderMessage::Gone(Run(!run.0)));
+        delivery.send(1, &ForwarderMessage::Gone(Run(!run.0)));
         delivery.publish(1, 2);
         assert_eq!(delivery.events(7), [], "a server without a feed does not count");
-        delivery.tell(2, &ForwarderMessage::Watermark(Stamp { run, ..stamp(1, 0) }));
-        delivery.tell(1, &ForwarderMessage::Gone(run));
+        delivery.send(2, &ForwarderMessage::Watermark(Stamp { run, ..stamp(1, 0) }));
+        delivery.send(1, &ForwarderMessage::Gone(run));
     }
     delivery.publish(1, 5);
     assert_eq!(delivery.events(7), [Gap, Message(5)]);
 }
 
 #[test]
-fn a_forwarder_takes_orders_only_from_its_node() {
+fn a_forwarder_accepts_commands_only_from_its_own_node() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
-    delivery.tell(2, &ForwarderMessage::Remove(Serial(7)));
-    delivery.tell(1, &ForwarderMessage::Gap);
-    delivery.tell(1, &ForwarderMessage::Remove(Serial(7)));
+    delivery.send(2, &ForwarderMessage::Remove(Serial(7)));
+    delivery.send(1, &ForwarderMessage::Gap);
+    delivery.send(1, &ForwarderMessage::Remove(Serial(7)));
     delivery.publish(1, 0);
     assert_eq!(delivery.events(7), [Gap]);
 }
 
 #[test]
-fn a_forwarder_that_forgets_its_feeds_tells_of_a_gap() {
+fn a_forwarder_that_evicts_its_feeds_reports_a_gap() {
     let mut delivery = Delivery::new(&[WhenFull::Miss]);
     for serial in 0..=MAX_FEEDS as u64 {
         assert_eq!(delivery.events(7), []);
         let stamp = Stamp { run: Run::of(process(2, serial)), ..stamp(1, 0) };
-        delivery.tell(2, &ForwarderMessage::Watermark(stamp));
+        delivery.send(2, &ForwarderMessage::Watermark(stamp));
     }
     assert_eq!(delivery.events(7), [Gap]);
 }
 
 #[test]
-fn a_forwarder_ends_with_its_server_and_tells_the_subscribers() {
+fn a_forwarder_exits_with_its_server_and_notifies_the_subscribers() {
     let mut delivery = Delivery::new(&[WhenFull::Wait; 2]);
     let down = delivery.1.start_watcher(&mut delivery.0);
     delivery.1.handle(&mut delivery.0, down);
@@ -370,7 +372,7 @@ fn the_server_publishes_two_windows_ahead_of_a_confirmation() {
 }
 
 #[test]
-fn interests_come_in_order_and_in_batches_and_an_end_is_kept_until_it_is_known() {
+fn interests_are_batched_in_order_and_a_tombstone_is_kept_until_it_is_confirmed() {
     let mut interests = Interests::default();
     let batch = |interests: &Interests, after| interests.batch(after).unwrap().0;
     let first = interests.add(topic("t"), Serial(5));
@@ -389,7 +391,7 @@ fn interests_come_in_order_and_in_batches_and_an_end_is_kept_until_it_is_known()
 }
 
 #[test]
-fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
+fn a_link_accepts_only_the_next_batch_and_resets_on_a_greater_epoch() {
     let mut peer = Peer::new(4);
     let from = process(2, 1);
     let link = |number, peer_epoch, known| Link {
@@ -400,12 +402,12 @@ fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
         has_published: false,
     };
     let batch = |after, last| Some(Batch { after, last, has_more: false, changes: Vec::new() });
-    let heard = peer.on_sync(Instant::ZERO, &link(7, 3, Some(1)), batch(0, 5), 9);
-    assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
-    let heard = peer.on_sync(Instant::ZERO, &link(7, 4, Some(2)), batch(0, 5), 9);
-    assert_eq!((heard.batch, heard.learned), (batch(0, 5), Some((0, 2))));
-    let heard = peer.on_sync(Instant::ZERO, &link(7, 4, Some(1)), batch(6, 8), 9);
-    assert_eq!((heard.batch, heard.learned, heard.needs_answer), (None, None, true));
+    let synced = peer.on_sync(Instant::ZERO, &link(7, 3, Some(1)), batch(0, 5), 9);
+    assert_eq!((synced.batch, synced.learned, synced.needs_answer), (None, None, true));
+    let synced = peer.on_sync(Instant::ZERO, &link(7, 4, Some(2)), batch(0, 5), 9);
+    assert_eq!((synced.batch, synced.learned), (batch(0, 5), Some((0, 2))));
+    let synced = peer.on_sync(Instant::ZERO, &link(7, 4, Some(1)), batch(6, 8), 9);
+    assert_eq!((synced.batch, synced.learned, synced.needs_answer), (None, None, true));
     assert_eq!(
         peer.on_sync(Instant::ZERO, &link(7, 4, Some(u64::MAX)), None, 9).learned,
         Some((2, 9))
@@ -414,13 +416,13 @@ fn a_link_takes_only_the_next_batch_and_begins_anew_with_a_greater_number() {
         !peer.on_sync(Instant::ZERO, &link(6, 4, None), batch(5, 6), 9).needs_answer,
         "an older link"
     );
-    let heard = peer.on_sync(Instant::ZERO, &link(8, 4, None), None, 9);
-    assert!(heard.is_reset && heard.needs_answer, "the answer exposes a corrupt epoch");
+    let synced = peer.on_sync(Instant::ZERO, &link(8, 4, None), None, 9);
+    assert!(synced.is_reset && synced.needs_answer, "the answer exposes a corrupt epoch");
     assert_eq!((peer.confirmed, peer.link(from, false).known), (None, None));
 }
 
 #[test]
-fn an_absent_node_leaves_a_gap_unless_it_comes_back_as_a_run_that_can_tell() {
+fn an_absent_node_causes_a_gap_unless_its_incarnation_rules_out_a_loss() {
     let mut absent = Absent::default();
     let node = NodeId::from_u64;
     let run = Incarnation;
@@ -441,7 +443,7 @@ fn an_absent_node_leaves_a_gap_unless_it_comes_back_as_a_run_that_can_tell() {
 }
 
 #[test]
-fn a_node_that_has_said_goodbye_is_absent_also_while_it_is_no_member() {
+fn a_node_that_sent_a_goodbye_stays_absent_while_it_is_not_a_member() {
     let mut absent = Absent::default();
     let server = process(2, 1);
     let run = Incarnation;
@@ -484,7 +486,7 @@ fn connected() -> (Server, crate::Instance, u64) {
 }
 
 /// What a server has sent to the forwarders of its node.
-fn orders(server: &mut Server) -> Vec<Bytes> {
+fn local_commands(server: &mut Server) -> Vec<Bytes> {
     let me = server.me().node;
     let order = |effect| match effect {
         Effect::Send(send) if send.to == me => Some(send.payload),
@@ -493,7 +495,7 @@ fn orders(server: &mut Server) -> Vec<Bytes> {
     server.take_effects().into_iter().filter_map(order).collect()
 }
 
-fn hear(server: &mut Server, from: NodeId, message: &ServerMessage) {
+fn receive(server: &mut Server, from: NodeId, message: &ServerMessage) {
     server.put(Input::Message { from, channel: CHANNEL, payload: message.write() });
     server.run();
 }
@@ -516,12 +518,14 @@ fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_is
         if case != "has no topics" {
             let result = Ok(Caller::write(&TopicReply::Server(from)).unwrap());
             server.signal(Signal::Answer { number, result });
-            hear(&mut server, from.node, &ServerMessage::Sync(link(Some(0)), None));
+            receive(&mut server, from.node, &ServerMessage::Sync(link(Some(0)), None));
         }
         server.advance(NODE_PATIENCE - Duration::from_millis(50));
-        assert_eq!(orders(&mut server), [] as [Bytes; 0], "{case}");
+        assert_eq!(local_commands(&mut server), [] as [Bytes; 0], "{case}");
         match case {
-            "confirms" => hear(&mut server, from.node, &ServerMessage::Sync(link(Some(1)), None)),
+            "confirms" => {
+                receive(&mut server, from.node, &ServerMessage::Sync(link(Some(1)), None))
+            }
             "has no topics" => {
                 let result = Err(CallError::Failed(Failure::NoProcess));
                 server.signal(Signal::Answer { number, result });
@@ -531,8 +535,12 @@ fn a_subscription_waits_until_a_connected_node_has_confirmed_it_has_no_topics_is
         }
         server.run();
         let add = ForwarderMessage::Add(subscriber.serial, WhenFull::Miss).write();
-        assert_eq!((orders(&mut server), reply(&mut server, request)), (vec![add], None), "{case}");
-        hear(&mut server, subscriber.node, &ServerMessage::Added(topic("t"), Serial(2)));
+        assert_eq!(
+            (local_commands(&mut server), reply(&mut server, request)),
+            (vec![add], None),
+            "{case}"
+        );
+        receive(&mut server, subscriber.node, &ServerMessage::Added(topic("t"), Serial(2)));
         assert_eq!(reply(&mut server, request), Some(TopicReply::Done), "{case}");
     }
 }
@@ -606,7 +614,7 @@ fn topics_and_subscriptions_are_bounded() {
 }
 
 #[test]
-fn a_message_is_repeated_and_two_without_an_answer_make_a_server_silent() {
+fn a_message_is_retransmitted_and_two_without_a_reply_mark_a_server_as_silent() {
     let mut peer = Peer::new(1);
     let interests = Interests::default();
     let mut sent = Vec::new();
@@ -622,58 +630,4 @@ fn a_message_is_repeated_and_two_without_an_answer_make_a_server_silent() {
         }
     }
     assert_eq!(sent, [(0, false), (100, false), (300, true), (700, true)]);
-}
-
-#[test]
-fn the_questions_about_a_previous_run_never_change() {
-    let message = [ServerMessage::AskPreviousRun, ServerMessage::PreviousRun(Incarnation(300))];
-    let payloads = [("ask", message[0].write()), ("answer", message[1].write())];
-    assert_golden("ask [ff746e019dc4e7b105]\nanswer [ff746e019dc4e7b106ac02]\n", &payloads);
-    assert_eq!(crate::node::built_in::PREVIOUS_RUN, "partisan.previous_run");
-}
-
-#[test]
-fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
-    let from = process(2, 3);
-    let number = FIRST_EPOCH + 1;
-    let link = Link { from, epoch: number, peer_epoch: 5, known: None, has_published: false };
-    let details = Details { policies: vec![(topic("t"), WhenFull::Wait)], digest: 300 };
-    let payloads = [
-        ("sync", ServerMessage::SyncWith(link, None, details).write()),
-        ("denial", ForwarderMessage::NeverSent(stamp(10, 300)).write()),
-    ];
-    let golden = "sync [ff746e019dc4e7b107020103818080801005000000010174012c01000000000000]\n\
-                  denial [05000000000000000001010aac02]\n";
-    assert_golden(golden, &payloads);
-}
-
-/// Nodes of different releases exchange these.
-#[test]
-fn the_messages_between_nodes_never_change() {
-    let t = topic("t");
-    let from = process(2, 3);
-    let link = Link { from, epoch: 4, peer_epoch: 5, known: Some(6), has_published: true };
-    let changes = vec![(t.clone(), Some(Serial(9))), (t.clone(), None)];
-    let batch = Batch { after: 7, last: 8, has_more: false, changes };
-    let stamp = Stamp { run: Run::of(from), ..stamp(10, 300) };
-    let message = [
-        ServerMessage::Sync(link, Some(batch)),
-        ServerMessage::Goodbye(link, vec![(Serial(9), stamp)]),
-        ServerMessage::Confirmed(t, stamp),
-    ];
-    assert!(
-        message
-            .iter()
-            .all(|message| ServerMessage::read(&message.write()).as_ref() == Some(message))
-    );
-    let payloads = [
-        ("identify", ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()),
-        ("server", Caller::write(&TopicReply::Server(from)).unwrap()),
-        ("sync", message[0].write()),
-        ("goodbye", message[1].write()),
-        ("confirmed", message[2].write()),
-        ("publication", publication(stamp, &7_u8)),
-        ("tally", ForwarderMessage::Watermark(stamp).write()),
-    ];
-    assert_golden(include_str!("../../../tests/vectors/topics.txt"), &payloads);
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{CommandError, ExitReason, ReasonBytes};
 
-/// Why a server did not answer. The server's node reports it.
+/// Why a server did not reply, as reported by the server's node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
@@ -13,15 +13,15 @@ pub enum Failure {
     NoProcess,
     /// The node has no function with this name.
     NoFunction,
-    /// The process ended, or the function panicked, before it answered.
+    /// The process exited, or the function panicked, before it replied.
     Exited(ExitReason),
-    /// The function refused the request, with bytes of the application (`throw`).
+    /// The function rejected the request, with an application-defined payload (`throw`).
     Thrown(ReasonBytes),
-    /// The node already answers as many calls as it may, or the server's mailbox is full.
+    /// The node is at its limit of concurrent calls, or the server's mailbox is full.
     Overloaded,
-    /// The answer is longer than the caller's node accepts.
+    /// The reply is larger than the caller's node accepts.
     AnswerTooLarge,
-    /// The request or the answer does not decode as the type that the server expects.
+    /// The request or the reply does not match the type that the server expects.
     NotUnderstood,
 }
 
@@ -32,8 +32,8 @@ pub enum CallError {
     /// The server's node reported a failure.
     #[error("{0}")]
     Failed(Failure),
-    /// No answer arrived in time. The server may still have processed the request.
-    #[error("no answer within the timeout; the server may still have processed the request")]
+    /// No reply arrived in time. The server may still have processed the request.
+    #[error("no reply within the timeout; the server may still have processed the request")]
     Timeout,
     /// The connection that carried the request was lost (`noconnection`). The server may still have
     /// processed the request.
@@ -42,23 +42,24 @@ pub enum CallError {
     /// The request was not sent.
     #[error("not sent: {0}")]
     NotSent(CommandError),
-    /// A process called itself (`calling_self`). It would wait forever.
-    #[error("a process that calls itself would wait forever; call another")]
+    /// A process called itself (`calling_self`), which would deadlock.
+    #[error("a process that calls itself would deadlock; call another process")]
     CallingItself,
-    /// Too many calls are waiting for an answer.
-    #[error("{limit} calls are waiting for answers; wait for some, or raise calls.max_asked")]
+    /// Too many calls are in flight.
+    #[error("{limit} calls are in flight; wait for some to complete, or raise calls.max_asked")]
     TooManyCalls {
-        /// The greatest number of waiting calls.
+        /// The maximum number of calls in flight.
         limit: usize,
     },
 }
 
 impl CallError {
-    /// Whether the server may have carried out the request. If not, it is safe to repeat the request.
+    /// Whether the server may have executed the request. If not, it is safe to retry.
     #[must_use]
     pub const fn may_have_run(&self) -> bool {
         match self {
-            // `NotUnderstood` is not among these, because it also stands for a reply that does not serialize.
+            // `NotUnderstood` is not listed, because it also covers a reply that fails to
+            // serialize.
             Self::Failed(Failure::NoProcess | Failure::NoFunction | Failure::Overloaded)
             | Self::NotSent(_)
             | Self::CallingItself
@@ -73,13 +74,13 @@ impl core::fmt::Display for Failure {
         match self {
             Self::NoProcess => f.write_str("there is no such process"),
             Self::NoFunction => f.write_str("there is no such function; register it there"),
-            Self::Exited(reason) => write!(f, "the server ended before it answered: {reason}"),
+            Self::Exited(reason) => write!(f, "the server exited before it replied: {reason}"),
             Self::Thrown(bytes) => write!(f, "the function refused: {bytes:?}"),
             Self::Overloaded => f.write_str("the server has too much to do; try again later"),
-            Self::AnswerTooLarge => f.write_str("the answer is longer than this node takes"),
+            Self::AnswerTooLarge => f.write_str("the reply is larger than this node accepts"),
             Self::NotUnderstood => f.write_str(
-                "what was asked is of another type than the server takes; do both nodes run the \
-                 same version of it?",
+                "the request does not match the type that the server expects; check that both \
+                 nodes run the same version of it",
             ),
         }
     }

@@ -6,20 +6,22 @@ use super::{CloseReason, OpenError};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReachError {
-    /// No node answered the question for its address.
+    /// No node replied to the lookup of the target's address.
     #[error(
-        "no node of the cluster answers to it; check that it runs, has joined and has `on_demand.enabled`"
+        "its address is unknown in the cluster; check that it is running, has joined and has \
+         `on_demand.enabled`"
     )]
     NotFound,
     /// No connection to its address could be opened.
     #[error("{0}")]
     Open(OpenError),
-    /// The connection ended in its handshake.
+    /// The connection closed during its handshake.
     #[error("{0}")]
     Closed(CloseReason),
-    /// The node takes no sessions on demand.
+    /// The node does not accept sessions on demand.
     #[error(
-        "it takes no sessions on demand; set `on_demand.enabled` there, which needs version 0.1.3"
+        "it does not accept sessions on demand; set `on_demand.enabled` there, which needs \
+         version 0.1.3"
     )]
     NotEnabled,
     /// All sessions on demand of this node are in use.

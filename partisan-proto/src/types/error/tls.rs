@@ -3,21 +3,21 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Why a connection could not turn to TLS, or ended in it.
+/// Why the TLS handshake failed, or why an established TLS connection closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error, Serialize, Deserialize)]
 #[cfg_attr(feature = "arbitrary", derive(arbitrary::Arbitrary))]
 #[non_exhaustive]
 pub enum TlsError {
-    /// The peer does not follow TLS, or the bytes were changed on their way.
-    #[error("bytes were changed on their way, or the peer does not follow TLS")]
+    /// The peer violated the TLS protocol, or data was modified in transit.
+    #[error("data was modified in transit, or the peer violated the TLS protocol")]
     Corrupt,
-    /// The peer ended the TLS session with an alert that says no more.
+    /// The peer closed the TLS session with an alert that gives no specific reason.
     #[error("the peer ended the TLS session; its log says why")]
     RefusedByPeer,
-    /// The peer has no certificate of the authority.
-    #[error("the peer shows no certificate; set `tls.certificate` and `tls.key` there")]
+    /// The peer presented no certificate.
+    #[error("the peer presented no certificate; set `tls.certificate` and `tls.key` there")]
     NoCertificate,
-    /// The peer's certificate is from another authority.
+    /// The peer's certificate was issued by another certificate authority.
     #[error(
         "the peer's certificate is not from this cluster's authority; set the same \
          `tls.authority` on all nodes, and let it sign all certificates"
@@ -41,7 +41,7 @@ pub enum TlsError {
          an authority itself (CA:FALSE)"
     )]
     BadCertificate,
-    /// The peer refuses this node's certificate.
+    /// The peer rejected this node's certificate.
     #[error(
         "the peer refuses this node's certificate: it has expired, is revoked, names another node, \
          or is from another authority; the peer's log says which"
@@ -56,7 +56,7 @@ pub enum TlsError {
          ECDSA with SHA-512, or SHA-1; sign it with P-256 and SHA-256"
     )]
     UnsupportedAlgorithm,
-    /// The two nodes saw different hellos.
-    #[error("a hello was changed on its way; something between the two nodes rewrites traffic")]
+    /// The two nodes saw different hello messages, so one was modified in transit.
+    #[error("a hello was modified in transit; something between the two nodes rewrites traffic")]
     HelloChanged,
 }

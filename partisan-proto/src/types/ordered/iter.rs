@@ -7,7 +7,7 @@ use core::slice;
 #[derive(Debug)]
 pub struct Iter<'a, K, V> {
     pub(super) front: slice::Iter<'a, (K, V)>,
-    /// Between those of `front` and `back`.
+    /// The whole chunks between `front` and `back`.
     pub(super) chunks: slice::Iter<'a, Vec<(K, V)>>,
     pub(super) back: slice::Iter<'a, (K, V)>,
 }

@@ -1,15 +1,16 @@
-//! A map and a set in ascending order of their keys.
+//! A sorted map and set that compile to less machine code than `BTreeMap` and `BTreeSet`.
 //!
-//! They do what `BTreeMap` and `BTreeSet` do, with a fraction of the machine code for each type of
-//! key and value. The three libraries have some hundred such types, so they use these unless a public
-//! signature names the standard ones. Not part of the API: add a method when the libraries need it.
+//! The three crates instantiate maps for about a hundred key and value types, so they use these
+//! unless a public signature requires the standard ones. This module is not part of the API: add
+//! methods as the crates need them.
 //!
-//! The entries stand in sorted lists of at most `MAX_CHUNK`. A search halves first the lists, then
-//! the entries of one. An insertion moves the entries of one list at most.
+//! The entries are stored in sorted chunks of at most `MAX_CHUNK`. A lookup does a binary search
+//! over the chunks, and then one within a chunk. An insertion moves the entries of at most one
+//! chunk.
 //!
-//! A split or a join also moves the handles of the later lists. Up to 100,000 entries that is negligible,
-//! and the map is about as fast as a `BTreeMap`. With a million, random inserts and removals take twice as
-//! long, and `pop_first` six times.
+//! Splitting or merging chunks also shifts the `Vec` headers of all later chunks. Up to 100,000
+//! entries that is negligible, and the map is about as fast as a `BTreeMap`. With a million, random
+//! inserts and removals take twice as long, and `pop_first` six times as long.
 
 mod iter;
 mod set;
@@ -25,7 +26,7 @@ use core::fmt::{self, Debug};
 use core::hash::{Hash, Hasher};
 use core::ops::{Bound, Index, RangeBounds};
 
-/// The most entries in one chunk.
+/// The maximum number of entries in one chunk.
 const MAX_CHUNK: usize = 32;
 
 /// A map in ascending order of its keys.
@@ -36,9 +37,9 @@ pub struct OrderedMap<K, V> {
     len: usize,
 }
 
-/// Where an entry is, or belongs.
+/// The position of an entry, or the position at which it would be inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
+struct Position {
     chunk: usize,
     entry: usize,
 }
@@ -97,7 +98,7 @@ impl<K, V> OrderedMap<K, V> {
     }
 
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        (self.len > 0).then(|| self.remove_at(Place { chunk: 0, entry: 0 }))
+        (self.len > 0).then(|| self.remove_at(Position { chunk: 0, entry: 0 }))
     }
 
     /// Removes the first entry if its key satisfies `is_due`.
@@ -111,8 +112,8 @@ impl<K, V> OrderedMap<K, V> {
     }
 
     pub fn pop_last(&mut self) -> Option<(K, V)> {
-        let Place { chunk, entry } = self.end();
-        Some(self.remove_at(Place { chunk, entry: entry.checked_sub(1)? }))
+        let Position { chunk, entry } = self.end();
+        Some(self.remove_at(Position { chunk, entry: entry.checked_sub(1)? }))
     }
 
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
@@ -121,60 +122,61 @@ impl<K, V> OrderedMap<K, V> {
             chunk.retain_mut(|(key, value)| keep(key, value));
             self.len += chunk.len();
         }
-        self.join_chunks();
+        self.merge_chunks();
     }
 
-    /// The place behind the last entry.
-    fn end(&self) -> Place {
+    /// The position after the last entry.
+    fn end(&self) -> Position {
         let chunk = self.chunks.len().saturating_sub(1);
-        Place { chunk, entry: self.chunks.last().map_or(0, Vec::len) }
+        Position { chunk, entry: self.chunks.last().map_or(0, Vec::len) }
     }
 
-    fn remove_at(&mut self, at: Place) -> (K, V) {
+    fn remove_at(&mut self, at: Position) -> (K, V) {
         self.len -= 1;
         let chunk = &mut self.chunks[at.chunk];
         let removed = chunk.remove(at.entry);
         if chunk.len() < MAX_CHUNK / 4 {
-            self.join_neighbor(at.chunk);
+            self.merge_with_neighbor(at.chunk);
         }
         removed
     }
 
-    /// Joins a short chunk with one of its neighbors, if the two fit into one.
-    fn join_neighbor(&mut self, chunk: usize) {
-        let is_joined = chunk > 0 && self.join(chunk - 1);
-        if !is_joined {
-            self.join(chunk);
+    /// Merges a short chunk with one of its neighbors, if [`can_merge`] allows it.
+    fn merge_with_neighbor(&mut self, chunk: usize) {
+        let is_merged = chunk > 0 && self.merge_with_next(chunk - 1);
+        if !is_merged {
+            self.merge_with_next(chunk);
         }
     }
 
-    /// Joins a chunk with the next one, if the two fit into one. Returns whether they did.
-    fn join(&mut self, chunk: usize) -> bool {
+    /// Merges a chunk with the next one, if [`can_merge`] allows it. Returns whether it did.
+    fn merge_with_next(&mut self, chunk: usize) -> bool {
         match &mut self.chunks[chunk..] {
-            [lower, upper, ..] if fit(lower, upper) => lower.append(upper),
+            [lower, upper, ..] if can_merge(lower, upper) => lower.append(upper),
             _ => return false,
         }
         self.chunks.remove(chunk + 1);
         true
     }
 
-    /// Inserts an entry where [`Self::find`] did not find it.
-    fn insert_at(&mut self, mut at: Place, key: K, value: V) -> &mut V {
+    /// Inserts an entry at the vacant position that [`Self::find`] returned.
+    fn insert_at(&mut self, mut at: Position, key: K, value: V) -> &mut V {
         self.len += 1;
         if self.chunks.is_empty() {
-            // Each process and each topic has maps that never get a second entry.
+            // Allocate for one entry only, because the maps of many processes and topics never
+            // grow.
             self.chunks.reserve_exact(1);
             self.chunks.push(Vec::with_capacity(1));
         }
         if self.chunks[at.chunk].len() == MAX_CHUNK {
-            // Keys often ascend. Then the chunks stay full.
-            let is_last = at == Place { chunk: self.chunks.len() - 1, entry: MAX_CHUNK };
+            // When appending, start a new chunk, so that ascending keys leave full chunks behind.
+            let is_last = at == Position { chunk: self.chunks.len() - 1, entry: MAX_CHUNK };
             let kept = if is_last { MAX_CHUNK } else { MAX_CHUNK / 2 };
             let mut upper = self.chunks[at.chunk].split_off(kept);
             upper.reserve_exact(kept);
             self.chunks.insert(at.chunk + 1, upper);
             if at.entry >= kept {
-                at = Place { chunk: at.chunk + 1, entry: at.entry - kept };
+                at = Position { chunk: at.chunk + 1, entry: at.entry - kept };
             }
         }
         let chunk = &mut self.chunks[at.chunk];
@@ -182,19 +184,19 @@ impl<K, V> OrderedMap<K, V> {
         &mut chunk[at.entry].1
     }
 
-    /// Joins neighboring chunks that fit into one, after many entries were removed.
-    fn join_chunks(&mut self) {
+    /// Merges all neighboring chunks that are small enough, after a bulk removal.
+    fn merge_chunks(&mut self) {
         self.chunks.dedup_by(|upper, lower| {
-            let fit = fit(lower, upper);
-            if fit {
+            let should_merge = can_merge(lower, upper);
+            if should_merge {
                 lower.append(upper);
             }
-            fit
+            should_merge
         });
     }
 
-    /// The entries from `start` to `end`, without that at `end`.
-    fn between(&self, start: Place, end: Place) -> Iter<'_, K, V> {
+    /// The entries from `start` (inclusive) to `end` (exclusive).
+    fn between(&self, start: Position, end: Position) -> Iter<'_, K, V> {
         let mut front = [].iter();
         let mut chunks = [].iter();
         let mut back = [].iter();
@@ -210,7 +212,7 @@ impl<K, V> OrderedMap<K, V> {
         Iter { front, chunks, back }
     }
 
-    fn between_mut(&mut self, start: Place, end: Place) -> IterMut<'_, K, V> {
+    fn between_mut(&mut self, start: Position, end: Position) -> IterMut<'_, K, V> {
         let all = if start < end { &mut self.chunks[start.chunk..=end.chunk] } else { &mut [] };
         let (front, chunks, back): (&mut [_], &mut [_], &mut [_]) = match all {
             [] => (&mut [], &mut [], &mut []),
@@ -223,15 +225,15 @@ impl<K, V> OrderedMap<K, V> {
     }
 }
 
-/// Whether two neighboring chunks should be one. That is at most half full, or it would be split
-/// again soon.
-fn fit<T>(lower: &[T], upper: &[T]) -> bool {
+/// Whether two neighboring chunks should be merged. Unless one is empty, the result must be at most
+/// half full, because it would otherwise soon be split again.
+fn can_merge<T>(lower: &[T], upper: &[T]) -> bool {
     lower.is_empty() || upper.is_empty() || lower.len() + upper.len() <= MAX_CHUNK / 2
 }
 
 impl<K: Ord, V> OrderedMap<K, V> {
-    /// Where the key is, or else belongs.
-    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Place, Place>
+    /// Returns the position of the key, or `Err` with the position at which to insert it.
+    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Position, Position>
     where
         K: Borrow<Q>,
     {
@@ -239,7 +241,7 @@ impl<K: Ord, V> OrderedMap<K, V> {
             Some((first, _)) => first.borrow() <= key,
             None => true,
         };
-        // Keys often ascend, as numbers and times do. Then most searches end at one of the ends.
+        // Check both ends first, because keys are often ascending sequence numbers or times.
         let chunk = match self.chunks.as_slice() {
             [] | [_] => 0,
             [_, second, ..] if !begins_before(second) => 0,
@@ -254,8 +256,8 @@ impl<K: Ord, V> OrderedMap<K, V> {
             _ => entries.binary_search_by(|(other, _)| other.borrow().cmp(key)),
         };
         match found {
-            Ok(entry) => Ok(Place { chunk, entry }),
-            Err(entry) => Err(Place { chunk, entry }),
+            Ok(entry) => Ok(Position { chunk, entry }),
+            Err(entry) => Err(Position { chunk, entry }),
         }
     }
 
@@ -291,7 +293,7 @@ impl<K: Ord, V> OrderedMap<K, V> {
         Some(&mut self.chunks[at.chunk][at.entry].1)
     }
 
-    /// Inserts a value, and returns the value that the key had.
+    /// Inserts a value, and returns the key's previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
             Ok(at) => {
@@ -329,7 +331,7 @@ impl<K: Ord, V> OrderedMap<K, V> {
             chunk.drain(..at.entry);
         }
         self.len -= removed + at.entry;
-        self.join_chunks();
+        self.merge_chunks();
     }
 
     pub fn entry(&mut self, key: K) -> Entry<'_, K, V> {
@@ -342,22 +344,26 @@ impl<K: Ord, V> OrderedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (start, end) = self.places(range.start_bound(), range.end_bound());
+        let (start, end) = self.range_positions(range.start_bound(), range.end_bound());
         self.between(start, end)
     }
 
     pub fn range_mut(&mut self, range: impl RangeBounds<K>) -> IterMut<'_, K, V> {
-        let (start, end) = self.places(range.start_bound(), range.end_bound());
+        let (start, end) = self.range_positions(range.start_bound(), range.end_bound());
         self.between_mut(start, end)
     }
 
-    /// The place of the first entry of a range, and the place behind its last one.
-    fn places<Q: Ord + ?Sized>(&self, start: Bound<&Q>, end: Bound<&Q>) -> (Place, Place)
+    /// The position of a range's first entry, and the position after its last one.
+    fn range_positions<Q: Ord + ?Sized>(
+        &self,
+        start: Bound<&Q>,
+        end: Bound<&Q>,
+    ) -> (Position, Position)
     where
         K: Borrow<Q>,
     {
-        let behind = |key| match self.find(key) {
-            Ok(Place { chunk, entry }) => Place { chunk, entry: entry + 1 },
+        let after = |key| match self.find(key) {
+            Ok(Position { chunk, entry }) => Position { chunk, entry: entry + 1 },
             Err(at) => at,
         };
         let before = |key| {
@@ -366,11 +372,11 @@ impl<K: Ord, V> OrderedMap<K, V> {
         };
         let start = match start {
             Bound::Included(key) => before(key),
-            Bound::Excluded(key) => behind(key),
-            Bound::Unbounded => Place { chunk: 0, entry: 0 },
+            Bound::Excluded(key) => after(key),
+            Bound::Unbounded => Position { chunk: 0, entry: 0 },
         };
         let end = match end {
-            Bound::Included(key) => behind(key),
+            Bound::Included(key) => after(key),
             Bound::Excluded(key) => before(key),
             Bound::Unbounded => self.end(),
         };
@@ -378,11 +384,11 @@ impl<K: Ord, V> OrderedMap<K, V> {
     }
 }
 
-/// A key, with or without a value.
+/// An occupied or vacant entry of the map.
 #[derive(Debug)]
 pub struct Entry<'a, K, V> {
     map: &'a mut OrderedMap<K, V>,
-    at: Result<Place, Place>,
+    at: Result<Position, Position>,
     key: K,
 }
 

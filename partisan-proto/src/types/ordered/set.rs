@@ -52,12 +52,12 @@ impl<K: Ord> OrderedSet<K> {
         !self.is_empty() && self.0.contains_key(key)
     }
 
-    /// Whether the key is new.
+    /// Inserts a key, and returns whether it is new.
     pub fn insert(&mut self, key: K) -> bool {
         self.0.insert(key, ()).is_none()
     }
 
-    /// Whether the key was there.
+    /// Removes a key, and returns whether it was present.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -78,15 +78,15 @@ impl<K: Ord> OrderedSet<K> {
         self.iter().filter(|key| !other.contains(key))
     }
 
-    /// The keys of both sets, in ascending order and each once.
+    /// The keys of either set, in ascending order and without duplicates.
     pub fn union<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a K> {
         let mut ours = self.iter().peekable();
         let mut theirs = other.iter().peekable();
         core::iter::from_fn(move || {
-            let least = *ours.peek().into_iter().chain(theirs.peek()).min()?;
-            ours.next_if_eq(&least);
-            theirs.next_if_eq(&least);
-            Some(least)
+            let min = *ours.peek().into_iter().chain(theirs.peek()).min()?;
+            ours.next_if_eq(&min);
+            theirs.next_if_eq(&min);
+            Some(min)
         })
     }
 

@@ -1,6 +1,8 @@
-//! Sends a `Vec<u8>` as a byte string. serde would write an array of numbers, which takes twice the space.
+//! Encodes a `Vec<u8>` as a CBOR byte string. serde's default, an array of numbers, is twice as
+//! large.
 //!
-//! Each side reads both encodings. A reader that expects a sequence takes a byte string too, in every release.
+//! Both encodings can be decoded by every release, because a reader that expects a sequence also
+//! accepts a byte string.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -12,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::BYTES;
 use super::nesting::is_deep_message;
 
-/// A `Vec<u8>`, alone or in options, results and lists; only for `#[interface]`.
+/// A `Vec<u8>`, possibly nested in `Option`, `Result` and `Vec`. Only `#[interface]` uses this.
 pub trait Binary: Sized {
     /// As [`Serialize::serialize`].
     fn write<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error>;
@@ -79,7 +81,7 @@ struct ByteString<'a>(&'a [u8]);
 
 impl Serialize for ByteString<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        // Other formats get what serde would write, such as a list for an Erlang caller.
+        // Other formats get serde's default encoding, such as a list for an Erlang caller.
         if to.is_human_readable() || is_deep_message(self.0) {
             return self.0.serialize(to);
         }
@@ -104,7 +106,7 @@ impl<'de> Visitor<'de> for ByteVisitor {
         Vec::deserialize(SeqAccessDeserializer::new(numbers))
     }
 
-    /// Other formats answer in this way.
+    /// Called by deserializers of other formats, which do not treat [`BYTES`] specially.
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Vec<u8>, D::Error> {
         Vec::deserialize(from)
     }

@@ -1,8 +1,9 @@
-//! Types that are self-describing by their declaration.
+//! The `self_describing!` macro, which makes a type self-describing without a wrapper.
 //!
-//! Such a type writes itself as [`SelfDescribing`] of its derived form. Within another self-describing
-//! message it writes only the derived form, so that the bound on the depth holds for recursive types. It asks
-//! for that by a newtype struct with the name [`DECLARED`], which all other formats pass through.
+//! Such a type serializes as [`SelfDescribing`] around its derived serde representation. Inside
+//! another self-describing message it writes only the derived representation, so that the depth
+//! limit also holds for recursive types. To signal this to the serializer, it wraps itself in a
+//! newtype struct named [`DECLARED`], which is transparent in all other formats.
 
 use core::fmt;
 use core::marker::PhantomData;
@@ -12,8 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{DECLARED, SelfDescribing};
 
-/// Declares structs and enums that travel as [`SelfDescribing`] does, without a
-/// wrapper: they can gain and lose fields between the releases of your application.
+/// Declares structs and enums that are encoded like [`SelfDescribing`], but need no wrapper. You
+/// can add and remove their fields between releases of your application.
 ///
 /// ```
 /// use partisan_proto::types::{read_whole, write_whole};
@@ -34,15 +35,17 @@ use super::{DECLARED, SelfDescribing};
 /// # Ok::<(), postcard::Error>(())
 /// ```
 ///
-/// The macro derives `Serialize` and `Deserialize`, so your crate must depend on `serde`, and may use its
-/// attributes. The bytes are those of `SelfDescribing(value)`, so a program can change from one to the other.
-/// A text format such as JSON gets the plain value.
+/// The macro derives `Serialize` and `Deserialize`, so your crate must depend on `serde`, and you
+/// can use serde's attributes. The encoding equals that of `SelfDescribing(value)`, so a program
+/// can switch between the two. A text format such as JSON gets the plain value.
 ///
-/// It takes enums, unit structs and structs with named fields, without generic parameters. Wrap other types.
-/// The types of the fields need no declaration. A unit struct cannot gain fields: write `struct Ping {}` for that.
+/// The macro accepts enums, unit structs and structs with named fields, without generic parameters.
+/// Wrap other types in `SelfDescribing`. The types of the fields do not need the macro. A unit
+/// struct cannot gain fields later, so write `struct Ping {}` if it might.
 ///
-/// In a hand-written `impl`, call `<Order as Deserialize>::deserialize`: `Order::deserialize` reads the plain
-/// form. With `#[serde(try_from = "Raw")]`, give `Raw` the same name by `#[serde(rename = "Order")]`.
+/// In a manual `impl`, call `<Order as Deserialize>::deserialize`, because `Order::deserialize`
+/// reads the plain representation. With `#[serde(try_from = "Raw")]`, give `Raw` the same name with
+/// `#[serde(rename = "Order")]`.
 #[macro_export]
 macro_rules! self_describing {
     ($($(#[$attribute:meta])* $visibility:vis $kind:ident $name:ident $body:tt)*) => {$(
@@ -89,12 +92,12 @@ macro_rules! self_describing {
     };
 }
 
-/// Writes the derived form of a type of [`self_describing!`]; only for that macro.
+/// Serializes a type that [`self_describing!`] declares. Only that macro calls this.
 pub fn write_declared<S: Serializer>(derived: impl Serialize, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_newtype_struct(DECLARED, &SelfDescribing(derived))
 }
 
-/// Reads the derived form of a type of [`self_describing!`]; only for that macro.
+/// Deserializes a type that [`self_describing!`] declares. Only that macro calls this.
 pub fn read_declared<'de, T: DeserializeOwned, D: Deserializer<'de>>(
     from: D,
 ) -> Result<T, D::Error> {
@@ -117,7 +120,7 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for Declared<T> {
         SelfDescribing::deserialize(from).map(|SelfDescribing(value)| value)
     }
 
-    /// The reader of self-describing messages answers in this way.
+    /// Called by the CBOR reader to signal that the value is inside a self-describing message.
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<T, D::Error> {
         T::deserialize(from)
     }

@@ -1,15 +1,15 @@
-//! What a message holds beside its plain CBOR.
+//! Metadata that a message carries in addition to its plain CBOR.
 //!
-//! - **Two forms.** Types such as `IpAddr` and `Uuid` have a compact and a human-readable form. Under `tag`,
-//!   `untagged` and `flatten`, serde reads the latter in every format. The writer cannot see these attributes,
-//!   and older nodes read only the compact form. So a message holds the compact form, and the
-//!   [`Replacement`]s that yield the other.
-//! - **`Some` of a null.** CBOR has the same null for `None`, `Some(None)` and `Some(())`. So a message lists
-//!   each [`SomeMark`] of each form.
+//! - **Two forms.** Types such as `IpAddr` and `Uuid` have a compact and a human-readable form.
+//!   Under `tag`, `untagged` and `flatten`, serde expects the human-readable form in every format.
+//!   The writer cannot see these attributes, and older nodes read only the compact form. So a
+//!   message holds the compact form, plus the [`Replacement`]s that turn it into the other one.
+//! - **`Some` around a null.** CBOR encodes `None`, `Some(None)` and `Some(())` as the same null.
+//!   So a message lists a [`SomeMark`] for each such `Some`, separately for each form.
 //!
-//! The three lists are in the postcard format, seven bytes in each of a row of CBOR tags: tags are the only
-//! part of a message that older nodes skip. Nodes that know only the first list ignore what follows it.
-//! A message without such values has no tags.
+//! The three lists are encoded with postcard and split over a series of CBOR tags, seven bytes per
+//! tag, because tags are the only part of a message that older nodes skip. Nodes that know only the
+//! first list ignore what follows it. A message without such values has no tags.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -17,29 +17,29 @@ use core::mem;
 
 use serde::Serialize;
 
-/// Begins a tag with a number of eight bytes. The first of them keeps clear of registered tags.
+/// The start of a tag with an eight-byte number. The number's first byte avoids registered tags.
 const TAG: [u8; 2] = [0xDB, b'P'];
-/// The bytes of the lists in one tag.
+/// The number of metadata bytes in one tag.
 const TAG_DATA: usize = 7;
 
-/// Where a compact form starts and ends in the CBOR, and the human-readable form.
+/// A byte range of the CBOR that holds a compact form, and the human-readable form to put there.
 #[derive(Serialize)]
 pub(super) struct Replacement {
     pub(super) start: usize,
     pub(super) end: usize,
     pub(super) form: Vec<u8>,
-    /// Their offsets count from the start of `form`.
+    /// The marks within `form`, with offsets relative to its start.
     #[serde(skip)]
     pub(super) somes: Vec<SomeMark>,
 }
 
-/// A `Some` around a null. Those around the same null are listed from the inside out.
+/// Marks a `Some` around a null. Nested `Some`s around the same null are listed innermost first.
 ///
-/// On the wire it is one number: twice the distance from the previous offset, plus the flag. So each takes a byte,
-/// and a short message cannot make a reader allocate much.
+/// On the wire it is one number: twice the distance from the previous offset, plus the flag. Each
+/// mark takes at least a byte, so a short message cannot make the reader allocate much.
 #[derive(Clone, Copy)]
 pub(super) struct SomeMark {
-    /// That of the null in the CBOR.
+    /// The offset of the null in the CBOR.
     pub(super) offset: usize,
     /// Whether the type of its content is an `Option`.
     pub(super) holds_option: bool,
@@ -53,8 +53,8 @@ pub(super) struct Form<'a> {
 }
 
 impl<'a> Form<'a> {
-    /// Returns the compact form of a message, and the human-readable one if that differs. Damaged lists are
-    /// ignored, as older nodes do.
+    /// Returns the compact form of a message, and the human-readable one if that differs. Corrupt
+    /// metadata is ignored, which matches the behavior of older nodes.
     #[inline]
     pub(super) fn split(message: &'a [u8]) -> (Self, Option<Self>) {
         let plain = || (Self { cbor: message.into(), somes: Vec::new(), is_readable: false }, None);
@@ -106,9 +106,10 @@ fn decode(numbers: Vec<usize>) -> Vec<SomeMark> {
     numbers.into_iter().map(mark).collect()
 }
 
-/// Returns the tags that hold the lists. `somes` are those of the compact form.
+/// Encodes the metadata as CBOR tags. `somes` are the marks of the compact form.
 pub(super) fn tags(replacements: &[Replacement], somes: &[SomeMark]) -> postcard::Result<Vec<u8>> {
-    let readable = if replacements.is_empty() { Vec::new() } else { moved(somes, replacements) };
+    let readable =
+        if replacements.is_empty() { Vec::new() } else { shift_marks(somes, replacements) };
     let mut lists = postcard::to_allocvec(replacements)?;
     if !somes.is_empty() || !readable.is_empty() {
         lists = postcard::to_extend(&[encode(somes), encode(&readable)], lists)?;
@@ -118,23 +119,23 @@ pub(super) fn tags(replacements: &[Replacement], somes: &[SomeMark]) -> postcard
 }
 
 /// Returns the marks of the human-readable form, given those of the compact one.
-fn moved(mut somes: &[SomeMark], replacements: &[Replacement]) -> Vec<SomeMark> {
-    let mut moved = Vec::new();
+fn shift_marks(mut somes: &[SomeMark], replacements: &[Replacement]) -> Vec<SomeMark> {
+    let mut shift_marks = Vec::new();
     // The end of the last replacement, in each form.
     let mut compact = 0;
     let mut readable = 0;
     let shift = |mark: &SomeMark, from, to| SomeMark { offset: mark.offset - from + to, ..*mark };
     for replacement in replacements {
         let before = somes.iter().take_while(|mark| mark.offset < replacement.start);
-        moved.extend(before.map(|mark| shift(mark, compact, readable)));
+        shift_marks.extend(before.map(|mark| shift(mark, compact, readable)));
         readable += replacement.start - compact;
-        moved.extend(replacement.somes.iter().map(|mark| shift(mark, 0, readable)));
+        shift_marks.extend(replacement.somes.iter().map(|mark| shift(mark, 0, readable)));
         readable += replacement.form.len();
         compact = replacement.end;
         somes = &somes[somes.partition_point(|mark| mark.offset < compact)..];
     }
-    moved.extend(somes.iter().map(|mark| shift(mark, compact, readable)));
-    moved
+    shift_marks.extend(somes.iter().map(|mark| shift(mark, compact, readable)));
+    shift_marks
 }
 
 /// Returns the CBOR with the human-readable forms, if the replacements are valid.

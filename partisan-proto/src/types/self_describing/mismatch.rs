@@ -1,7 +1,8 @@
-//! Why a message does not fit a type.
+//! Errors for a message that does not match the expected type.
 //!
-//! The usual errors of serde quote values, which must not reach a log or another node, and do not name the
-//! field. A [`Mismatch`] has such a text for the program that reads, and a reason that holds only names.
+//! serde's standard errors do not name the field, and they quote values, which must not leak to a
+//! log or another node. A [`Mismatch`] therefore holds two texts: serde's, for the receiving
+//! program, and a redacted reason that contains only names.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -11,18 +12,18 @@ use core::any::type_name;
 use core::fmt;
 use core::marker::PhantomData;
 
-use serde::de::value::Error as Usual;
+use serde::de::value::Error as SerdeError;
 use serde::de::{self, DeserializeOwned, Deserializer, Expected, Unexpected, Visitor};
 
 use super::forms::Form;
-use super::nesting::Stop;
+use super::nesting::ScanError;
 use super::reader::Input;
 use super::{MARK, SelfDescribingError};
 use crate::types::read_flat;
 
 /// Precedes the name in the messages of a typed interface. No struct or enum has such a name.
 const INTERFACE: &str = "dyn ";
-/// How many characters of a name from the peer are shown.
+/// The maximum number of characters that an error shows of a name sent by the peer.
 const MAX_NAME: usize = 64;
 
 /// The error of the reader.
@@ -33,15 +34,16 @@ pub(super) struct Mismatch(Box<Details>);
 #[derive(Debug)]
 struct Details {
     error: SelfDescribingError,
-    /// Fields and variants, the innermost first. They come from the type, so no key of a map is among them.
+    /// The path of fields and variants, innermost first. The names come from the type, so the path
+    /// never leaks a map key.
     path: Vec<&'static str>,
     /// Completes a sentence that begins with the path.
     problem: String,
-    /// Whether the type itself has rejected a value that it could represent.
+    /// Whether the type's own validation rejected a well-formed value.
     is_rejection: bool,
 }
 
-/// Why a self-describing message does not fit a type, in words that may be logged.
+/// Why a self-describing message does not match a type, in a form that is safe to log.
 pub(crate) struct Explanation {
     /// Names the type and the field, and quotes no value.
     pub(crate) reason: String,
@@ -63,14 +65,14 @@ impl Explanation {
         let (form, _) = Form::split(message.strip_prefix(&MARK)?);
         let sent_as = Input::new(&form, false).ok()?.sent_as();
         let interface = sent_as.and_then(|name| name.strip_prefix(INTERFACE));
-        let mut path = interface.or(sent_as).map_or_else(|| expected.into(), shown);
+        let mut path = interface.or(sent_as).map_or_else(|| expected.into(), sanitize);
         path.extend(mismatch.0.path.iter().rev().flat_map(|name| [".", name]));
         let reason = format!("`{path}` {}", mismatch.0.problem);
         Some(Self { reason, is_of_interface: interface.is_some() })
     }
 }
 
-/// Reads a self-describing message, or says why it is no `T`; only for `#[interface]`.
+/// Reads a self-describing message, or explains why it is not a `T`. Only `#[interface]` uses this.
 pub fn read_or_explain<'de, T: DeserializeOwned, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Result<T, String>, D::Error> {
@@ -118,7 +120,7 @@ impl Mismatch {
         Self::of(SelfDescribingError::NotSelfDescribing, "is not self-describing")
     }
 
-    pub(super) fn damaged() -> Self {
+    pub(super) fn malformed() -> Self {
         Self::new("it is cut or damaged", "is cut or damaged")
     }
 
@@ -149,18 +151,18 @@ impl Mismatch {
         self
     }
 
-    /// Names the unknown variant of a whole message, where it cannot be a value.
+    /// Names the unknown variant if it is the message's root, where the name cannot be user data.
     #[cold]
     pub(super) fn of_variant(mut self, sent_as: Option<&str>, name: &str) -> Self {
         if let Some(sent_as) = sent_as {
             let kind = if sent_as.starts_with(INTERFACE) { "method" } else { "variant" };
-            self.0.problem = format!("has no {kind} `{}`", shown(name));
+            self.0.problem = format!("has no {kind} `{}`", sanitize(name));
         }
         self
     }
 
-    /// Whether a `Some` of a null may be the cause. It is not if the type's own check has failed.
-    pub(super) fn may_be_of_null(&self) -> bool {
+    /// Whether a `Some` around a null may be the cause. Not so if the type's validation failed.
+    pub(super) fn may_be_caused_by_some_mark(&self) -> bool {
         !self.0.is_rejection
     }
 
@@ -169,11 +171,11 @@ impl Mismatch {
     }
 }
 
-impl From<Stop> for Mismatch {
-    fn from(stop: Stop) -> Self {
+impl From<ScanError> for Mismatch {
+    fn from(stop: ScanError) -> Self {
         match stop {
-            Stop::Damaged => Self::damaged(),
-            Stop::TooDeep => Self::too_deep(),
+            ScanError::Malformed => Self::malformed(),
+            ScanError::TooDeep => Self::too_deep(),
         }
     }
 }
@@ -183,49 +185,49 @@ impl de::Error for Mismatch {
     fn custom<T: fmt::Display>(text: T) -> Self {
         let text = text.to_string();
         let mut mismatch = Self::new(&text, "has a value that its type rejects");
-        // serde reports in this way that no variant of an untagged enum fits.
+        // This is serde's message when no variant of an untagged enum matches.
         mismatch.0.is_rejection = !text.starts_with("data did not match any variant");
         mismatch
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         let problem = format!("has another type; expected {expected}");
-        Self::new(Usual::invalid_type(found, expected), problem)
+        Self::new(SerdeError::invalid_type(found, expected), problem)
     }
 
     fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         let problem = format!("has an invalid value; expected {expected}");
-        let mut mismatch = Self::new(Usual::invalid_value(found, expected), problem);
+        let mut mismatch = Self::new(SerdeError::invalid_value(found, expected), problem);
         mismatch.0.is_rejection = true;
         mismatch
     }
 
     fn invalid_length(length: usize, expected: &dyn Expected) -> Self {
         let problem = format!("has another length; expected {expected}");
-        Self::new(Usual::invalid_length(length, expected), problem)
+        Self::new(SerdeError::invalid_length(length, expected), problem)
     }
 
-    /// The reason leaves the name out, because it is a value if the sender's field is a string.
+    /// The reason omits the name, because it is user data if the sender's field is a string.
     fn unknown_variant(variant: &str, expected: &'static [&'static str]) -> Self {
-        Self::new(Usual::unknown_variant(variant, expected), "has an unknown variant")
+        Self::new(SerdeError::unknown_variant(variant, expected), "has an unknown variant")
     }
 
     fn unknown_field(field: &str, expected: &'static [&'static str]) -> Self {
-        let problem = format!("has the unknown field `{}`", shown(field));
-        Self::new(Usual::unknown_field(field, expected), problem)
+        let problem = format!("has the unknown field `{}`", sanitize(field));
+        Self::new(SerdeError::unknown_field(field, expected), problem)
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self::new(Usual::missing_field(field), "is missing").within(&[field], field)
+        Self::new(SerdeError::missing_field(field), "is missing").within(&[field], field)
     }
 
     fn duplicate_field(field: &'static str) -> Self {
-        Self::new(Usual::duplicate_field(field), "is given twice").within(&[field], field)
+        Self::new(SerdeError::duplicate_field(field), "is given twice").within(&[field], field)
     }
 }
 
-/// Makes a name from the peer safe for a log.
-fn shown(name: &str) -> String {
+/// Truncates and escapes a name from the peer, so that it is safe to log.
+fn sanitize(name: &str) -> String {
     name.chars().take(MAX_NAME).collect::<String>().escape_debug().to_string()
 }
 
@@ -242,7 +244,7 @@ mod tests {
 
     #[derive(Serialize, Deserialize)]
     struct Order<T> {
-        /// Values of every shape, which must not be blamed.
+        /// Valid values of every shape, which the error must not point to.
         before: (IpAddr, f32, i8, u128, i128, bool, Option<char>, Color),
         item: T,
     }
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_of_a_type_that_is_refused_names_its_field() {
+    fn every_incompatible_type_change_names_its_field() {
         #[derive(Serialize, Deserialize)]
         enum Other {
             Red(u8),
@@ -307,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn another_type_is_named() {
+    fn a_type_name_mismatch_names_both_types() {
         let mismatch = Explanation::of_payload::<SelfDescribing<Color>>(&order(1)).unwrap();
         assert_eq!(mismatch.reason, "`Order` is not the type `Color`");
         assert!(!mismatch.is_of_interface);

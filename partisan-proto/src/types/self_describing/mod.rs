@@ -1,4 +1,4 @@
-//! Messages that say themselves what they contain, so that their types may change.
+//! Self-describing messages, which include their field names so that their types can evolve.
 
 mod binary;
 mod declared;
@@ -36,24 +36,24 @@ use reader::Input;
 /// The mark that begins self-described CBOR (RFC 8949, section 3.4.6). No UTF-8 text begins with it.
 const MARK: [u8; 3] = [0xD9, 0xD9, 0xF7];
 
-/// The most levels of arrays and maps in a message, including the array around the name and the
-/// value. A peer could otherwise overflow the stack of the reader.
+/// The maximum nesting depth of arrays and maps in a message, including the array around the name
+/// and the value. A peer could otherwise overflow the reader's stack.
 const MAX_DEPTH: usize = 128;
 
 /// The name of the newtype struct around a type of `self_describing!`.
 const DECLARED: &str = "partisan::SelfDescribing";
-/// The name of the newtype struct around a `Vec<u8>` that travels as a byte string.
+/// The name of the newtype struct around a `Vec<u8>` that is encoded as a byte string.
 const BYTES: &str = "partisan::Bytes";
-/// How the compiler's name for each `Option` begins.
+/// The prefix of the `type_name` of every `Option`.
 const OPTION: &str = "core::option::Option<";
 
-/// A message that travels with the names of its fields, as CBOR.
+/// A message that is encoded as CBOR with its field names, which allows schema evolution.
 ///
-/// Plain messages hold no names, so both nodes need types of the same shape. Wrap the type of a
-/// message in this one if it gains fields between releases of your application, or if it uses
-/// features of serde that plain messages do not have: `skip_serializing_if`, `flatten`, `tag`,
-/// `untagged`, and values like those of JSON. A type that
-/// [`self_describing!`](crate::self_describing) declares travels in the same way, and needs no wrapper.
+/// Plain messages contain no names, so both nodes need types of the same shape. Use this wrapper if
+/// a message gains fields between releases of your application, or if it uses serde features that
+/// plain messages do not support: `skip_serializing_if`, `flatten`, `tag`, `untagged`, and
+/// dynamically typed values such as JSON. A type that is declared with
+/// [`self_describing!`](crate::self_describing) has the same encoding, and needs no wrapper.
 ///
 /// ```
 /// use partisan_proto::types::{SelfDescribing, read_whole, write_whole};
@@ -80,14 +80,14 @@ const OPTION: &str = "core::option::Option<";
 /// # Ok::<(), postcard::Error>(())
 /// ```
 ///
-/// `Some(())` and `Some(None)` arrive as they were sent, unless a `deserialize_with` supplies the `Some`
-/// itself: see the manual's page on messages. Nodes before 0.1.5 read them as `None`.
-/// serde cannot read `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with
+/// `Some(())` and `Some(None)` arrive as they were sent, unless a `deserialize_with` supplies the
+/// `Some` itself: see the manual's page on messages. Nodes before 0.1.5 read them as `None`. serde
+/// cannot read `i128` and `u128` under `tag`, `untagged` or `flatten` in any format. A value with
 /// more than 127 levels of structs, sequences, maps and variants is not sent.
 ///
-/// A message also holds the name of its struct or enum. It is not read as another one, even if all
-/// fields of that one are optional. If you rename the type, keep the name for serde:
-/// `#[serde(rename = "Order")]`.
+/// A message also contains the name of its struct or enum. It never decodes as a type with another
+/// name, even if all of that type's fields are optional. If you rename the type, keep its old name
+/// for serde: `#[serde(rename = "Order")]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SelfDescribing<T>(pub T);
 
@@ -95,8 +95,8 @@ pub struct SelfDescribing<T>(pub T);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SelfDescribingError {
-    /// The payload is of another kind.
-    #[error("the payload is no self-describing message; read it as a plain one")]
+    /// The payload is not a self-describing message.
+    #[error("the payload is not a self-describing message; read it as a plain one")]
     NotSelfDescribing,
     /// The message does not fit the type.
     #[error("the message does not fit the type: {0}")]
@@ -107,11 +107,11 @@ pub enum SelfDescribingError {
 }
 
 impl<T: DeserializeOwned> SelfDescribing<T> {
-    /// Reads the payload of a message. In contrast to the `decode` methods, which return an error of
-    /// postcard, this one tells what does not fit.
+    /// Decodes the payload of a message. Unlike the `decode` methods, which return a postcard
+    /// error, this one explains the mismatch.
     ///
     /// # Errors
-    /// The payload is of another kind, or does not fit the type.
+    /// The payload is not self-describing, or does not match the type.
     pub fn read(payload: &[u8]) -> Result<Self, SelfDescribingError> {
         let content = super::read_whole::<Content<'_>>(payload);
         let Content(message) = content.map_err(|_| SelfDescribingError::NotSelfDescribing)?;
@@ -163,9 +163,10 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for SelfDescribing<T> {
     }
 }
 
-/// Reads the bytes that follow the length of a message. With `is_in_wrapper`, `T` is itself self-describing.
+/// Decodes a message, without its length prefix. `is_in_wrapper` means that `T` is itself a
+/// self-describing type.
 fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, Mismatch> {
-    // An error also says whether another message was read within this one.
+    // The flag in the error says whether a nested message was read.
     let read_form = |form: &Form<'_>| {
         check_nesting(&form.cbor).map_err(|stop| (stop.into(), false))?;
         let mut input = Input::new(form, is_in_wrapper).map_err(|mismatch| (mismatch, false))?;
@@ -175,9 +176,11 @@ fn read<T: DeserializeOwned>(message: &[u8], is_in_wrapper: bool) -> Result<T, M
         whole.map_err(|mismatch| (mismatch, input.has_nested_message()))
     };
     let read_leniently = |form: Form<'_>| match read_form(&form) {
-        // A type without room for a `Some` of a null gets `None`, as on older nodes. With nested messages,
-        // a second read at each level would take exponential time.
-        Err((mismatch, false)) if mismatch.may_be_of_null() && !form.somes.is_empty() => {
+        // If the type cannot represent a `Some` around a null, retry with `None`, as older nodes
+        // would read it. Do not retry with nested messages, because that takes exponential time.
+        Err((mismatch, false))
+            if mismatch.may_be_caused_by_some_mark() && !form.somes.is_empty() =>
+        {
             read_form(&Form { somes: Vec::new(), ..form }).map_err(|(mismatch, _)| mismatch)
         }
         result => result.map_err(|(mismatch, _)| mismatch),

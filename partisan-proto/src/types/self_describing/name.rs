@@ -1,7 +1,7 @@
 //! Finds the name under which serde knows a struct or an enum.
 //!
-//! serde passes the name of a value only to a serializer. The one here takes the name from the first
-//! call, and ends it with an error.
+//! serde reveals a value's type name only to a serializer. The probe here takes the name from the
+//! first call, and aborts the serialization with an error that carries it.
 
 use core::fmt;
 
@@ -9,7 +9,7 @@ use serde::ser::{self, Impossible, Serialize, Serializer};
 
 use super::DECLARED;
 
-/// The name of the struct or enum as which this value is written, if it is one.
+/// Returns the name of the struct or enum that the value serializes as, if any.
 pub(super) fn name_of_value(value: &(impl Serialize + ?Sized)) -> Option<&'static str> {
     value.serialize(NameProbe::default()).err().and_then(|Name(name)| name)
 }
@@ -20,7 +20,7 @@ struct NameProbe {
     is_declared: bool,
 }
 
-/// The answer, which serde carries as an error.
+/// The result of the probe, which serde propagates as an error.
 #[derive(Debug)]
 struct Name(Option<&'static str>);
 
@@ -46,18 +46,18 @@ macro_rules! without_name {
     };
 }
 
-type No = Impossible<(), Name>;
+type Unsupported = Impossible<(), Name>;
 
 impl Serializer for NameProbe {
     type Ok = ();
     type Error = Name;
-    type SerializeSeq = No;
-    type SerializeTuple = No;
-    type SerializeTupleStruct = No;
-    type SerializeTupleVariant = No;
-    type SerializeMap = No;
-    type SerializeStruct = No;
-    type SerializeStructVariant = No;
+    type SerializeSeq = Unsupported;
+    type SerializeTuple = Unsupported;
+    type SerializeTupleStruct = Unsupported;
+    type SerializeTupleVariant = Unsupported;
+    type SerializeMap = Unsupported;
+    type SerializeStruct = Unsupported;
+    type SerializeStructVariant = Unsupported;
 
     without_name! {
         serialize_bool(bool) -> (),
@@ -78,9 +78,9 @@ impl Serializer for NameProbe {
         serialize_bytes(&[u8]) -> (),
         serialize_none() -> (),
         serialize_unit() -> (),
-        serialize_seq(Option<usize>) -> No,
-        serialize_tuple(usize) -> No,
-        serialize_map(Option<usize>) -> No,
+        serialize_seq(Option<usize>) -> Unsupported,
+        serialize_tuple(usize) -> Unsupported,
+        serialize_map(Option<usize>) -> Unsupported,
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<(), Name> {
@@ -122,7 +122,7 @@ impl Serializer for NameProbe {
         Err(Name(Some(name)))
     }
 
-    fn serialize_tuple_struct(self, name: &'static str, _: usize) -> Result<No, Name> {
+    fn serialize_tuple_struct(self, name: &'static str, _: usize) -> Result<Unsupported, Name> {
         Err(Name(Some(name)))
     }
 
@@ -132,11 +132,11 @@ impl Serializer for NameProbe {
         _: u32,
         _: &'static str,
         _: usize,
-    ) -> Result<No, Name> {
+    ) -> Result<Unsupported, Name> {
         Err(Name(Some(name)))
     }
 
-    fn serialize_struct(self, name: &'static str, _: usize) -> Result<No, Name> {
+    fn serialize_struct(self, name: &'static str, _: usize) -> Result<Unsupported, Name> {
         Err(Name(Some(name)))
     }
 
@@ -146,7 +146,7 @@ impl Serializer for NameProbe {
         _: u32,
         _: &'static str,
         _: usize,
-    ) -> Result<No, Name> {
+    ) -> Result<Unsupported, Name> {
         Err(Name(Some(name)))
     }
 

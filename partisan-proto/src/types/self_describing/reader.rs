@@ -1,8 +1,8 @@
-//! Reads the CBOR of a message.
+//! Deserializes the CBOR of a message.
 //!
-//! ciborium writes messages, and nodes up to 0.1.4 read them with it too. This reader accepts the same values for
-//! the same types, except for a few that ciborium misreads. It adds what that one cannot be told, or cannot tell: where a null stands for a `Some`, and
-//! at which field a message does not fit.
+//! ciborium writes the messages, and nodes up to 0.1.4 also read them with it. This reader accepts
+//! the same values for the same types, except for a few that ciborium misreads. Unlike ciborium, it
+//! can restore a `Some` around a null, and it reports which field does not match.
 
 use core::any::type_name;
 use core::cell::Cell;
@@ -31,7 +31,7 @@ pub(super) struct Input<'de> {
     entered: (usize, usize),
     /// The name of the sender's type, until the reader has left the root.
     sent_as: Option<&'de str>,
-    /// Makes a self-describing wrapper at the root read its value from here, and not from a byte string.
+    /// Makes a self-describing wrapper at the root read its value inline, not from a byte string.
     is_in_wrapper: Cell<bool>,
     has_nested_message: bool,
 }
@@ -41,12 +41,12 @@ impl<'de> Input<'de> {
     pub(super) fn new(form: &'de Form<'de>, is_in_wrapper: bool) -> Result<Self> {
         let mut rest = &*form.cbor;
         let Token::Array(Some(2)) = Token::untagged(&mut rest)? else {
-            return Err(Mismatch::damaged());
+            return Err(Mismatch::malformed());
         };
         let sent_as = match Token::untagged(&mut rest)? {
             Token::Text(name) => Some(name),
             Token::Null => None,
-            _ => return Err(Mismatch::damaged()),
+            _ => return Err(Mismatch::malformed()),
         };
         Ok(Self {
             form,
@@ -62,7 +62,7 @@ impl<'de> Input<'de> {
         self.sent_as
     }
 
-    /// Whether a type has borrowed bytes that begin like a message, as a self-describing one does.
+    /// Whether a type has read bytes that begin with [`MARK`], as a nested message does.
     pub(super) const fn has_nested_message(&self) -> bool {
         self.has_nested_message
     }
@@ -75,10 +75,11 @@ impl<'de> Input<'de> {
         Reader { input: self, depth: Depth::default() }
     }
 
-    /// Enters a `Some` around the null that comes next, if one is left.
+    /// Consumes the next mark of a `Some` around the upcoming null. Returns whether there was one.
     ///
-    /// Unless the reader `expects_option` in it, this skips those that hold one. The usual `deserialize_with`
-    /// for the fields of a patch supplies the outer `Some` itself.
+    /// Unless the caller `expects_option` inside the `Some`, this skips marks whose content is an
+    /// `Option`, because the usual `deserialize_with` for `Option<Option<T>>` fields supplies the
+    /// outer `Some` itself.
     fn enter_some(&mut self, expects_option: bool) -> bool {
         let offset = self.form.cbor.len() - self.rest.len();
         let entered = if self.entered.0 == offset { self.entered.1 } else { 0 };
@@ -106,7 +107,7 @@ impl<'a, 'de> Reader<'a, 'de> {
         Reader { input: self.input, depth: self.depth }
     }
 
-    fn below(self) -> Result<Self> {
+    fn descend(self) -> Result<Self> {
         self.input.sent_as = None;
         self.input.is_in_wrapper.set(false);
         Ok(Self { depth: self.depth.descend().ok_or_else(Mismatch::too_deep)?, ..self })
@@ -120,7 +121,7 @@ impl<'a, 'de> Reader<'a, 'de> {
     }
 
     fn items(self, left: Option<u64>, fields: Names) -> Result<Items<'a, 'de>> {
-        Ok(Items { reader: self.below()?, left, fields, key: &[] })
+        Ok(Items { reader: self.descend()?, left, fields, key: &[] })
     }
 
     fn visit_array<V: Visitor<'de>>(self, length: Option<u64>, visitor: V) -> Result<V::Value> {
@@ -221,13 +222,14 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         if self.input.rest.first() == Some(&NULL) && self.input.enter_some(true) {
-            return visitor.visit_some(self.below()?);
+            return visitor.visit_some(self.descend()?);
         }
         match Token::read(&mut self.input.rest)? {
-            // Under `tag`, `untagged` and `flatten`, serde takes a unit for `None` too, but not the reverse.
+            // Under `tag`, `untagged` and `flatten`, serde accepts a unit as `None`, but not `None`
+            // as a unit.
             Token::Null => visitor.visit_unit(),
             Token::Bool(value) => visitor.visit_bool(value),
-            // Most visitors take no 128-bit numbers.
+            // Prefer 64 bits, because most visitors do not accept 128-bit numbers.
             Token::Unsigned(number) => match number.try_into() {
                 Ok(number) => visitor.visit_u64(number),
                 Err(_) => visitor.visit_u128(number),
@@ -241,7 +243,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
             Token::Text(text) => visitor.visit_str(text),
             Token::Array(length) => self.visit_array(length, visitor),
             Token::Map(length) => self.visit_map(length, &[], visitor),
-            Token::Tag(tag) => visitor.visit_enum(Tagged::new(Some(tag), self.below()?)),
+            Token::Tag(tag) => visitor.visit_enum(Tagged::new(Some(tag), self.descend()?)),
         }
     }
 
@@ -276,7 +278,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
         let is_null = matches!(self.input.rest, [NULL | UNDEFINED, ..]);
         let content = type_name::<V::Value>().strip_prefix(OPTION);
         if !is_null || self.input.enter_some(content.is_some_and(|it| it.starts_with(OPTION))) {
-            return visitor.visit_some(self.below()?);
+            return visitor.visit_some(self.descend()?);
         }
         self.input.rest = &self.input.rest[1..];
         visitor.visit_none()
@@ -322,7 +324,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
             BYTES => self.deserialize_byte_buf(visitor),
             _ => {
                 self.check_name(name)?;
-                visitor.visit_newtype_struct(self.below()?)
+                visitor.visit_newtype_struct(self.descend()?)
             }
         }
     }
@@ -359,13 +361,13 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
         self.check_name(name)?;
         if name == TAG_ENUM {
             let tag = Token::tag(&mut self.input.rest);
-            return visitor.visit_enum(Tagged::new(tag, self.below()?));
+            return visitor.visit_enum(Tagged::new(tag, self.descend()?));
         }
         let variant = self.variant(variants, &visitor)?;
         visitor.visit_enum(variant)
     }
 
-    /// As in JSON, a flattened map can have keys that are no texts.
+    /// As in JSON, a flattened map can have keys that are not strings.
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.input.rest.first() {
             Some(&NULL) => self.deserialize_unit(visitor),
@@ -374,7 +376,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        nesting::skip_item(&mut self.input.rest).ok_or_else(Mismatch::damaged)?;
+        nesting::skip_item(&mut self.input.rest).ok_or_else(Mismatch::malformed)?;
         visitor.visit_unit()
     }
 
@@ -386,11 +388,11 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
 /// The rest of an array or a map.
 struct Items<'a, 'de> {
     reader: Reader<'a, 'de>,
-    /// `None` if a [`BREAK`] ends them.
+    /// The number of remaining items, or `None` if a [`BREAK`] terminates them.
     left: Option<u64>,
     /// The fields of the expected type.
     fields: Names,
-    /// The input from the last key on.
+    /// The input starting at the most recent key, to name the field in an error.
     key: &'de [u8],
 }
 
@@ -421,7 +423,7 @@ impl Items<'_, '_> {
         }
     }
 
-    /// The length comes from the peer. Each item takes at least a byte.
+    /// Caps the untrusted length at the remaining input, because each item takes at least a byte.
     fn max_left(&self) -> Option<usize> {
         Some(usize::try_from(self.left?).ok()?.min(self.reader.input.rest.len()))
     }
@@ -504,7 +506,7 @@ impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
-        self.content(|reader| seed.deserialize(reader.below()?))
+        self.content(|reader| seed.deserialize(reader.descend()?))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {

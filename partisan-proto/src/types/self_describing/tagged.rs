@@ -1,6 +1,7 @@
 //! Passes a CBOR tag to the types of ciborium that keep one, such as `ciborium::Value`.
 //!
-//! serde has no tags, so these types read an enum whose variants are `Untagged(value)` and `Tagged(tag, value)`.
+//! serde's data model has no tags, so these types deserialize an enum with the variants
+//! `Untagged(value)` and `Tagged(tag, value)`.
 
 use serde::de::value::{StrDeserializer, U64Deserializer};
 use serde::de::{DeserializeSeed, EnumAccess, SeqAccess, VariantAccess, Visitor};
@@ -39,11 +40,11 @@ impl<'de> VariantAccess<'de> for Tagged<'_, 'de> {
     type Error = Mismatch;
 
     fn unit_variant(self) -> Result<()> {
-        Err(Mismatch::damaged())
+        Err(Mismatch::malformed())
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
-        seed.deserialize(self.value.ok_or_else(Mismatch::damaged)?)
+        seed.deserialize(self.value.ok_or_else(Mismatch::malformed)?)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
@@ -51,7 +52,7 @@ impl<'de> VariantAccess<'de> for Tagged<'_, 'de> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, _: &[&str], _: V) -> Result<V::Value> {
-        Err(Mismatch::damaged())
+        Err(Mismatch::malformed())
     }
 }
 

@@ -1,4 +1,4 @@
-//! The smallest parts of CBOR (RFC 8949, section 3).
+//! A tokenizer for CBOR (RFC 8949, section 3).
 
 use serde::de::Unexpected;
 
@@ -13,11 +13,11 @@ const FALSE: u8 = 0xF4;
 const TRUE: u8 = 0xF5;
 /// The first bytes of floats of 16, 32 and 64 bits.
 const FLOATS: core::ops::RangeInclusive<u8> = 0xF9..=0xFB;
-/// The tags of a byte string that is a large number.
+/// The tags that mark a byte string as a bignum.
 const BIG_UNSIGNED: u64 = 2;
 const BIG_NEGATIVE: u64 = 3;
 
-/// A value that contains no others, or the beginning of one that does.
+/// A scalar, or the header of an array, a map or a tagged value.
 #[derive(Clone, Copy)]
 pub(super) enum Token<'a> {
     Null,
@@ -36,10 +36,10 @@ pub(super) enum Token<'a> {
 
 impl<'a> Token<'a> {
     pub(super) fn read(rest: &mut &'a [u8]) -> Result<Self, Mismatch> {
-        Self::parse(rest).ok_or_else(Mismatch::damaged)
+        Self::parse(rest).ok_or_else(Mismatch::malformed)
     }
 
-    /// Reads the next token that is no tag.
+    /// Reads the next token, skipping any tags.
     pub(super) fn untagged(rest: &mut &'a [u8]) -> Result<Self, Mismatch> {
         loop {
             match Self::read(rest)? {
@@ -51,9 +51,9 @@ impl<'a> Token<'a> {
 
     /// Reads a tag, if one comes next.
     pub(super) fn tag(rest: &mut &'a [u8]) -> Option<u64> {
-        let mut behind = *rest;
-        let (6, Some(tag)) = head(&mut behind)? else { return None };
-        *rest = behind;
+        let mut lookahead = *rest;
+        let (6, Some(tag)) = head(&mut lookahead)? else { return None };
+        *rest = lookahead;
         Some(tag)
     }
 
@@ -83,7 +83,7 @@ impl<'a> Token<'a> {
             (3, Some(length)) => Self::Text(str::from_utf8(take(rest, length)?).ok()?),
             (4, length) => Self::Array(length),
             (5, length) => Self::Map(length),
-            (6, Some(tag)) => Self::large_number(tag, rest).unwrap_or(Self::Tag(tag)),
+            (6, Some(tag)) => Self::bignum(tag, rest).unwrap_or(Self::Tag(tag)),
             _ => match item[0] {
                 NULL | UNDEFINED => Self::Null,
                 FALSE | TRUE => Self::Bool(item[0] == TRUE),
@@ -96,17 +96,17 @@ impl<'a> Token<'a> {
     }
 
     #[cold]
-    fn large_number(tag: u64, rest: &mut &'a [u8]) -> Option<Self> {
-        let mut behind = *rest;
-        let (2, Some(length @ ..=16)) = head(&mut behind)? else { return None };
-        let bytes = take(&mut behind, length)?;
+    fn bignum(tag: u64, rest: &mut &'a [u8]) -> Option<Self> {
+        let mut lookahead = *rest;
+        let (2, Some(length @ ..=16)) = head(&mut lookahead)? else { return None };
+        let bytes = take(&mut lookahead, length)?;
         let number = bytes.iter().fold(0, |number, byte| (number << 8) | u128::from(*byte));
         let token = match tag {
             BIG_UNSIGNED => Self::Unsigned(number),
             BIG_NEGATIVE => Self::Negative(!i128::try_from(number).ok()?),
             _ => return None,
         };
-        *rest = behind;
+        *rest = lookahead;
         Some(token)
     }
 }

@@ -1,4 +1,5 @@
-//! Writes a message with ciborium, and notes what plain CBOR would lose: see [`forms`](super::forms).
+//! Serializes a message with ciborium, and records the metadata that plain CBOR would lose: see
+//! [`forms`](super::forms).
 
 use alloc::vec::Vec;
 use core::any::type_name;
@@ -14,13 +15,13 @@ use crate::types::depth::{Depth, TOO_DEEP};
 use crate::types::serialized::extend;
 
 /// A message of up to this many bytes is written without growing its buffer.
-const SHORT: usize = 256;
+const INITIAL_CAPACITY: usize = 256;
 
 type Error = ciborium::ser::Error<Infallible>;
 
 /// Returns the [`MARK`], the tags if there are any, and the CBOR of `value`.
 pub(super) fn write(value: &impl Serialize) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::with_capacity(SHORT);
+    let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
     bytes.extend_from_slice(&MARK);
     let output = Output { bytes: bytes.into(), start: MARK.len(), ..Output::default() };
     let root = Position { output: &output, depth: Depth::default(), is_readable: false };
@@ -34,7 +35,7 @@ pub(super) fn write(value: &impl Serialize) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// The CBOR so far, and what is noted about it, in the order of the offsets.
+/// The CBOR written so far, and its metadata, sorted by offset.
 #[derive(Default)]
 struct Output {
     bytes: RefCell<Vec<u8>>,
@@ -55,7 +56,7 @@ impl Output {
         self.bytes.borrow()[self.start + since..] == *bytes
     }
 
-    /// Notes a `Some` around the value from `start` on, in each form in which that value is a null.
+    /// Marks a `Some` around the value at `start`, in each form in which that value is a null.
     #[inline]
     fn on_some(&self, start: usize, holds_option: bool) {
         if self.has_written(start, &[NULL]) {
@@ -92,7 +93,7 @@ struct Position<'a> {
     is_readable: bool,
 }
 
-/// A value. If it asks which form to write, it is also written in the human-readable one.
+/// A value to write. If it calls `is_human_readable`, its human-readable form is recorded too.
 struct Value<'a, T: ?Sized>(&'a T, Position<'a>);
 
 impl<T: Serialize + ?Sized> Serialize for Value<'_, T> {
@@ -126,11 +127,12 @@ impl<T: Serialize + ?Sized> Serialize for Value<'_, T> {
     }
 }
 
-/// Writes one value, and notes whether it asks for its form.
+/// Writes one value, and records in `has_asked` whether it calls `is_human_readable`.
 struct Writer<'a, S> {
     elements: Elements<'a, S>,
     has_asked: &'a Cell<bool>,
-    /// The next question comes from a type of `self_describing!`, which needs no message of its own here.
+    /// Whether the next call of `is_human_readable` comes from a `self_describing!` type. The
+    /// answer `true` makes it serialize inline instead of as a nested message.
     is_declared: Cell<bool>,
 }
 
@@ -217,8 +219,9 @@ impl<'a, S: Serializer> Serializer for Writer<'a, S> {
             self.is_declared.set(true);
             return value.serialize(self);
         }
-        // It asks for its form only to tell this format from others. The human-readable form has the array,
-        // which serde needs under `tag`, `untagged` and `flatten`.
+        // A byte string calls `is_human_readable` only to detect this format, so it needs no
+        // replacement. Within a human-readable form it is written as an array, which serde needs
+        // under `tag`, `untagged` and `flatten`.
         if name == BYTES && !self.elements.position.is_readable {
             return value.serialize(self.elements.to);
         }

@@ -1,7 +1,7 @@
 //! The lock and the atomics for state that a driver uses from several threads.
 //!
-//! `core` has no lock. This one spins, so it is never held while a handler of the application runs, and a
-//! thread waits for it only where its holder is sure to be brief.
+//! `core` has no mutex, so this one is a spin lock. It is therefore never held while an application
+//! handler runs, and a thread blocks on it only where the critical section is known to be short.
 //!
 //! Unit tests replace these types, so that loom can run their users under every interleaving.
 

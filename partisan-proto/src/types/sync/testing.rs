@@ -1,7 +1,7 @@
 //! Runs code under every interleaving of its threads, and under the weak memory model, with loom.
 //!
-//! A lock or an atomic that is created within [`check`] is loom's, and any other is the real one. So these
-//! tests need no build of their own.
+//! Locks and atomics that are created within [`check`] are loom's, and all others are the real
+//! ones. These tests therefore need no separate `cfg(loom)` build.
 
 use core::cell::Cell;
 use core::ops::{Deref, DerefMut};
@@ -34,7 +34,7 @@ pub(crate) fn check(test: fn()) {
     explore(Mode::Model, test);
 }
 
-/// As [`check`], with a planted bug: no store orders the writes before it.
+/// Like [`check`], with a planted bug: every store is `Relaxed`, so it publishes no earlier writes.
 pub(crate) fn check_with_relaxed_stores(test: fn()) {
     explore(Mode::RelaxedStores, test);
 }
@@ -113,7 +113,7 @@ atomic!(AtomicBool, bool);
 atomic!(AtomicU8, u8);
 atomic!(AtomicUsize, usize, fetch_add, fetch_sub, fetch_and, fetch_or);
 
-/// The real lock, behind a lock of loom's within a model.
+/// The real lock. Within a model, a loom mutex guards it, so that loom sees the locking.
 #[derive(Debug)]
 pub(crate) struct Mutex<T> {
     model: Option<loom::sync::Mutex<()>>,

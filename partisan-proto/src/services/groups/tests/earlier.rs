@@ -64,7 +64,7 @@ fn own(server: &Server, beats: u64) -> RecordState {
 }
 
 #[test]
-fn a_far_newcomer_gets_a_short_offer_and_then_whole_comparisons() {
+fn a_joining_non_neighbor_gets_a_short_offer_and_then_full_comparisons() {
     let (mut server, old) = greeted(9, false);
     let from = server.me().node;
     let offer = GroupNews::Compare { from, known: vec![own(&server, 1)], all: false, mutual: true };
@@ -86,7 +86,7 @@ fn the_owner_is_asked_for_its_values_at_once_and_again() {
 }
 
 #[test]
-fn its_question_for_values_gets_the_released_answer() {
+fn a_request_for_values_gets_a_reply_in_the_released_format() {
     let (mut server, _) = greeted(9, false);
     let join = MemberRequest::Join(name("a"), server.other(), Value::new("ann").unwrap());
     server.request(ServerRef::<MemberProtocol>::write_call(&join.into()).unwrap());
@@ -103,7 +103,7 @@ fn its_question_for_values_gets_the_released_answer() {
 }
 
 #[test]
-fn a_former_peer_gets_a_sign_of_life_also_after_an_orderly_end() {
+fn a_former_peer_gets_a_heartbeat_even_after_a_graceful_disconnect() {
     let (mut server, mut old) = greeted(5, false);
     connect(&mut server, 9);
     sent(&mut server, SECOND);

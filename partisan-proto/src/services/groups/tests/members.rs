@@ -95,7 +95,7 @@ impl Side {
 }
 
 #[test]
-fn the_names_of_an_application_do_not_reach_those_of_the_library() {
+fn application_names_do_not_collide_with_library_names() {
     let mut server = server();
     server.advance(crate::types::Duration::from_secs(1));
     let user = server.other();
@@ -138,7 +138,10 @@ fn the_names_of_an_application_do_not_reach_those_of_the_library() {
         assert_eq!(ask(&mut server, &GroupCall::Whereis(name)), GroupReply::Taken(user));
     }
     let passer = |reply| matches!(reply, MemberReply::Recipients(all) if all[0].is_member);
-    assert!(passer(request(&mut server, MemberRequest::Recipients(topics))), "it is no courier");
+    assert!(
+        passer(request(&mut server, MemberRequest::Recipients(topics))),
+        "it is not a forwarder"
+    );
 }
 
 #[test]
@@ -160,7 +163,7 @@ fn a_value_is_fetched_once_and_only_for_a_known_member() {
 }
 
 #[test]
-fn a_late_answer_does_not_bring_a_removed_value_back() {
+fn a_late_reply_does_not_restore_a_removed_value() {
     let mut owner = Side::new(1);
     let mut other = Side::new(2);
     owner.set(7, "gone");
@@ -174,7 +177,7 @@ fn a_late_answer_does_not_bring_a_removed_value_back() {
 }
 
 #[test]
-fn the_values_of_a_lost_node_are_fetched_again_in_several_answers() {
+fn the_values_of_a_lost_node_are_refetched_in_several_replies() {
     let mut owner = Side::new(1);
     let mut other = Side::new(2);
     let me = NodeId::from_u64(1);
@@ -195,7 +198,7 @@ fn the_values_of_a_lost_node_are_fetched_again_in_several_answers() {
 }
 
 #[test]
-fn a_node_that_announces_no_values_gets_no_question() {
+fn a_node_that_announces_no_values_is_not_queried() {
     let mut owner = Side::new(1);
     let mut other = Side::new(2);
     owner.0.change(at(0), &change("a", process(1, 7), true));
@@ -207,7 +210,7 @@ fn a_node_that_announces_no_values_gets_no_question() {
 }
 
 #[test]
-fn a_neighbor_passes_on_values_and_never_one_that_is_older() {
+fn a_neighbor_forwards_values_but_never_a_stale_one() {
     let [mut owner, mut behind, mut other] = [1, 2, 3].map(Side::new);
     owner.set(7, "old");
     owner.set(8, "stays");
@@ -243,7 +246,7 @@ fn broadcast_values_are_taken_only_behind_their_members_and_the_values_before() 
 }
 
 #[test]
-fn values_are_bounded_each_and_together() {
+fn values_are_bounded_individually_and_in_total() {
     assert_eq!(Value::new(&"x".repeat(MAX_VALUE - 1)), Err(ValueError::TooLong(MAX_VALUE + 1)));
     let mut owner = Side::new(1);
     let long = value(&"x".repeat(MAX_VALUE - 2));
@@ -273,7 +276,7 @@ fn a_follower_gets_the_members_and_then_each_difference() {
     ask(&mut server, &GroupCall::Leave(a.clone(), one));
     request(&mut server, MemberRequest::Unfollow(a.clone(), follower));
     request(&mut server, join("unseen"));
-    let told = server.take_effects().into_iter().filter_map(|effect| match effect {
+    let changes = server.take_effects().into_iter().filter_map(|effect| match effect {
         Effect::Send(send) => Some(MemberChange::read(&send.payload)?.1),
         _ => None,
     });
@@ -282,7 +285,7 @@ fn a_follower_gets_the_members_and_then_each_difference() {
         MemberChange::Changed(one, value("second")),
         MemberChange::Left(one),
     ];
-    assert_eq!(told.collect::<Vec<_>>(), expected);
+    assert_eq!(changes.collect::<Vec<_>>(), expected);
     let far = MemberRequest::Join(a, process(9, 1), value(""));
     assert_eq!(request(&mut server, far), MemberReply::NotHere);
 }
@@ -315,17 +318,17 @@ fn a_follower_that_does_not_read_gets_the_difference_to_the_present() {
     bench.full.clear();
     followers.on_timer(bench.timers()[0]);
     bench.step(|cx| followers.flush(cx, &side.0, &side.1));
-    let told = bench.take(5).into_iter().map(|it| MemberChange::read(&it.payload).unwrap().1);
+    let changes = bench.take(5).into_iter().map(|it| MemberChange::read(&it.payload).unwrap().1);
     let expected = [
         MemberChange::Changed(process(1, 7), value("two")),
         MemberChange::Left(process(1, 8)),
         MemberChange::Joined(process(1, 8), None),
     ];
-    assert_eq!(told.collect::<Vec<_>>(), expected);
+    assert_eq!(changes.collect::<Vec<_>>(), expected);
 }
 
 #[test]
-fn members_are_picked_in_turn_and_those_of_this_node_first() {
+fn members_are_picked_round_robin_and_local_ones_first() {
     let mut server = server();
     let a = name("a");
     let turns = |server: &mut Server| {
@@ -410,7 +413,7 @@ fn a_forwarder_waits_for_a_full_member_and_keeps_the_sender() {
 }
 
 #[test]
-fn a_forwarder_ends_with_its_server() {
+fn a_forwarder_exits_with_its_server() {
     let mut bench = Bench::new();
     let mut forwarder = Forwarder::new(process(1, 2), name("a"), OrderedSet::new());
     let down = bench.start_watcher(&mut forwarder);
@@ -433,7 +436,7 @@ fn followers_are_bounded() {
 }
 
 #[test]
-fn an_offer_passes_over_a_full_member_and_the_receipt_names_it() {
+fn an_offer_skips_a_full_member_and_the_receipt_names_it() {
     let mut bench = Bench::new();
     let members = [7, 8, 9].map(|serial| process(1, serial));
     bench.full.insert(Serial(8));

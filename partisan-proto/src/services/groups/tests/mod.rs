@@ -53,7 +53,7 @@ fn catch_up(now: Instant, from: &Records, to: &mut Records) -> usize {
 }
 
 #[test]
-fn changes_are_taken_in_their_order_and_a_gap_is_noticed() {
+fn changes_are_applied_in_order_and_a_gap_is_detected() {
     let mut one = records(1);
     let mut other = records(2);
     let me = NodeId::from_u64(1);
@@ -88,7 +88,7 @@ fn a_server_that_began_later_replaces_the_record_and_an_earlier_one_raises_its_t
 }
 
 #[test]
-fn a_lost_node_comes_back_only_with_new_signs_of_life() {
+fn a_lost_node_returns_only_with_a_newer_heartbeat() {
     let mut one = records(1);
     let mut other = records(2);
     let mut third = records(3);
@@ -118,7 +118,7 @@ fn a_silent_node_is_lost_after_three_minutes() {
 }
 
 #[test]
-fn a_server_that_missed_forgotten_changes_gets_the_whole_record() {
+fn a_server_that_missed_pruned_changes_gets_the_whole_record() {
     let mut one = records(1);
     let mut other = records(2);
     let me = NodeId::from_u64(1);
@@ -136,7 +136,7 @@ fn a_server_that_missed_forgotten_changes_gets_the_whole_record() {
 }
 
 #[test]
-fn many_changes_come_in_several_answers() {
+fn many_changes_are_split_over_several_replies() {
     let mut one = records(1);
     let mut other = records(2);
     let count = MAX_CHANGES as u64 * 5 / 2;
@@ -150,7 +150,7 @@ fn many_changes_come_in_several_answers() {
 }
 
 #[test]
-fn the_greatest_numbers_of_a_broken_peer_do_no_harm() {
+fn maximum_counters_from_a_faulty_peer_do_no_harm() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let other = server.other();
     ask(&mut server, &GroupCall::Join(name("a"), other));
@@ -214,7 +214,7 @@ fn told(server: &mut Server) -> Vec<Change> {
 }
 
 #[test]
-fn a_server_adds_removes_and_tells_its_watchers() {
+fn a_server_notifies_its_watchers_of_additions_and_removals() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let other = server.other();
     let a = name("a");
@@ -235,7 +235,7 @@ fn a_server_adds_removes_and_tells_its_watchers() {
 }
 
 #[test]
-fn an_answer_about_a_lost_node_is_corrected_before_more_is_asked_for() {
+fn a_reply_about_a_lost_node_is_corrected_before_the_next_request() {
     let mut server = Solo::start(ServerProcess::new(GroupServer::default()));
     let from = NodeId::from_u64(9);
     let mut there = records(5);
@@ -284,7 +284,7 @@ fn servers_begin_their_comparisons_at_different_nodes_and_leave_none_out() {
 }
 
 #[test]
-fn few_servers_have_the_first_turn_however_many_notice_an_end() {
+fn few_servers_have_the_first_turn_however_many_detect_a_failure() {
     for peers in [5, 30, 1_000] {
         let node = |number: u64| NodeId::from_u64(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let firsts = (0..20).map(|dead| {
@@ -329,7 +329,7 @@ fn the_process_with_the_smaller_identifier_keeps_a_name() {
 
 #[test]
 #[ignore = "long tier: fills two million places"]
-fn a_node_has_as_many_places_and_watches_as_stated() {
+fn places_and_watches_are_limited_as_documented() {
     type Call = fn(ProcessName, ProcessId) -> GroupCall;
     let groups: Vec<_> = (0..1024).map(|number| name(&format!("{number:04}"))).collect();
     for call in [GroupCall::Join as Call, GroupCall::Watch] {

@@ -1,22 +1,24 @@
-//! The automatic concurrency limit of one method, which needs evidence that it would help.
+//! The automatic concurrency limit of one method. It applies only on evidence that it would help.
 //!
-//! Latency alone cannot tell jobs that queue from jobs that are slow, or broken. So there is no limit
-//! until calls fail anyway, and a limit has little left to harm:
+//! Latency alone cannot distinguish jobs that queue from jobs that are slow or broken. So there is
+//! no limit until calls fail anyway, when a limit can do little more harm. The evidence is:
 //!
-//! - **Harm:** jobs end after their callers have gone, and none ends in time.
-//! - **Sharing:** no job that began later has *overtaken* them, as it could not in a shared queue. A
-//!   job that is overtaken is a long poll, or belongs to a sick key. It is no evidence, and does not
-//!   count toward the limit.
-//! - **Queueing:** late jobs end in the order in which they began, while behind a service that is just
-//!   slow they end in any order. Also, successes have risen gradually from quick to almost late, or the
-//!   latency of the late jobs drifts, as after a stall. In an outage they all hang equally long.
+//! - **Harm:** jobs complete after their callers have gone, and none completes in time.
+//! - **Sharing:** no job that started later has *overtaken* them, which a shared queue would not
+//!   allow. An overtaken job is a long poll, or belongs to an unhealthy key. It is not evidence,
+//!   and does not count toward the limit.
+//! - **Queueing:** late jobs complete in FIFO order, whereas behind a service that is merely slow
+//!   they complete in any order. In addition, the latency of successes has risen gradually almost
+//!   to the timeout, or the latency of the late jobs drifts, as after a stall. In an outage, all
+//!   jobs hang equally long.
 //!
-//! A queue stops growing once each key has a job in it, and calls that find their key idle then still
-//! succeed. [`BusyKeys`] is the evidence for that case.
+//! A queue stops growing once each key has a job in it, and calls that find their key idle then
+//! still succeed. [`BusyKeys`] is the evidence for that case.
 //!
-//! The limit then grows while jobs take less than a third of their timeout. A slower or late job cuts it
-//! by Little's law, to the concurrency at which it would have taken a sixth. The limit is lifted if the first
-//! success overtakes most others and they go on hanging, or when it has done no good for two timeouts.
+//! Once set, the limit grows while jobs take less than a third of their timeout. A slower or late
+//! job reduces it by Little's law, to the concurrency at which the job would have taken a sixth.
+//! The limit is lifted if the first success overtakes most other jobs and these keep hanging, or
+//! when it has not helped for two timeouts.
 
 use super::Outcome;
 use super::pool::Job;
@@ -36,12 +38,13 @@ pub(super) struct AutomaticLimit {
     /// The jobs in flight that have not been overtaken, oldest first.
     counted: OrderedSet<(Instant, u64)>,
     admitted_at: Instant,
-    /// The latencies of the last successes that ended in order. The others would feign a queue, because
-    /// the slowest jobs of any service are the last to succeed when an outage begins.
+    /// The latencies of the last successes that completed in FIFO order. The others would look like
+    /// a queue, because the slowest jobs of any service are the last to succeed in an outage.
     successes: [Duration; MIN_MISSES],
     /// When the last of them began.
     success_began: Instant,
-    /// The least latency of such a success since the last one that took twice as long as the one before it.
+    /// The minimum latency of such a success since the last one that took twice as long as the one
+    /// before it.
     min_latency: Option<Duration>,
     misses: Option<Misses>,
     busy_keys: Option<BusyKeys>,

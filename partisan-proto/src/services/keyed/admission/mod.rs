@@ -72,7 +72,7 @@ struct State {
     last_ticket: u64,
     /// When the next poll is due. `None` while nothing needs polling.
     poll_at: Option<Instant>,
-    /// The waiters that are admitted and have not been told yet.
+    /// The waiters that are admitted and have not been notified yet.
     admitted: Vec<(Place, Waiter)>,
 }
 
@@ -250,7 +250,7 @@ impl Admission {
         self.update(cx, |_, state, _| state.slice.can_run(server, fresh, place))
     }
 
-    /// Gives up a place that [`Admission::can_run`] has assigned.
+    /// Releases a place that [`Admission::can_run`] has assigned.
     pub(super) fn cancel_run(&self, place: Place) {
         self.state.lock().slice.queue.remove(place);
     }

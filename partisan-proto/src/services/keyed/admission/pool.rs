@@ -1,8 +1,8 @@
 //! The starts and handlers of one kind, or of several kinds that share a stated limit.
 //!
 //! A *method* is a variant of a kind's calls. Its starts count as one more method. Each method has its
-//! own queue and its own [automatic limit](super::automatic), so that a sick method does not hold up
-//! the others. The *stated limit* is a bulkhead around all of them.
+//! own queue and its own [automatic limit](super::automatic), so that a failing method does not
+//! block the others. The *stated limit* is a bulkhead around all of them.
 //!
 //! The nested calls of a method count as a method of their own. They are outside the stated limit,
 //! because their callers may fill it.

@@ -6,10 +6,11 @@
 //! *target* slightly above the base, and shrinks if it takes far longer.
 //!
 //! A run of slow stops can still fill a window that fast ones have opened. That must cost time and
-//! not data, so the grace period gives: see [`Stops::grace_end`].
+//! not data, so the grace period is extended: see [`Stops::grace_end`].
 //!
-//! The deadline of a shutdown cannot give. Its *schedule* is to finish within half of the grace period,
-//! which the manual's estimate allows. Behind schedule, any quick stop widens the window, and none shrinks it.
+//! The deadline of a shutdown is fixed. Its *schedule* is to finish within half of the grace
+//! period, which the manual's estimate allows. Behind schedule, any quick stop widens the window,
+//! and none shrinks it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -136,7 +136,7 @@ fn fast_stops_do_not_flood_a_slow_store() {
 }
 
 #[test]
-fn a_run_of_slow_stops_after_fast_ones_costs_time_and_no_write() {
+fn slow_stops_after_fast_ones_take_longer_but_lose_no_write() {
     let run = stop(paced(), 1_500, 1, |id| if id < 1_000 { Unlimited(0) } else { Pooled(290) });
     assert!(run.max_latency > 3 * GRACE && run.killed == 0, "{run:?}");
 }
@@ -169,7 +169,7 @@ fn stops_speed_up_again_if_the_database_stays_slower() {
 }
 
 #[test]
-fn a_shutdown_meets_its_deadline_if_the_database_gets_slower_but_has_room() {
+fn a_shutdown_meets_its_deadline_if_the_database_slows_down_but_has_capacity() {
     let run =
         stop(shutdown(GRACE, 2_000), 2_000, 1, |id| Unlimited(if id < 40 { 20 } else { 280 }));
     assert!(run.took < GRACE, "{run:?}");
@@ -227,7 +227,7 @@ fn a_stop_gets_more_time_while_earlier_stops_of_another_kind_leave_a_queue() {
 }
 
 #[test]
-fn the_stops_of_other_kinds_delay_idle_servers_but_no_move() {
+fn the_stops_of_other_kinds_delay_idle_servers_but_not_rebalancing() {
     for (priority, admitted) in [(Priority::Low, 0), (Priority::Normal, 1)] {
         let mut stops = paced();
         stops.stated = Some(stops::StatedLimit { max: 2, jobs: 0, stops_of_others: 2 });
@@ -563,7 +563,7 @@ fn a_slice_that_is_used_up_stops_all_servers_until_it_is_renewed() {
             assert!(woken.is_empty());
             slice.poll(Instant::ZERO + ms(now), Instant::ZERO + ms(due), &mut woken);
         }
-        assert!(!run(&mut slice, 99), "a newcomer does not overtake");
+        assert!(!run(&mut slice, 99), "a new job does not overtake");
         let woken = woken.iter().map(|(place, _)| place.id);
         assert_eq!(woken.filter(|id| run(&mut slice, *id)).collect::<Vec<_>>(), expected);
     }

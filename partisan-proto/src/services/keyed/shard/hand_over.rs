@@ -1,4 +1,4 @@
-//! How a shard gives up all its servers, for a move or a shutdown.
+//! How a shard stops all its servers, for rebalancing or a shutdown.
 //!
 //! The next host cannot start any key of the shard until the last server here has exited. To keep that outage
 //! short, shards take turns to use the limited number of concurrent stops, and each keeps serving until its turn.
@@ -109,7 +109,7 @@ impl Shard {
         }
         self.set_gates(cx, gate, sole_blocker);
         if gate == Gate::Open {
-            // A slow handler blocks this shard's move. Give up the turn, so that other shards can move.
+            // A slow handler blocks this shard's move. Yield the turn, so that others can move.
             self.queued.cancel(&mut self.turn);
         }
         let delay = if gate == Gate::Open { SLOW_POLL_INTERVAL } else { MIN_POLL_INTERVAL };

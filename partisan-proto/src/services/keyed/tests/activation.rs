@@ -73,7 +73,7 @@ fn call(solo: &mut Solo<KeyedProcess>, call: u8) -> ReplyTo {
 }
 
 #[test]
-fn a_server_that_ends_tells_begun_requests_from_the_others() {
+fn an_exiting_server_distinguishes_started_requests_from_the_others() {
     for (is_aborted, reason) in [(true, ExitReason::Shutdown), (false, ExitReason::Normal)] {
         let (mut solo, activity) = start_of(kind(options()), "a");
         let answered = call(&mut solo, 5);
@@ -93,7 +93,7 @@ fn a_server_that_ends_tells_begun_requests_from_the_others() {
 }
 
 #[test]
-fn begun_requests_keep_a_server_until_its_node_says_that_they_have_ended() {
+fn started_requests_keep_a_server_alive_until_its_node_reports_them_complete() {
     let (mut solo, activity) = start_of(kind(options()), "a");
     let begun: Vec<_> = (0..3_000).map(|_| call(&mut solo, 0)).collect();
     stop(&activity);
@@ -127,7 +127,7 @@ fn a_handler_without_a_caller_is_reported_once_and_ends_only_at_a_limit() {
 }
 
 #[test]
-fn a_crash_keeps_its_reason_and_fails_only_begun_requests() {
+fn a_crash_keeps_its_reason_and_fails_only_started_requests() {
     let mut solo = start("a");
     let begun = call(&mut solo, 0);
     let in_mailbox = solo.request(ServerRef::<Echo>::write_call(&5).unwrap());
@@ -175,7 +175,7 @@ fn a_server_waits_for_a_renewal_that_its_shard_sees_late() {
 }
 
 #[test]
-fn a_server_takes_no_step_after_its_lease_and_ends_with_its_shard() {
+fn a_server_takes_no_step_after_its_lease_expires_and_exits_with_its_shard() {
     let (mut solo, activity) = start_of(kind(options()), "a");
     solo.advance(10 * SECOND);
     let late = call(&mut solo, 5);
@@ -193,7 +193,7 @@ fn a_server_takes_no_step_after_its_lease_and_ends_with_its_shard() {
 }
 
 #[test]
-fn a_server_tells_a_suspend_from_a_step_that_was_delayed() {
+fn a_server_distinguishes_a_suspend_from_a_delayed_step() {
     // The wall clock is a second ahead of the step's time. After a delay, the steady clock is too.
     for (steady, expected) in [(SECOND, Some(5_u8)), (Duration::ZERO, None)] {
         let options = options().clocks(move || (steady, SECOND));

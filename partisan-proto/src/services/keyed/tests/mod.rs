@@ -142,7 +142,7 @@ fn names_and_keys_have_limits() {
 }
 
 #[test]
-fn only_a_request_that_no_server_has_begun_is_repeated() {
+fn only_a_request_that_no_server_has_started_is_retried() {
     let server = process(2, 7);
     let exited = |reason| CallError::Failed(Failure::Exited(reason));
     for (error, is_repeated) in [
@@ -163,7 +163,7 @@ fn only_a_request_that_no_server_has_begun_is_repeated() {
 }
 
 #[test]
-fn errors_and_the_refusal_of_a_server_keep_their_bytes() {
+fn errors_and_the_refusal_of_a_server_keep_their_encoding() {
     let unreachable = KeyedError::Unreachable(NodeId::from_u64(9));
     let errors =
         [unreachable, KeyedError::Starting, KeyedError::Stopping, KeyedError::Serialization];
@@ -181,7 +181,7 @@ fn only_the_refusal_of_a_request_proves_that_it_did_not_decode() {
 }
 
 #[test]
-fn a_node_remembers_a_bounded_number_of_keys() {
+fn a_node_caches_a_bounded_number_of_keys() {
     let mut locations = Locations::default();
     for number in 0..=MAX_PER_PART {
         locations.insert(&format!("{number}"), process(2, 7), true);
@@ -203,7 +203,7 @@ fn a_handle_is_made_once_for_each_location() {
 }
 
 #[test]
-fn a_router_passes_on_the_call_that_a_server_expects() {
+fn a_router_forwards_the_call_that_a_server_expects() {
     let call = KeyedCall { key: "a".into(), timeout: SECOND, call: 9 };
     let written = ServerRef::<KeyedProtocol<Echo>>::write_call(&call).unwrap();
     assert_eq!(KeyedProtocol::<Echo>::write_call("a", SECOND, &9), Ok(written.clone()));
@@ -214,7 +214,7 @@ fn a_router_passes_on_the_call_that_a_server_expects() {
 }
 
 #[test]
-fn a_request_to_restart_keys_keeps_its_bytes_and_is_bounded() {
+fn a_request_to_restart_keys_keeps_its_encoding_and_is_bounded() {
     let request = messages::write_restart(&["a".into(), "bc".into()]);
     assert_eq!(request[..], *b"\x04\x02\x01a\x02bc");
     assert!(matches!(Request::read(&request), Some(Request::Restart(keys)) if keys.len() == 2));
@@ -223,7 +223,7 @@ fn a_request_to_restart_keys_keeps_its_bytes_and_is_bounded() {
 }
 
 #[test]
-fn hedged_lookups_keep_their_bytes() {
+fn hedged_lookups_keep_their_encoding() {
     use super::requests::hedge::{HEDGE, Hedge};
     let from = ProcessId { birth: Incarnation(1), ..process(2, 7) };
     let find = HEDGE.write(&Hedge::Find { from, shard: 9 });

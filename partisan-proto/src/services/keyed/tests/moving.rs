@@ -5,7 +5,7 @@ use crate::services::keyed::activity::Gate;
 use crate::services::keyed::moving::{MIN_PAUSE, Move};
 
 #[test]
-fn a_pause_in_vain_admits_nested_requests_and_then_all() {
+fn an_unsuccessful_pause_admits_nested_requests_and_then_all() {
     let mut wait = Move::new(Instant::ZERO, None);
     let work = Some(Instant::ZERO);
     let gates = [0, 1, 2, 3].map(|halves| wait.poll(Instant::ZERO + MIN_PAUSE / 2 * halves, work));

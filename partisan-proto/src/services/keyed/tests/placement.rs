@@ -86,7 +86,7 @@ fn beside_a_host_of_0_1_2_each_shard_goes_to_its_best_host() {
 
 /// A client of 0.1.2 asks the host with the best score, also if that one is full.
 #[test]
-fn a_question_goes_on_only_to_a_lower_score_and_one_that_lasts_gets_the_shard() {
+fn a_lookup_is_forwarded_only_to_a_lower_score_and_a_persistent_one_gets_the_shard() {
     let is_higher = |owners: &[ProcessId], shard: ShardId| {
         score(owners[usize::from(shard)], shard).cmp(&score(process(1, 1), shard))
     };
@@ -130,7 +130,7 @@ fn a_host_whose_lease_server_begins_to_refuse_stops_within_a_second_and_says_why
 }
 
 #[test]
-fn a_drain_is_answered_when_no_shard_is_left_or_when_it_is_undone() {
+fn a_drain_replies_when_no_shard_is_left_or_when_it_is_canceled() {
     assert_eq!(
         [HostRequest::Drain, HostRequest::Undrain].map(HostRequest::write),
         [&[3, 0][..], &[3, 1]]

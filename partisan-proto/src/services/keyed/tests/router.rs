@@ -72,7 +72,7 @@ fn without_a_host_a_caller_learns_the_cause_from_a_node_that_is_cut_off() {
 }
 
 #[test]
-fn requests_share_their_questions_and_later_ones_need_none() {
+fn concurrent_requests_share_a_lookup_and_later_ones_need_none() {
     let (mut solo, _) = located::<3>();
     call(&mut solo, "a");
     let targets: Vec<_> = calls(&mut solo).into_iter().map(|(_, target, _)| target).collect();
@@ -103,7 +103,7 @@ fn no_request_goes_to_a_node_that_leaves() {
 }
 
 #[test]
-fn a_router_ends_only_when_the_others_know_that_it_leaves() {
+fn a_router_exits_only_when_its_peers_know_that_it_leaves() {
     let (mut solo, _) = located::<1>();
     answer_call(&mut solo, Ok(9_u8));
     solo.signal(Signal::Exit { from: process(1, 0), reason: ExitReason::Shutdown });

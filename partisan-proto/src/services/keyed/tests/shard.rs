@@ -63,7 +63,7 @@ fn is_killed_within(solo: &mut Solo<Shard>, span: Duration) -> bool {
 }
 
 #[test]
-fn a_shard_serves_only_with_its_lease_and_a_number() {
+fn a_shard_serves_only_with_its_lease_and_a_fencing_token() {
     for (fence, expected) in [(Some(3), Ok(process(1, 1))), (None, Err(KeyedError::NoMajority))] {
         let mut solo = acquiring(options());
         let find = solo.request(Question::Find(0).write());
@@ -80,7 +80,7 @@ fn a_shard_serves_only_with_its_lease_and_a_number() {
 }
 
 #[test]
-fn the_next_server_of_a_key_starts_after_the_end_of_the_last_with_a_greater_number() {
+fn the_next_server_of_a_key_starts_after_the_last_has_exited_and_has_a_greater_token() {
     let mut solo = serving(options().idle(SECOND));
     let asked = [locate(&mut solo, "a"), locate(&mut solo, "a")];
     on_started(&mut solo, 2);
@@ -119,7 +119,7 @@ fn a_server_stops_when_it_is_idle_unless_it_is_kept() {
 }
 
 #[test]
-fn a_shard_that_has_used_up_its_fencing_numbers_ends() {
+fn a_shard_exits_when_its_fencing_tokens_are_exhausted() {
     let lease = options().lease_name(0).unwrap();
     let shard = Shard::new(Instant::ZERO, kind(options()), lease, process(1, 9_999));
     let mut solo = Solo::start(shard.with_activations((1 << ACTIVATION_BITS) - 1));
@@ -150,14 +150,14 @@ fn a_start_that_fails_is_not_tried_again_at_once() {
 }
 
 #[test]
-fn a_node_runs_as_many_servers_as_stated() {
+fn a_node_runs_at_most_max_servers() {
     let mut solo = serving(options().max_servers(1));
     let (_, second) = (locate(&mut solo, "a"), locate(&mut solo, "b"));
     assert_eq!(reply(&mut solo, second), Some(Found::Err(KeyedError::TooManyServers)));
 }
 
 #[test]
-fn a_shard_keeps_a_bounded_number_of_questions_and_of_failures() {
+fn a_shard_stores_a_bounded_number_of_lookups_and_failures() {
     let mut solo = serving(options());
     let asked: Vec<_> = (0..=MAX_WAITERS).map(|_| locate(&mut solo, "a")).collect();
     let answers = [1, 0].map(|back| reply(&mut solo, asked[MAX_WAITERS - back]));
@@ -174,7 +174,7 @@ fn a_shard_keeps_a_bounded_number_of_questions_and_of_failures() {
 }
 
 #[test]
-fn a_shard_keeps_its_lease_until_its_servers_have_ended() {
+fn a_shard_keeps_its_lease_until_its_servers_have_exited() {
     let mut solo = serving(options());
     locate(&mut solo, "a");
     on_started(&mut solo, 2);
@@ -187,7 +187,7 @@ fn a_shard_keeps_its_lease_until_its_servers_have_ended() {
 }
 
 #[test]
-fn a_shard_without_servers_ends() {
+fn a_shard_without_servers_exits() {
     let mut solo = serving(options());
     solo.advance(100 * SECOND);
     answer_call(&mut solo, Ok(LeaseReply::Held(Instant::from_secs(300))));

@@ -162,7 +162,7 @@ fn only_a_majority_of_other_voters_with_company_contradicts() {
 }
 
 #[test]
-fn of_two_single_nodes_the_older_one_goes_on() {
+fn of_two_single_nodes_the_older_one_continues() {
     let verdicts = [(1, 2), (2, 1)].map(|(me, other)| {
         is_contradicted(peers(me, &single(me), &[(&[other], Some(&single(other)))]))
     });

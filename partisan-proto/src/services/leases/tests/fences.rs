@@ -41,7 +41,7 @@ fn recalled(voters: u64, reports: &[TokenReport]) -> Option<u64> {
 }
 
 #[test]
-fn a_voter_needs_so_many_others_that_each_majority_includes_one() {
+fn a_voter_needs_enough_others_to_intersect_every_majority() {
     let kept = TokenReport::Kept;
     let lost = |number| TokenReport::Lost(server(number));
     assert_eq!(recalled(3, &[kept(700)]), None);
@@ -51,7 +51,7 @@ fn a_voter_needs_so_many_others_that_each_majority_includes_one() {
 }
 
 #[test]
-fn a_majority_without_numbers_begins_above_its_incarnations() {
+fn a_majority_without_tokens_starts_above_its_incarnations() {
     assert_eq!(recalled(1, &[]), Some(100));
     assert_eq!(recalled(3, &[TokenReport::Lost(server(2)), TokenReport::Kept(900)]), Some(900));
     let first = recover(three_voters(), &[TokenReport::Lost(server(2))]);
@@ -60,7 +60,7 @@ fn a_majority_without_numbers_begins_above_its_incarnations() {
 }
 
 #[test]
-fn new_voters_begin_only_above_the_number_of_the_previous_ones() {
+fn new_voters_start_above_the_token_of_the_previous_ones() {
     let both = || options(&[1, 2, 6]).previous(options(&[3, 4, 5]));
     let kept = TokenReport::Kept;
     let lost = TokenReport::Lost(server(2));
@@ -69,7 +69,7 @@ fn new_voters_begin_only_above_the_number_of_the_previous_ones() {
 }
 
 #[test]
-fn a_number_that_is_older_than_the_time_of_day_is_not_used() {
+fn a_token_that_is_older_than_the_wall_clock_is_not_used() {
     assert_eq!(recalled(3, &[TokenReport::Kept(7), TokenReport::Kept(9)]), Some(100));
     for (stored, expected) in [(7, 100), (700, 700)] {
         let store = Server::Function(NodeId::from_u64(1), name());
@@ -143,7 +143,7 @@ impl Voter {
 }
 
 #[test]
-fn a_number_is_given_only_to_the_holder_and_only_when_it_is_stored() {
+fn a_token_is_issued_only_to_the_holder_and_only_once_it_is_persisted() {
     let mut voter = Voter::start(Some(500));
     voter.ask(server(9));
     voter.ask(voter.0.other());
@@ -155,7 +155,7 @@ fn a_number_is_given_only_to_the_holder_and_only_when_it_is_stored() {
 }
 
 #[test]
-fn a_voter_confirms_a_number_only_for_the_process_that_has_its_vote() {
+fn a_voter_confirms_a_token_only_for_the_process_that_has_its_vote() {
     let mut voter = Voter::start(Some(500));
     voter.replies(Duration::ZERO);
     let question = Question::Raise(7, vec![(name(), server(2)), (name(), voter.0.other())]);
@@ -169,7 +169,7 @@ fn a_voter_confirms_a_number_only_for_the_process_that_has_its_vote() {
 }
 
 #[test]
-fn a_store_that_fails_gives_no_number_and_is_tried_again() {
+fn a_failed_write_issues_no_token_and_is_retried() {
     let mut voter = Voter::start(None);
     voter.replies(Duration::ZERO);
     voter.store(Err(CallError::Timeout));
@@ -179,7 +179,7 @@ fn a_store_that_fails_gives_no_number_and_is_tried_again() {
 }
 
 #[test]
-fn the_last_number_is_never_passed() {
+fn the_maximum_token_is_never_exceeded() {
     let mut voter = Voter::start(Some(MAX_FENCE));
     voter.replies(Duration::ZERO);
     voter.store(Ok(()));
@@ -188,7 +188,7 @@ fn the_last_number_is_never_passed() {
 }
 
 #[test]
-fn a_voter_without_its_number_votes_and_confirms_no_number() {
+fn a_voter_without_its_token_votes_but_confirms_no_token() {
     let mut solo = one_of_three();
     let call = LeaseCall::Vote(VoteRequest {
         name: name(),
@@ -208,7 +208,7 @@ fn a_voter_without_its_number_votes_and_confirms_no_number() {
 }
 
 #[test]
-fn a_holder_whose_number_is_not_confirmed_asks_for_votes_at_once() {
+fn a_holder_whose_token_is_not_confirmed_requests_votes_immediately() {
     let mut solo = one_of_three();
     let name = name();
     let holder = solo.other();

@@ -78,7 +78,7 @@ fn an_attempt_that_arrives_late_does_not_free_the_vote_of_a_later_one() {
 }
 
 #[test]
-fn a_holder_gets_the_vote_that_a_candidate_gives_back() {
+fn a_holder_gets_the_vote_that_a_candidate_releases() {
     let mut votes = Votes::new(at(8), LENGTH, 1);
     let name = name();
     votes.ask(at(9), &name, candidate(2, 1));
@@ -109,7 +109,7 @@ fn only_an_elected_process_is_named() {
 
 /// Other nodes read these bytes.
 #[test]
-fn questions_and_verdicts_keep_their_encoding() {
+fn requests_and_verdicts_keep_their_encoding() {
     let options = options(&[2]);
     let subject = Subject { name: ProcessName::new("w").unwrap(), process: Serial(5), attempt: 6 };
     for (number, kind) in (0..).zip([Kind::Release, Kind::Renew, Kind::Acquire, Kind::Find]) {
@@ -146,7 +146,8 @@ impl Server {
         Some(ServerRef::<LeaseServer>::read_reply(&reply).unwrap())
     }
 
-    /// Since the last look: the numbers of the calls and of the monitors, and how many casts were sent.
+    /// Since the last check: the numbers of the calls and of the monitors, and how many casts were
+    /// sent.
     fn effects(&mut self) -> (Vec<u64>, Vec<u64>, usize) {
         let mut calls = vec![];
         let mut monitors = vec![];
@@ -208,7 +209,7 @@ fn a_second_request_shares_the_votes_of_the_first() {
 }
 
 #[test]
-fn votes_that_were_given_back_do_not_count_for_the_next_request() {
+fn released_votes_do_not_count_for_the_next_request() {
     let mut server = Server::start(&[2, 3, 4]);
     let first = server.acquire();
     let (calls, ..) = server.effects();
@@ -220,7 +221,7 @@ fn votes_that_were_given_back_do_not_count_for_the_next_request() {
 }
 
 #[test]
-fn the_votes_of_a_killed_holder_are_given_back_when_its_time_is_over() {
+fn the_votes_of_a_killed_holder_are_released_when_its_time_expires() {
     for (ends, given_back) in [(1, 1), (6, 7)] {
         let mut server = Server::start(&[2, 3, 4]);
         server.acquire();
@@ -241,7 +242,7 @@ fn the_votes_of_a_killed_holder_are_given_back_when_its_time_is_over() {
 
 #[test]
 #[ignore = "long tier"]
-fn a_node_holds_as_many_leases_as_stated() {
+fn the_leases_of_a_node_are_limited_as_documented() {
     let mut server = Server::start(&[1]);
     server.0.advance(LENGTH);
     for number in 0..=MAX_LEASES {

@@ -1,4 +1,4 @@
-//! Properties over every shape of serde's data model.
+//! Property tests that cover every type in serde's data model.
 
 use alloc::format;
 use core::net::IpAddr;
@@ -68,7 +68,7 @@ impl<T: Debug> PartialEq for ByText<T> {
     }
 }
 
-/// Reads as nodes before 0.1.5 read the compact form.
+/// Decodes the compact form with ciborium, as nodes before 0.1.5 do.
 fn read_by_ciborium<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
     let mut rest = read_whole::<&[u8]>(payload).unwrap();
     let (_, value): (Option<String>, T) = ciborium::from_reader(&mut rest).ok()?;
@@ -100,13 +100,13 @@ fn has_large_number(value: &Value) -> bool {
 
 proptest! {
     #[test]
-    fn every_value_arrives_as_it_was_sent(data in data(), wide: (Option<u128>, i128)) {
-        is_read_everywhere(ByText(data));
-        prop_assert_eq!(pass(wide), Ok(wide));
+    fn every_value_round_trips(data in data(), wide: (Option<u128>, i128)) {
+        assert_round_trips_everywhere(ByText(data));
+        prop_assert_eq!(transcode(wide), Ok(wide));
     }
 
     #[test]
-    fn older_nodes_read_what_plain_cbor_says(data in data()) {
+    fn older_nodes_decode_a_message_like_plain_cbor(data in data()) {
         let payload = write_whole(&SelfDescribing(&data)).unwrap();
         let mut plain = Vec::from(MARK);
         ciborium::into_writer(&((), &data), &mut plain).unwrap();
@@ -138,7 +138,7 @@ proptest! {
         compare!((), bool, u8, i64, u128, i128, f32, char, String, Option<u8>);
         compare!(BTreeMap<String, bool>, Choice, Record, Value);
         compare!(ciborium::tag::Captured<bool>);
-        // Older nodes take the digits of a large number for bytes.
+        // Older nodes misread the digits of a bignum as a byte string.
         if !has_large_number(&value) {
             compare!(bytes::Bytes, Vec<u8>, Vec<Value>);
         }
@@ -146,14 +146,14 @@ proptest! {
 }
 
 #[test]
-fn the_somes_around_a_null_follow_the_replacements_in_the_tags() {
+fn some_marks_follow_the_replacements_in_the_tags() {
     let payload = write_whole(&SelfDescribing(Some(Some(())))).unwrap();
     assert_eq!(payload, b"\x0f\xd9\xd9\xf7\xdbP\0\x02\x04\x01\0\0\0\x82\xf6\xf6"[..]);
     assert_eq!(read_by_ciborium(&payload), Some(None::<Option<()>>));
 }
 
 #[test]
-fn a_type_that_supplies_the_outer_some_itself_gets_the_others() {
+fn a_deserialize_with_that_supplies_the_outer_some_gets_the_inner_ones() {
     fn some<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
         from: D,
     ) -> Result<Option<T>, D::Error> {
@@ -168,20 +168,20 @@ fn a_type_that_supplies_the_outer_some_itself_gets_the_others() {
     }
 
     for field in [None, Some(None), Some(Some(7))] {
-        is_read_everywhere(Patch { field });
+        assert_round_trips_everywhere(Patch { field });
     }
     for field in [None, Some(None), Some(Some(Value::Null))] {
         let beside_a_plain_one = (Patch { field }, Some(None::<u8>));
-        assert_eq!(pass(&beside_a_plain_one), Ok(beside_a_plain_one));
+        assert_eq!(transcode(&beside_a_plain_one), Ok(beside_a_plain_one));
     }
 }
 
 #[test]
-fn a_type_without_room_for_a_some_of_a_null_gets_none() {
-    assert_eq!(pass(Some(None::<u8>)), Ok(None::<u8>));
-    assert_eq!(pass(Some(())), Ok(None::<u8>));
+fn a_type_that_cannot_represent_some_of_null_gets_none() {
+    assert_eq!(transcode(Some(None::<u8>)), Ok(None::<u8>));
+    assert_eq!(transcode(Some(())), Ok(None::<u8>));
     let blob = bytes::Bytes::from_static(&MARK);
-    assert_eq!(pass((blob.clone(), Some(()))), Ok((blob, None::<u8>)));
+    assert_eq!(transcode((blob.clone(), Some(()))), Ok((blob, None::<u8>)));
 }
 
 #[test]
@@ -199,13 +199,14 @@ fn a_type_that_rejects_a_some_of_a_null_does_not_get_none() {
     }
 
     assert!(
-        pass::<NotCleared>(None::<u8>).is_ok() && pass::<NotCleared>(Some(None::<u8>)).is_err()
+        transcode::<NotCleared>(None::<u8>).is_ok()
+            && transcode::<NotCleared>(Some(None::<u8>)).is_err()
     );
 }
 
-/// With a second read at each level, the time would double with each.
+/// A retry at each nesting level would take exponential time.
 #[test]
-fn a_message_with_another_inside_is_not_read_again_without_its_somes() {
+fn a_message_with_a_nested_message_is_not_retried_without_its_some_marks() {
     #[derive(Debug, Deserialize)]
     #[expect(dead_code, reason = "no value is ever read completely")]
     struct Onion(Option<Box<SelfDescribing<Self>>>, Option<u8>);
@@ -222,7 +223,7 @@ fn a_message_with_another_inside_is_not_read_again_without_its_somes() {
 }
 
 #[test]
-fn a_list_of_somes_cannot_exceed_the_bound_on_the_depth() {
+fn some_marks_cannot_exceed_the_depth_limit() {
     let somes = [forms::SomeMark { offset: 2, holds_option: false }; 50_000];
     let message = [&MARK[..], &forms::tags(&[], &somes).unwrap(), b"\x82\xf6\xf6"].concat();
     let read = SelfDescribing::read(&write_whole(&message).unwrap());

@@ -1,4 +1,4 @@
-//! Messages of two releases, features of serde, the bytes of the format, and bad payloads.
+//! Tests of schema evolution, serde attributes, the exact encoding, and malformed payloads.
 
 mod data_model;
 
@@ -35,7 +35,7 @@ mod new {
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     pub(super) struct Order {
-        /// A new field that comes first: order does not count.
+        /// A new field that comes first, because field order does not matter.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub count: Option<u32>,
         pub item: String,
@@ -55,8 +55,8 @@ mod new {
     }
 }
 
-/// Reads what `value` writes as another type.
-fn pass<T: DeserializeOwned>(value: impl Serialize) -> Result<T, SelfDescribingError> {
+/// Serializes `value`, and deserializes the result as a `T`.
+fn transcode<T: DeserializeOwned>(value: impl Serialize) -> Result<T, SelfDescribingError> {
     let payload = write_whole(&SelfDescribing(value)).unwrap();
     let read = SelfDescribing::read(&payload).map(|SelfDescribing(value)| value);
     assert_eq!(read.is_ok(), read_whole::<SelfDescribing<T>>(&payload).is_ok());
@@ -67,14 +67,17 @@ fn pass<T: DeserializeOwned>(value: impl Serialize) -> Result<T, SelfDescribingE
 fn old_and_new_types_read_each_other() {
     let old = || old::Order { item: "pen".into() };
     let new = |count| new::Order { count, item: "pen".into(), post: new::standard() };
-    assert_eq!(pass(old()), Ok(new(None)));
-    assert_eq!(pass(new(Some(3))), Ok(old()));
-    assert_eq!(pass(new(None)), Ok(old()));
+    assert_eq!(transcode(old()), Ok(new(None)));
+    assert_eq!(transcode(new(Some(3))), Ok(old()));
+    assert_eq!(transcode(new(None)), Ok(old()));
 
-    assert_eq!(pass(old::Event::Ordered(old())), Ok(new::Event::Ordered(new(None))));
-    assert_eq!(pass(new::Event::Ordered(new(Some(3)))), Ok(old::Event::Ordered(old())));
-    assert_eq!(pass(old::Event::Paid { cents: 5 }), Ok(new::Event::Paid { cents: 5, by: None }));
-    let unknown = pass::<old::Event>(new::Event::Canceled).unwrap_err();
+    assert_eq!(transcode(old::Event::Ordered(old())), Ok(new::Event::Ordered(new(None))));
+    assert_eq!(transcode(new::Event::Ordered(new(Some(3)))), Ok(old::Event::Ordered(old())));
+    assert_eq!(
+        transcode(old::Event::Paid { cents: 5 }),
+        Ok(new::Event::Paid { cents: 5, by: None })
+    );
+    let unknown = transcode::<old::Event>(new::Event::Canceled).unwrap_err();
     assert!(unknown.to_string().contains("unknown variant `Canceled`"), "{unknown}");
 }
 
@@ -85,7 +88,7 @@ fn a_message_is_never_read_as_another_type() {
         item: Option<String>,
     }
 
-    let error = pass::<Invoice>(old::Order { item: "pen".into() }).unwrap_err();
+    let error = transcode::<Invoice>(old::Order { item: "pen".into() }).unwrap_err();
     let expected = "the message does not fit the type: it is of type `Order`, not `Invoice`";
     assert_eq!(error.to_string(), expected);
 
@@ -94,7 +97,7 @@ fn a_message_is_never_read_as_another_type() {
     struct Renamed {
         item: String,
     }
-    assert_eq!(pass(old::Order { item: "pen".into() }), Ok(Renamed { item: "pen".into() }));
+    assert_eq!(transcode(old::Order { item: "pen".into() }), Ok(Renamed { item: "pen".into() }));
 
     let plain = write_whole(&old::Order { item: "pen".into() }).unwrap();
     let error = SelfDescribing::<old::Order>::read(&plain).unwrap_err();
@@ -126,19 +129,23 @@ fn every_feature_of_serde_works() {
         Text(String),
         List(Vec<i64>),
     }
-    fn back<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
-        assert_eq!(pass::<T>(&value).unwrap(), value);
+    fn assert_round_trip<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
+        assert_eq!(transcode::<T>(&value).unwrap(), value);
     }
 
-    back(Tagged::Struct { x: 7 });
-    back(Tagged::Unit);
+    assert_round_trip(Tagged::Struct { x: 7 });
+    assert_round_trip(Tagged::Unit);
     let more = cbor!([1, null, -2.5, "text", true, {"a" => {}}]).unwrap();
     let more = BTreeMap::from([("more".into(), more)]);
-    back(Tagged::Inner(Inner { left_out: None, more }));
-    back(vec![Untagged::Number(0.1), Untagged::Text("t".into()), Untagged::List(vec![i64::MIN])]);
-    back(cbor!({ "a" => 1.0, "b" => u64::MAX, "c" => "", "n" => null }).unwrap());
-    back((f64::INFINITY, i128::MIN, u128::MAX, 'x', Some(7), [0_u8; 3]));
-    back(SelfDescribing(7));
+    assert_round_trip(Tagged::Inner(Inner { left_out: None, more }));
+    assert_round_trip(vec![
+        Untagged::Number(0.1),
+        Untagged::Text("t".into()),
+        Untagged::List(vec![i64::MIN]),
+    ]);
+    assert_round_trip(cbor!({ "a" => 1.0, "b" => u64::MAX, "c" => "", "n" => null }).unwrap());
+    assert_round_trip((f64::INFINITY, i128::MIN, u128::MAX, 'x', Some(7), [0_u8; 3]));
+    assert_round_trip(SelfDescribing(7));
 }
 
 #[test]
@@ -155,7 +162,7 @@ fn bad_payloads_are_errors() {
     for cut in 0..whole.len() {
         assert!(SelfDescribing::<old::Order>::read(&whole[..cut]).is_err(), "{cut}");
     }
-    // Sequences of numbers of 8 bits have the format of bytes.
+    // Postcard encodes a sequence of `u8` like a byte string.
     let read = |content: &[u8]| SelfDescribing::<Value>::read(&write_whole(content).unwrap());
     assert_eq!(read(b"\xd9\xd9\xf7\x82\xf6\x07"), Ok(SelfDescribing(Value::from(7))));
     let longer = read(b"\xd9\xd9\xf7\x82\xf6\x07\x07").unwrap_err();
@@ -174,9 +181,11 @@ struct Plain<T> {
     to: T,
 }
 
-/// Checks that `to` is read back alone, in a struct, and under each attribute for which serde
+/// Asserts that `to` round-trips on its own, in a struct, and under each attribute for which serde
 /// buffers values.
-fn is_read_everywhere<T: Serialize + DeserializeOwned + Clone + Debug + PartialEq>(to: T) {
+fn assert_round_trips_everywhere<T: Serialize + DeserializeOwned + Clone + Debug + PartialEq>(
+    to: T,
+) {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "type")]
     enum Tagged<T> {
@@ -194,31 +203,35 @@ fn is_read_everywhere<T: Serialize + DeserializeOwned + Clone + Debug + PartialE
     enum Untagged<T> {
         Bare(T),
     }
-    fn back<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
-        assert_eq!(pass::<T>(&value), Ok(value));
+    fn assert_round_trip<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
+        assert_eq!(transcode::<T>(&value), Ok(value));
     }
 
     let plain = Plain { to: to.clone() };
-    back(to.clone());
-    back(plain.clone());
-    back(Tagged::Struct { to: to.clone() });
-    back(Tagged::Inner(plain.clone()));
-    back(Flat { direct: to.clone(), inner: plain });
-    back(Untagged::Bare(to));
+    assert_round_trip(to.clone());
+    assert_round_trip(plain.clone());
+    assert_round_trip(Tagged::Struct { to: to.clone() });
+    assert_round_trip(Tagged::Inner(plain.clone()));
+    assert_round_trip(Flat { direct: to.clone(), inner: plain });
+    assert_round_trip(Untagged::Bare(to));
 }
 
 #[test]
 fn values_with_two_forms_are_read_under_every_attribute() {
     let socket: SocketAddr = "[2001:db8::1]:9".parse().unwrap();
-    is_read_everywhere(socket.ip());
-    is_read_everywhere((7, vec![Some(socket), None, "10.0.0.1:9".parse().ok()], "end".to_string()));
-    is_read_everywhere(SelfDescribing(Plain { to: socket }));
+    assert_round_trips_everywhere(socket.ip());
+    assert_round_trips_everywhere((
+        7,
+        vec![Some(socket), None, "10.0.0.1:9".parse().ok()],
+        "end".to_string(),
+    ));
+    assert_round_trips_everywhere(SelfDescribing(Plain { to: socket }));
 }
 
 #[test]
-fn units_and_keys_that_are_no_texts_are_read_under_every_attribute() {
-    is_read_everywhere(());
-    is_read_everywhere((None::<u8>, BTreeMap::from([(1_u32, ())])));
+fn units_and_non_string_keys_are_read_under_every_attribute() {
+    assert_round_trips_everywhere(());
+    assert_round_trips_everywhere((None::<u8>, BTreeMap::from([(1_u32, ())])));
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Flat {
@@ -226,7 +239,7 @@ fn units_and_keys_that_are_no_texts_are_read_under_every_attribute() {
         numbers: BTreeMap<u32, u8>,
     }
     let flat = || Flat { numbers: BTreeMap::from([(0, 1), (7, 8)]) };
-    assert_eq!(pass(flat()), Ok(flat()));
+    assert_eq!(transcode(flat()), Ok(flat()));
 }
 
 #[test]
@@ -251,14 +264,14 @@ fn long_texts_and_bytes_are_read() {
     }
 
     let long = "é".repeat(5_000);
-    is_read_everywhere(Text(long.clone()));
-    is_read_everywhere(SelfDescribing(long.clone()));
-    assert_eq!(pass(BTreeMap::from([(&*long, 1), ("to", 2)])), Ok(Plain { to: 2 }));
+    assert_round_trips_everywhere(Text(long.clone()));
+    assert_round_trips_everywhere(SelfDescribing(long.clone()));
+    assert_eq!(transcode(BTreeMap::from([(&*long, 1), ("to", 2)])), Ok(Plain { to: 2 }));
 }
 
 /// Older nodes write and read messages with ciborium alone.
 #[test]
-fn older_nodes_and_present_ones_read_each_others_compact_forms() {
+fn old_and_new_nodes_read_each_others_compact_forms() {
     let value = Plain { to: "10.0.0.1:9".parse::<SocketAddr>().unwrap() };
     let payload = write_whole(&SelfDescribing(&value)).unwrap();
     let mut rest = read_whole::<&[u8]>(&payload).unwrap().strip_prefix(&MARK).unwrap();
@@ -278,7 +291,7 @@ fn the_human_readable_forms_precede_the_value_in_tags() {
     for (at, byte) in (4..payload.len()).flat_map(|at| [0, 1, 0x7f, 0xff].map(|byte| (at, byte))) {
         let mut damaged = payload.to_vec();
         damaged[at] = byte;
-        // The compact form can stand in for a damaged list, and the list for a damaged compact form.
+        // If either the metadata or the compact form is corrupt, the other may still decode.
         if let Ok(SelfDescribing(read)) = SelfDescribing::<Ipv4Addr>::read(&damaged) {
             assert_eq!(read, Ipv4Addr::new(10, 0, 0, 1), "{byte} at {at}");
         }
@@ -288,15 +301,15 @@ fn the_human_readable_forms_precede_the_value_in_tags() {
 #[test]
 fn a_value_that_is_too_deep_to_be_read_is_not_sent() {
     let nested = |levels| (0..levels).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
-    assert!(pass::<Value>(nested(MAX_DEPTH - 1)) == Ok(nested(MAX_DEPTH - 1)));
+    assert!(transcode::<Value>(nested(MAX_DEPTH - 1)) == Ok(nested(MAX_DEPTH - 1)));
     assert!(write_whole(&SelfDescribing(nested(MAX_DEPTH))).is_err());
 }
 
 #[test]
-fn recursion_that_arrays_and_maps_do_not_show_is_bounded() {
+fn recursion_without_arrays_or_maps_is_bounded() {
     #[derive(Debug, PartialEq, Deserialize)]
     struct Chain(Option<Box<Self>>);
-    assert_eq!(pass::<Chain>(7), Err(SelfDescribingError::TooDeep));
+    assert_eq!(transcode::<Chain>(7), Err(SelfDescribingError::TooDeep));
 
     #[derive(Debug, PartialEq, Deserialize)]
     struct Onion(Box<SelfDescribing<Self>>);
@@ -345,7 +358,7 @@ mod declared {
 }
 
 #[test]
-fn a_declared_type_has_the_bytes_of_a_wrapped_one() {
+fn a_declared_type_has_the_same_encoding_as_a_wrapped_one() {
     let event = || declared::Event::Ordered(declared::Order { item: "pen".into() });
     let wrapped = SelfDescribing(old::Event::Ordered(old::Order { item: "pen".into() }));
     let payload = write_whole(&event()).unwrap();
@@ -362,21 +375,21 @@ fn a_declared_type_has_the_bytes_of_a_wrapped_one() {
 
 #[test]
 fn a_declared_type_may_use_the_attributes_of_serde() {
-    fn back<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
+    fn assert_round_trip<T: Serialize + DeserializeOwned + Debug + PartialEq>(value: T) {
         assert_eq!(read_whole::<T>(&write_whole(&value).unwrap()).as_ref(), Ok(&value));
-        assert_eq!(pass::<Vec<T>>([&value]), Ok(vec![value]));
+        assert_eq!(transcode::<Vec<T>>([&value]), Ok(vec![value]));
     }
     let order = || declared::Order { item: "pen".into() };
-    back(declared::Tagged::Sent {
+    assert_round_trip(declared::Tagged::Sent {
         to: Ipv4Addr::LOCALHOST,
         event: declared::Event::Ordered(order()),
     });
-    back(declared::Untagged::Address(Ipv4Addr::LOCALHOST));
-    back(declared::Untagged::Order(order()));
+    assert_round_trip(declared::Untagged::Address(Ipv4Addr::LOCALHOST));
+    assert_round_trip(declared::Untagged::Order(order()));
 }
 
 #[test]
-fn a_recursive_declared_type_is_one_message_within_the_bound() {
+fn a_recursive_declared_type_is_a_single_message_with_a_depth_limit() {
     let link = |next| declared::Chain { next: Some(Box::new(next)) };
     let chain = |links| (0..links).fold(declared::Chain { next: None }, |next, _| link(next));
     let payload = write_whole(&chain(100)).unwrap();
@@ -387,7 +400,7 @@ fn a_recursive_declared_type_is_one_message_within_the_bound() {
 }
 
 #[test]
-fn a_name_matches_only_as_a_whole_in_messages_of_every_length() {
+fn a_prefix_of_the_type_name_does_not_match_at_any_message_length() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Note(String);
     #[derive(Debug, Deserialize)]

@@ -26,7 +26,7 @@ fn has_woken(bench: &mut Bench, ticket: &Ticket) -> bool {
 }
 
 #[test]
-fn two_kinds_never_both_get_the_last_place() {
+fn two_kinds_never_both_get_the_last_permit() {
     check(|| {
         let threads =
             kinds().map(|kind| spawn(move || request(&mut Bench::new(), &kind, Stage::Start)));
@@ -36,7 +36,7 @@ fn two_kinds_never_both_get_the_last_place() {
 }
 
 #[test]
-fn a_job_that_asks_while_another_ends_is_admitted_at_once_or_woken() {
+fn a_job_that_arrives_while_another_completes_is_admitted_or_woken() {
     check(|| {
         let [one, other] = kinds();
         let running = request(&mut Bench::new(), &one, Stage::Start);
@@ -54,7 +54,7 @@ fn a_job_that_asks_while_another_ends_is_admitted_at_once_or_woken() {
 }
 
 #[test]
-fn the_router_hands_on_the_place_of_a_job_that_is_killed() {
+fn the_router_reassigns_the_permit_of_a_killed_job() {
     check(|| {
         let [one, other] = kinds();
         let running = request(&mut Bench::new(), &one, Stage::Start);

@@ -1,0 +1,56 @@
+//! Golden tests of the messages that nodes of different releases exchange.
+
+use super::*;
+
+#[test]
+fn the_messages_about_a_previous_incarnation_keep_their_encoding() {
+    let message = [ServerMessage::AskPreviousRun, ServerMessage::PreviousRun(Incarnation(300))];
+    let payloads = [("ask", message[0].write()), ("answer", message[1].write())];
+    assert_golden("ask [ff746e019dc4e7b105]\nanswer [ff746e019dc4e7b106ac02]\n", &payloads);
+    assert_eq!(crate::node::built_in::PREVIOUS_RUN, "partisan.previous_run");
+}
+
+#[test]
+fn the_details_of_a_link_and_the_denial_of_a_stamp_never_change() {
+    let from = process(2, 3);
+    let number = FIRST_EPOCH + 1;
+    let link = Link { from, epoch: number, peer_epoch: 5, known: None, has_published: false };
+    let details = Details { policies: vec![(topic("t"), WhenFull::Wait)], digest: 300 };
+    let payloads = [
+        ("sync", ServerMessage::SyncWith(link, None, details).write()),
+        ("denial", ForwarderMessage::NeverSent(stamp(10, 300)).write()),
+    ];
+    let golden = "sync [ff746e019dc4e7b107020103818080801005000000010174012c01000000000000]\n\
+                  denial [05000000000000000001010aac02]\n";
+    assert_golden(golden, &payloads);
+}
+
+#[test]
+fn the_messages_between_nodes_never_change() {
+    let t = topic("t");
+    let from = process(2, 3);
+    let link = Link { from, epoch: 4, peer_epoch: 5, known: Some(6), has_published: true };
+    let changes = vec![(t.clone(), Some(Serial(9))), (t.clone(), None)];
+    let batch = Batch { after: 7, last: 8, has_more: false, changes };
+    let stamp = Stamp { run: Run::of(from), ..stamp(10, 300) };
+    let message = [
+        ServerMessage::Sync(link, Some(batch)),
+        ServerMessage::Goodbye(link, vec![(Serial(9), stamp)]),
+        ServerMessage::Confirmed(t, stamp),
+    ];
+    assert!(
+        message
+            .iter()
+            .all(|message| ServerMessage::read(&message.write()).as_ref() == Some(message))
+    );
+    let payloads = [
+        ("identify", ServerRef::<TopicServer>::write_call(&TopicCall::Identify).unwrap()),
+        ("server", Caller::write(&TopicReply::Server(from)).unwrap()),
+        ("sync", message[0].write()),
+        ("goodbye", message[1].write()),
+        ("confirmed", message[2].write()),
+        ("publication", publication(stamp, &7_u8)),
+        ("tally", ForwarderMessage::Watermark(stamp).write()),
+    ];
+    assert_golden(include_str!("../../../../tests/vectors/topics.txt"), &payloads);
+}
